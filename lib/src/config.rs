@@ -100,6 +100,9 @@ pub struct AcquireOptions {
     pub(crate) min_validity: Duration,
     /// The owner id; by default a new UUID of version 7. If this owner holds the lock already, the
     /// acquire succeeds with a new, higher token.
+    ///
+    /// Two holders must not share an owner id: both get the lock, and each can release it. Only within one client does
+    /// a later guard [take over](crate::Redlock::lock) from an earlier one.
     pub(crate) owner: Option<OwnerId>,
     /// The note of a new owner id. Its length has been checked.
     #[setters(skip)]

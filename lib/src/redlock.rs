@@ -47,6 +47,7 @@ use self::background::copies::Copies;
 use self::background::leftovers::Leftovers;
 use self::background::overdue::Overdue;
 use self::gate::Gate;
+use self::holding::guard::owners::Owners;
 use self::quorum::first_quorum::FirstQuorum;
 use self::shared::freed_permits::FreedPermits;
 use self::shared::pace::Pace;
@@ -98,6 +99,7 @@ pub(crate) struct Inner {
     leftovers: Leftovers,
     overdue: Overdue,
     alarms: Alarms,
+    owners: Owners,
     waiting: Waiting,
     first_quorum: FirstQuorum,
     freed_permits: FreedPermits,

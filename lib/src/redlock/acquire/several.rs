@@ -69,8 +69,13 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let options = self.inner.with_process_note(options).checked(self.inner.max_lease())?;
-        let grant = self.acquire_all(resources, self.for_guard(&options)?).await?;
-        Ok(self.guard(grant, options))
+        let names = resources
+            .into_iter()
+            .map(|name| name.try_into().map_err(Into::into))
+            .collect::<Result<Vec<Resource>, Error>>()?;
+        let claim = self.inner.owners.claim(&names, &options);
+        let grant = self.acquire_all(names, self.for_guard(&options)?).await?;
+        self.guard(grant, options, claim)
     }
 
     /// Acquires several locks, all or none, without a guard. The grant extends and releases all of them.

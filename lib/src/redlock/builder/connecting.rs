@@ -36,6 +36,7 @@ use crate::redlock::background::leftovers::Leftovers;
 use crate::redlock::background::maintenance;
 use crate::redlock::background::overdue::Overdue;
 use crate::redlock::gate::Gate;
+use crate::redlock::holding::guard::owners::Owners;
 use crate::redlock::quorum::first_quorum::FirstQuorum;
 use crate::redlock::shared::freed_permits::FreedPermits;
 use crate::redlock::shared::pace::Pace;
@@ -158,6 +159,7 @@ impl RedlockBuilder {
             leftovers: Leftovers::default(),
             overdue: Overdue::default(),
             alarms: Alarms::default(),
+            owners: Owners::default(),
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
             freed_permits: FreedPermits::default(),

@@ -5,6 +5,7 @@
 mod convert;
 mod held;
 mod hold;
+pub(crate) mod owners;
 mod renewal;
 
 use std::ops::Deref;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 pub use self::convert::UpgradeError;
 pub use self::held::Held;
 use self::hold::Hold;
+use self::owners::Claim;
 use crate::config::AcquireOptions;
 use crate::core::names::Resource;
 use crate::error::Error;
@@ -87,6 +89,7 @@ impl Deref for Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         self.hold.abandon();
+        self.hold.redlock.inner.owners.remove(&self.hold, &self.held.grant);
     }
 }
 
@@ -95,6 +98,10 @@ impl Redlock {
     /// guard is released or dropped, for `max_hold` at most. See [`Guard`] for the end of the program.
     ///
     /// **Low-level.** Prefer the [handles](crate::sync), unless you need your own owner id or plan of retries.
+    ///
+    /// With an [owner id](AcquireOptions::owner), this call takes the lock over from a guard of this client that has
+    /// the same id and name. That guard is lost before the request is sent, and neither renews nor releases the lock.
+    /// The error is [`Error::Lost`] if another such call is still in progress when the lock is granted.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -125,14 +132,24 @@ impl Redlock {
         is_section: bool,
     ) -> Result<Guard, Error> {
         let options = self.inner.with_process_note(options).checked(self.inner.max_lease())?;
+        let claim = self.inner.owners.claim(std::slice::from_ref(&name), &options);
         let grant = self.acquire_name(name, self.for_guard(&options)?, is_section).await?;
-        Ok(self.guard(grant, options))
+        self.guard(grant, options, claim)
     }
 
-    /// Starts to renew a grant.
-    pub(crate) fn guard(&self, grant: Grant, options: AcquireOptions) -> Guard {
+    /// Starts to renew a grant. Fails if another request for a guard may get the same lock with the same owner id.
+    pub(crate) fn guard(
+        &self,
+        grant: Grant,
+        options: AcquireOptions,
+        claim: Claim<'_>,
+    ) -> Result<Guard, Error> {
         let may_upgrade = options.upgradable;
         let (hold, first) = Hold::begin(self, grant, options);
-        Guard { hold, held: first, may_upgrade }
+        if !claim.grant(&hold, &first.grant) {
+            hold.leave_to_successor();
+            return Err(Error::Lost);
+        }
+        Ok(Guard { hold, held: first, may_upgrade })
     }
 }

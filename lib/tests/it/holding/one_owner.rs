@@ -411,3 +411,77 @@ async fn a_late_reply_to_an_extension_causes_no_copy_of_a_released_lock() {
     sleep(ms(250)).await;
     assert_eq!(world.left(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_earlier_guard_does_not_free_the_lock_of_a_later_one_with_its_owner_id() {
+    for options in [once(), once().shared(), once().permits(3), once().exclusive()] {
+        for (pause, is_dropped) in [(ms(10), false), (ms(10), true), (MINUTE, false)] {
+            let (world, client, rival) = pair_of_format(3, 3).await;
+            let earlier = client.lock("r", options.clone()).await.unwrap();
+            let again = options.clone().owner(earlier.owner().clone());
+            let (held, later) = (earlier.held(), client.lock("r", again).await.unwrap());
+            // The longer pause has room for renewals.
+            sleep(pause).await;
+            if is_dropped {
+                drop(earlier);
+            } else {
+                let _ = earlier.release().await;
+            }
+            sleep(ms(10)).await;
+            assert!(later.is_valid());
+            assert_contended(&rival.acquire("r", once()).await);
+            assert!(held.lost_token().is_cancelled());
+            later.release().await.unwrap();
+            world.is_clean(&client).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_takes_over_from_one_that_has_one_of_its_names_and_its_owner_id() {
+    let (_world, client, rival) = pair_of_format(3, 3).await;
+    let other = client.lock("other", as_owner()).await.unwrap();
+    let first = client.lock_all(["a", "b"], as_owner()).await.unwrap();
+    let second = client.lock("b", as_owner()).await.unwrap();
+    assert_lost(&first.release().await);
+    assert_contended(&rival.acquire("b", once()).await);
+    let third = client.lock_all(["c", "b"], as_owner()).await.unwrap();
+    assert_lost(&second.release().await);
+    assert_contended(&rival.acquire("b", once()).await);
+    third.release().await.unwrap();
+    other.release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_one_of_two_requests_with_one_owner_id_gets_a_guard() {
+    let (world, rival, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    for link in &links {
+        link.always(Mishap::ReplyDelayed(ms(5)));
+    }
+    let results = join_all([0, 1].map(|_| client.lock("r", as_owner().retries(3)))).await;
+    let guards: Vec<_> = results.into_iter().flatten().collect();
+    assert_eq!(guards.len(), 1);
+    sleep(SECOND).await;
+    assert!(guards[0].is_valid());
+    assert_contended(&rival.acquire("r", once()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_that_is_taken_over_during_its_downgrade_stays_lost() {
+    let (world, rival, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    let writer = client.lock("r", as_owner()).await.unwrap();
+    for link in &links {
+        link.always(Mishap::ReplyDelayed(ms(10)));
+    }
+    let again = async {
+        sleep(ms(5)).await;
+        client.lock("r", as_owner().shared().retries(3)).await.unwrap()
+    };
+    let (earlier, later) = tokio::join!(writer.downgrade(), again);
+    drop(earlier);
+    sleep(SECOND).await;
+    assert!(later.is_valid());
+    assert_contended(&rival.acquire("r", once()).await);
+}

@@ -118,7 +118,7 @@ impl Signal {
         self.token.get_or_init(CancellationToken::new)
     }
 
-    fn loss(&self) -> Option<Loss> {
+    pub(super) fn loss(&self) -> Option<Loss> {
         *self.end.get()?
     }
 }

@@ -4,6 +4,7 @@
 //! ```text
 //! Held ── begin_conversion ──▶ Converting ── finish_conversion ──▶ Held
 //! Held ── lose ──▶ Revoked, or else Ended
+//! Held, Converting ── leave_to_successor ──▶ Ended
 //! any  ── release, abandon ──▶ Ended
 //! ```
 //!
@@ -138,6 +139,19 @@ impl Hold {
         }
     }
 
+    /// Ends the acquisition as lost, since a later request has its owner id. Nothing is released.
+    pub(super) fn leave_to_successor(&self) {
+        let mut state = self.state.lock();
+        let (State::Held(term) | State::Converting(term)) = &*state else { return };
+        let term = Arc::clone(term);
+        *state = State::Ended;
+        self.stop_renewing(&term);
+        term.grant.expire();
+        self.signal.end(Some(Loss::GONE));
+        drop(state);
+        self.report_loss(&term, Loss::GONE);
+    }
+
     /// Ends this term and its renewals, so that another one can follow. Fails if the lock is lost.
     pub(super) fn begin_conversion(&self, term: &Arc<Term>) -> Result<(), Error> {
         if !term.grant.is_valid() {
@@ -157,7 +171,12 @@ impl Hold {
 
     /// Begins the term of a lock that a conversion has granted.
     pub(super) fn finish_conversion(self: &Arc<Self>, grant: Grant) -> Held {
-        self.begin_term(grant, self.redlock.now())
+        let held = self.begin_term(grant, self.redlock.now());
+        if self.signal.loss().is_some() {
+            // A later request has taken the lock over during the conversion.
+            self.leave_to_successor();
+        }
+        held
     }
 
     /// Reports that a conversion has found the lock lost. What it has left is released with the guard.
