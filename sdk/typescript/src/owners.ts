@@ -66,7 +66,9 @@ async function takingOver<T>(earlier: readonly Claim[], acquire: () => Promise<T
 /** Tells the locks that a release by their uuid ends. One with a step may be about an earlier acquisition, and then fails. */
 async function releasing(claims: readonly Claim[], options: ReleaseOptions, release: () => Promise<Released>): Promise<Released> {
   const isAlone = !options.shared && !options.permits;
-  const holds = claims.flatMap(({ hold }) => hold ?? []).filter(({ term }) => (term.grant.permit === undefined) === isAlone);
+  // If the options are the `Lock` itself, its holder knows of the release, and its signal would abort this call.
+  const isTold = ({ term, signal }: Acquisition): boolean => (term.grant.permit === undefined) === isAlone && signal !== options.signal;
+  const holds = claims.flatMap(({ hold }) => hold ?? []).filter((hold) => isTold(hold));
   // The release of a lost lock frees its other keys.
   const tell = (): void => holds.forEach((hold) => hold.lose(RELEASED));
   if (!isGiven(stepOf(options))) {

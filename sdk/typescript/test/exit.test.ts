@@ -76,16 +76,16 @@ describe("a frozen proxy", { concurrency: true }, () => {
     const other = await singleProxy("5m");
     context.after(() => other.stop());
     // The proxy grants the lock, and then seems frozen. A real one would execute the first releases when it goes on.
-    let isFrozen = false;
-    const freezing: Fetch = async (url, init) => {
-      const response = isFrozen ? undefined : await fetch(url, { ...init, signal: null });
-      isFrozen ||= url.endsWith("/acquire");
-      return isFrozen || response === undefined ? new Promise(() => {}) : response;
+    let isFrozen = true;
+    let granted: Promise<Response> | undefined;
+    const freezing: Fetch = (url, init) => {
+      granted ??= fetch(url, { ...init, signal: null });
+      return isFrozen ? new Promise(() => {}) : fetch(url, init);
     };
     const everlock = new Everlock({ endpoint: other.url, timeoutMs: 1_500, fetch: freezing });
     await assert.rejects(everlock.acquire({ key: "k", wait: 0, lease: 120_000 }), TimeoutError);
-    await eventually("the lock is granted", () => isFrozen);
     assert.equal(await Promise.race([everlock.settled(), sleep(10_000, "still waiting", { ref: false })]), undefined);
+    assert.equal((await granted)?.status, 200);
     assert.equal(await isFree(other.url, "k"), false);
     isFrozen = false;
     await eventually("the lock is free", () => isFree(other.url, "k"));

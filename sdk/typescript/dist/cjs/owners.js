@@ -55,7 +55,9 @@ async function takingOver(earlier, acquire) {
 /** Tells the locks that a release by their uuid ends. One with a step may be about an earlier acquisition, and then fails. */
 async function releasing(claims, options, release) {
     const isAlone = !options.shared && !options.permits;
-    const holds = claims.flatMap(({ hold }) => hold ?? []).filter(({ term }) => (term.grant.permit === undefined) === isAlone);
+    // If the options are the `Lock` itself, its holder knows of the release, and its signal would abort this call.
+    const isTold = ({ term, signal }) => (term.grant.permit === undefined) === isAlone && signal !== options.signal;
+    const holds = claims.flatMap(({ hold }) => hold ?? []).filter((hold) => isTold(hold));
     // The release of a lost lock frees its other keys.
     const tell = () => holds.forEach((hold) => hold.lose(RELEASED));
     if (!(0, names_js_1.isGiven)((0, operations_js_1.stepOf)(options))) {
