@@ -4,6 +4,7 @@
 //! ```text
 //! Held ── begin_conversion ──▶ Converting ── finish_conversion ──▶ Held
 //! Held ── lose ──▶ Revoked, or else Ended
+//! Held, Converting ── leave_to_successor ──▶ Ended
 //! any  ── release, abandon ──▶ Ended
 //! ```
 //!
@@ -14,6 +15,7 @@
 //! - The state names all that is left to release, so it does not matter where the guard is dropped.
 //! - The state is not locked while commands are sent or handlers run.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -45,6 +47,8 @@ pub(super) struct Hold {
     since: Moment,
     signal: Arc<Signal>,
     state: Mutex<State>,
+    /// Whether a later request of this client has its owner id and one of its names.
+    has_successor: AtomicBool,
 }
 
 /// The time from one grant to the next conversion.
@@ -101,7 +105,14 @@ impl Hold {
         options: AcquireOptions,
     ) -> (Arc<Self>, Held) {
         let (since, state) = (redlock.now(), Mutex::new(State::Ended));
-        let hold = Self { redlock: redlock.clone(), options, since, signal: Arc::default(), state };
+        let hold = Self {
+            redlock: redlock.clone(),
+            options,
+            since,
+            signal: Arc::default(),
+            state,
+            has_successor: AtomicBool::new(false),
+        };
         let hold = Arc::new(hold);
         (Arc::clone(&hold), hold.begin_term(grant, since))
     }
@@ -162,6 +173,23 @@ impl Hold {
         }
     }
 
+    /// Ends the acquisition as lost, since a later request has its owner id. Nothing is released.
+    pub(super) fn leave_to_successor(&self) {
+        self.has_successor.store(true, Ordering::SeqCst);
+        let mut state = self.state.lock();
+        let (State::Held(term) | State::Converting(term)) = &*state else { return };
+        let term = Arc::clone(term);
+        *state = State::Ended;
+        self.stop_renewing(&term);
+        term.grant.expire();
+        let is_first = self.signal.end(Some(Loss::GONE));
+        drop(state);
+        if is_first {
+            self.call_handlers(&term);
+            self.report_loss(&term, Loss::GONE);
+        }
+    }
+
     /// Ends this term and its renewals, so that another one can follow. Fails if the lock is lost.
     pub(super) fn begin_conversion(&self, term: &Arc<Term>) -> Result<(), Error> {
         if !term.grant.is_valid() {
@@ -179,8 +207,8 @@ impl Hold {
         Ok(())
     }
 
-    /// Begins the term of a lock that a conversion has granted. If the watchdog has signalled the loss of the `last` one
-    /// meanwhile, it releases that lock and fails.
+    /// Begins the term of a lock that a conversion has granted. It fails if the loss of the `last` one was signalled
+    /// meanwhile. It then releases that lock, unless a successor has it.
     pub(super) fn finish_conversion(
         self: &Arc<Self>,
         last: &Term,
@@ -189,6 +217,9 @@ impl Hold {
         let held = self.begin_term(grant, self.redlock.now());
         self.stop_renewing(last);
         if self.signal.loss().is_some() {
+            if self.has_successor.load(Ordering::SeqCst) {
+                self.leave_to_successor();
+            }
             self.abandon();
             return Err(Error::Lost);
         }
