@@ -485,3 +485,32 @@ async fn a_guard_that_is_taken_over_during_its_downgrade_stays_lost() {
     assert!(later.is_valid());
     assert_contended(&rival.acquire("r", once()).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_is_renewed_while_an_upgrade_with_its_owner_id_waits() {
+    let (_world, client, rival) = pair_of_format(3, 3).await;
+    let other = rival.lock("r", once().shared()).await.unwrap();
+    let reader = client.lock("r", as_owner().upgradable().lease(SECOND)).await.unwrap();
+    let leaving = async {
+        sleep(3 * SECOND).await;
+        assert!(reader.is_valid());
+        other.release().await.unwrap();
+    };
+    let (writer, ()) = tokio::join!(client.lock("r", as_owner().upgrade().retries(100)), leaving);
+    writer.unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn on_a_real_server_an_earlier_guard_is_lost_and_frees_nothing() {
+    let (cluster, client) = real_for_a_crowd(1).await;
+    let (rival, (sender, losses)) = (client_in_a_crowd(&cluster).await, std::sync::mpsc::channel());
+    let earlier = client.mutex("r").lock().await.unwrap();
+    earlier.on_lost(move |reason| sender.send(reason).unwrap());
+    let later = client.lock("r", once().owner(earlier.owner().clone())).await.unwrap();
+    let released = earlier.release().await;
+    assert_contended(&rival.acquire("r", once()).await);
+    assert_lost(&released);
+    assert_eq!(losses.try_recv(), Ok(LossReason::Gone));
+    later.release().await.unwrap();
+    nothing_left(&cluster).await;
+}

@@ -4,13 +4,14 @@
 //! lock of the other.
 //!
 //! Invariants:
-//! - A guard is lost before another guard is requested with its owner id and one of its names.
+//! - A guard is lost before another guard is requested with its owner id and one of its names, except by a conversion.
 //! - Of such requests that overlap in time, only the one that ends last gets a guard.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Weak};
 
+use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
 use super::hold::Hold;
@@ -26,9 +27,9 @@ pub(crate) struct Owners(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    guards: HashMap<Key, Weak<Hold>>,
+    guards: HashMap<Key, Weak<Hold>, RandomState>,
     /// The number of requests in progress.
-    claims: HashMap<Key, usize>,
+    claims: HashMap<Key, usize, RandomState>,
 }
 
 /// A request for a guard that is in progress. It has no keys if its owner id is new.
@@ -39,9 +40,11 @@ pub(crate) struct Claim<'a> {
 
 impl Owners {
     /// Begins a request for a guard. The guards that it takes over stay lost if it fails, since nodes may have
-    /// executed it.
+    /// executed it. An upgrade or a downgrade takes over none: it needs the earlier lock to be renewed while it waits.
     pub(crate) fn claim(&self, names: &[Resource], options: &AcquireOptions) -> Claim<'_> {
-        let Some(owner) = &options.owner else { return Claim { owners: self, keys: Vec::new() } };
+        let Some(owner) = options.owner.as_ref().filter(|_| options.conversion.is_none()) else {
+            return Claim { owners: self, keys: Vec::new() };
+        };
         let keys: Vec<Key> = names.iter().map(|name| (owner.clone(), name.clone())).collect();
         let mut earlier = Vec::new();
         let mut state = self.0.lock();
