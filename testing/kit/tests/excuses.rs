@@ -175,7 +175,15 @@ fn leftover(more: &[Event]) -> Result<Excuse, Rule> {
 
 fn acquiring(owner: &str, at: u64, is_answered: bool) -> Event {
     let (key, owner, from) = ("k".into(), owner.into(), at * MS);
-    Event::Acquiring { key, owner, from, until: from + MS, lease: 1_000 * MS, is_answered }
+    Event::Acquiring {
+        key,
+        owner,
+        from,
+        until: from + MS,
+        lease: 1_000 * MS,
+        minimum: 0,
+        is_answered,
+    }
 }
 
 #[test]
@@ -184,10 +192,10 @@ fn an_unanswered_acquire_may_keep_the_date_of_an_earlier_grant() {
         let (key, owner) = ("k".into(), "job".into());
         leftover(&[acquire, Event::MayStay { key, owner, until: 90_000 * MS, is_attempt: true }])
     };
-    assert_eq!(left(acquiring("job", 9_500, false)), Ok(Excuse::UnansweredAcquire));
+    assert_eq!(left(acquiring("job", 19_000, false)), Ok(Excuse::UnansweredAcquire));
     assert_eq!(left(acquiring("job", 0, false)), Err(Rule::KeyLeft), "it ended before the grant");
-    assert_eq!(left(acquiring("job", 9_500, true)), Err(Rule::KeyLeft));
-    assert_eq!(left(acquiring("rival", 9_500, false)), Err(Rule::KeyLeft));
+    assert_eq!(left(acquiring("job", 19_000, true)), Err(Rule::KeyLeft));
+    assert_eq!(left(acquiring("rival", 19_000, false)), Err(Rule::KeyLeft));
 }
 
 #[test]

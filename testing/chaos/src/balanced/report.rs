@@ -62,7 +62,7 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
     add_pauses(run, &measured);
     let balanced = ["http", "sdk", "command", "driven"].map(str::to_owned).into();
     recorder.add(Event::Proxies { count: PROXIES, balanced });
-    let Review { findings, excused, excused_losses } = recorder.with_events(review);
+    let Review { findings, excused, unexplained, excused_losses } = recorder.with_events(review);
     let (counts, mut failures) = (recorder.counts(), recorder.failures());
     print_counts(&counts);
     if run.options.one_at_a_time {
@@ -80,7 +80,8 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
         println!("  {label}: {finding}");
         recorder.with_events(|all| print_causes(finding, &all[..before_measured], &measured));
     };
-    println!("\nexcused holds: {}", excused.values().sum::<u64>());
+    println!("\nunexplained holds: {unexplained}");
+    println!("excused holds: {}", excused.values().sum::<u64>());
     for (excuse, holds) in excused {
         println!("  {excuse}: {holds}");
     }

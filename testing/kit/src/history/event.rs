@@ -139,9 +139,17 @@ pub enum Event {
     Gathering { key: String, from: u64, until: u64 },
     /// An upgrade or a downgrade was under way.
     Converting { key: String, owner: String, from: u64, until: u64 },
-    /// The acquire of a new acquisition was under way. Its `lease` is in microseconds. The simulation adds a second event
-    /// if a proxy grants the lock after the client has left.
-    Acquiring { key: String, owner: String, from: u64, until: u64, lease: u64, is_answered: bool },
+    /// The acquire of a new acquisition was under way. Its `lease` and its `minimum` hold are in microseconds. The
+    /// simulation adds a second event if a proxy grants the lock after the client has left.
+    Acquiring {
+        key: String,
+        owner: String,
+        from: u64,
+        until: u64,
+        lease: u64,
+        minimum: u64,
+        is_answered: bool,
+    },
     /// An extension without `step` was sent, and its result is unknown. Its `lease` is in microseconds.
     UnansweredExtension { key: String, owner: String, at: u64, lease: u64 },
     /// A release was under way through this proxy.

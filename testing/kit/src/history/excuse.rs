@@ -1,4 +1,7 @@
 //! The reasons for which the [specification](super::review) accepts a lock that is lost or left.
+//!
+//! Invariant: each has a bound in time. It covers neither a loss long after its cause, nor a value that lasts longer than
+//! its cause explains.
 
 use std::fmt;
 
@@ -15,6 +18,7 @@ pub enum Excuse {
     Promotion,
     NoReceipt,
     Forgotten,
+    LostRelease,
     UnansweredRelease,
     UnansweredAcquire,
     ReusedUuid,
@@ -35,6 +39,7 @@ impl fmt::Display for Excuse {
             Self::Promotion => "lost in a promotion, with a plain URL",
             Self::NoReceipt => "lost with the only node's data, by a client without a receipt",
             Self::Forgotten => "released, converted or revoked while the only node lost its data",
+            Self::LostRelease => "left, since the only node lost its release",
             Self::UnansweredRelease => "held after an unanswered release without a step",
             Self::UnansweredAcquire => "left by an unanswered acquire",
             Self::ReusedUuid => "left by a uuid that was used again after an unanswered request",

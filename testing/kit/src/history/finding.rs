@@ -12,6 +12,8 @@ pub struct Review {
     pub findings: Vec<Finding>,
     /// The number of holds that each excuse has covered.
     pub excused: BTreeMap<Excuse, u64>,
+    /// The number of holds that were lost, denied or left without an excuse.
+    pub unexplained: u64,
     /// The locks that were lost or denied with an excuse, by their time.
     pub excused_losses: Vec<(Excuse, Finding)>,
 }

@@ -1,12 +1,9 @@
 //! The rule for released locks: when the faults have healed, each value needs an excuse of its own.
 
-use super::forgotten::{has_lost_release, may_forget};
+use super::forgotten::{LEASES_END, lost_release, may_forget};
+use super::late::LATEST;
 use super::{Event, Excuse, Held};
 
-/// A request without a response is executed within this many microseconds, or never.
-const LATEST: u64 = 60_000_000;
-/// In a run in which the only node loses data, a lease ends within this many microseconds, also after a late request.
-const LEASES_END: u64 = 25_000_000;
 /// A release can overtake an extension that was sent up to this many microseconds earlier.
 const CROSSES_WITHIN: u64 = 200_000;
 
@@ -19,13 +16,15 @@ pub(super) fn values<'a>(
     let excuse = |of: &str, acquisition: Option<u64>, end: u64| {
         let mut own = holds.iter().filter(|held| held.owner == of);
         // An acquire that finds its owner's earlier value keeps the date of that acquisition.
-        let is_taken_over =
-            |grant: &Held| acquires(of, events).any(|it| !it.is_answered && it.until > grant.from);
+        let is_taken_over = |grant: &Held| {
+            acquires(of, events)
+                .any(|it| !it.is_answered && it.until > grant.from && end <= it.latest_end())
+        };
         let was_granted = acquisition.is_some()
             && own.clone().any(|it| it.token == acquisition && !is_taken_over(it));
         let stays = events.iter().find_map(|event| match event {
             Event::MayStay { until, .. } if of.is_empty() => {
-                (*until > at).then_some(Excuse::UnknownOwner)
+                (*until > end).then_some(Excuse::UnknownOwner)
             }
             Event::MayStay { owner, until, is_attempt, .. } if owner == of && *until > end => {
                 let excuse =
@@ -41,9 +40,8 @@ pub(super) fn values<'a>(
         // A lease may outlast a release in the pause. A long minimum hold may only if the node has lost that release.
         let is_lease =
             |it: &&Held| may_forget(it.until, it.until, faults) && end <= it.until + LATEST;
-        stays.or_else(|| {
-            (own.any(is_lease) || has_lost_release(of, events, faults)).then_some(Excuse::Forgotten)
-        })
+        let stays = stays.or_else(|| own.any(is_lease).then_some(Excuse::Forgotten));
+        stays.or_else(|| outlasts_release(of, end, events, faults).then_some(Excuse::LostRelease))
     };
     let listed = events.iter().filter_map(|event| match event {
         Event::Listed { owner, acquisition, until, .. } if *until >= at => {
@@ -63,6 +61,13 @@ pub(super) fn is_alone(of: &str, at: u64, (holds, events): (&[&Held], &[&Event])
         _ => None,
     });
     holds.chain(attempts).all(|until| until + LEASES_END < at)
+}
+
+/// Whether the node may have lost the last release of this owner, and its lease or its minimum hold lasts until this `end`.
+fn outlasts_release(of: &str, end: u64, events: &[&Event], faults: &[&Event]) -> bool {
+    lost_release(of, events, faults).is_some_and(|released| {
+        end <= released + LATEST || acquires(of, events).any(|it| end <= it.latest_end())
+    })
 }
 
 /// Whether this owner has released its lock right after an extension without `step` that got no response, while a node
@@ -91,13 +96,23 @@ struct Acquire {
     from: u64,
     until: u64,
     lease: u64,
+    minimum: u64,
     is_answered: bool,
+}
+
+impl Acquire {
+    /// Its value ends by this time, unless it is extended.
+    fn latest_end(&self) -> u64 {
+        self.until + LATEST + self.lease.max(self.minimum)
+    }
 }
 
 fn acquires(of: &str, events: &[&Event]) -> impl Iterator<Item = Acquire> {
     events.iter().filter_map(move |event| match **event {
-        Event::Acquiring { ref owner, from, until, lease, is_answered, .. } if owner == of => {
-            Some(Acquire { from, until, lease, is_answered })
+        Event::Acquiring { ref owner, from, until, lease, minimum, is_answered, .. }
+            if owner == of =>
+        {
+            Some(Acquire { from, until, lease, minimum, is_answered })
         }
         _ => None,
     })

@@ -11,6 +11,7 @@ mod exposure;
 mod fairness;
 mod finding;
 mod forgotten;
+mod late;
 mod leftovers;
 mod refusals;
 mod schedule;

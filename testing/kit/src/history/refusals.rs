@@ -1,5 +1,6 @@
 //! The rules for errors: a request fails only for a reason that it can have met.
 
+use super::late::LATEST;
 use super::{Event, Held, Rule};
 
 /// The errors that the workload can get.
@@ -31,7 +32,9 @@ pub(super) fn breach(
     let Event::Refused { owner, code, from, until, .. } = event else { return None };
     // These reach the nodes one by one, so a request may meet one on only some of them.
     let may_split = |event: &&Event| match event {
-        Event::Revoking { .. } | Event::Revoked { .. } => true,
+        Event::Revoking { at: asked, .. } | Event::Revoked { asked, .. } => {
+            asked <= until && *from <= asked + LATEST
+        }
         Event::Converting { owner: of, from: began, until: ended, .. } => {
             of == owner
                 && (began, ended) != (from, until)

@@ -1,10 +1,11 @@
 //! What everlock promises, in terms of what its users see.
 //!
-//! Safety has one limit: a release or a downgrade without `step` that got no response may affect a later
-//! acquisition with the same uuid. Nothing else excuses a second holder, and nothing a token out of order.
+//! Safety has one limit: a release or a downgrade without `step` that got no response may affect an acquisition
+//! with the same uuid that begins within a minute. Nothing else excuses a second holder, and nothing a token out of order.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use super::late::{LATEST, last_confirmed, successes};
 use super::ways::Ways;
 use super::{Event, Excuse, Finding, Held, Kind, Review, Rule, forgotten, leftovers, refusals};
 
@@ -53,7 +54,7 @@ pub fn review(events: &[Event]) -> Review {
         lock.exclusion(&mut report);
         lock.token_order(&mut report);
         // Each with the owner and the grant of its hold.
-        let mut excused = HashSet::new();
+        let (mut excused, mut unexplained) = (HashSet::new(), HashSet::new());
         for held in lock.holds.iter().filter(|it| it.from < it.until) {
             if lock.promised(held) != Some(held.kind) {
                 excused.insert((Excuse::UnansweredRelease, held.owner.as_str(), held.from));
@@ -76,10 +77,16 @@ pub fn review(events: &[Event]) -> Review {
                 let finding = Finding { rule, key: (*key).into(), at, text };
                 review.excused_losses.push((*excuse, finding));
             }
-            excused.extend(owners.into_iter().filter_map(|(owner, excuse)| {
-                Some((excuse?, owner, lock.hold_at(owner, at).map_or(0, |held| held.from)))
-            }));
+            for (owner, excuse) in owners {
+                let granted = lock.hold_at(owner, at).map_or(0, |held| held.from);
+                if let Some(excuse) = excuse {
+                    excused.insert((excuse, owner, granted));
+                } else if rule.is_loss() || rule.is_leftover() {
+                    unexplained.insert((owner, granted));
+                }
+            }
         }
+        review.unexplained += unexplained.len() as u64;
         for (excuse, ..) in excused {
             *review.excused.entry(excuse).or_default() += 1;
         }
@@ -161,8 +168,12 @@ impl<'a> Lock<'a> {
         faults: &[&Event],
     ) -> Vec<(&'a str, Option<Excuse>)> {
         match event {
-            Event::Revoked { owner, asked, .. } if forgotten::may_forget(*asked, at, faults) => {
-                vec![(owner, Some(Excuse::Forgotten))]
+            Event::Revoked { owner, asked, at: revoked, .. } => {
+                // A loss of data explains no renewal that has succeeded before it.
+                let renewals = successes(owner, &self.events).filter(|(sent, _)| sent > revoked);
+                let first = renewals.map(|(_, at)| at).fold(at, u64::min);
+                let is_forgotten = forgotten::may_forget(*asked, first, faults);
+                vec![(owner, is_forgotten.then_some(Excuse::Forgotten))]
             }
             Event::Probed { .. } | Event::KeyLeft { .. } => {
                 leftovers::values(at, (&self.holds, &self.events), faults)
@@ -171,34 +182,46 @@ impl<'a> Lock<'a> {
         }
     }
 
-    /// The one limit: whether such a request of this owner was sent before this time.
-    fn is_exposed(&self, of: &str, time: u64, to_downgrade: bool) -> bool {
-        self.events.iter().any(|event| {
-            matches!(event, Event::Unanswered { owner, at, downgrade, .. }
-                if owner == of && *at <= time && *downgrade == to_downgrade)
+    fn last_confirmed(&self, owner: &str, time: u64) -> u64 {
+        last_confirmed(owner, time, (&self.holds, &self.events))
+    }
+
+    /// When this owner has sent each release or downgrade of the one limit up to this time, and whether it is a downgrade.
+    fn unanswered(&self, of: &str, time: u64) -> impl Iterator<Item = (u64, bool)> {
+        self.events.iter().filter_map(move |event| match event {
+            Event::Unanswered { owner, at, downgrade, .. } if owner == of && *at <= time => {
+                Some((*at, *downgrade))
+            }
+            _ => None,
         })
     }
 
+    /// Whether such a request may have been executed after this grant.
+    fn is_exposed(&self, held: &Held, to_downgrade: bool) -> bool {
+        self.unanswered(&held.owner, held.asked)
+            .any(|(sent, downgrade)| downgrade == to_downgrade && held.asked <= sent + LATEST)
+    }
+
+    /// Whether one of either kind may have been executed after the last success that this owner had by this time.
     fn is_exposed_at_all(&self, of: &str, time: u64) -> bool {
-        self.is_exposed(of, time, false) || self.is_exposed(of, time, true)
+        self.unanswered(of, time).any(|(sent, _)| self.last_confirmed(of, time) <= sent + LATEST)
     }
 
-    /// Whether a revocation has named this owner during the hold that it had until this time.
+    /// Whether a revocation has named this owner since the last success that it had by this time.
     fn was_revoked(&self, of: &str, time: u64) -> bool {
-        let holds = self.holds.iter().filter(|held| held.owner == of && held.from < time);
-        holds.map(|held| held.asked).max().is_some_and(|granted| {
-            self.events.iter().any(|event| {
-                matches!(event, Event::Revoked { owner, asked, at, .. } if owner == of && granted <= *at && *asked < time)
+        self.hold_at(of, time).is_some()
+            && self.events.iter().any(|event| {
+                matches!(event, Event::Revoked { owner, asked, at, .. }
+                    if owner == of && *asked < time && self.last_confirmed(of, time) <= *at)
             })
-        })
     }
 
     /// What is promised to a holder.
     fn promised(&self, held: &Held) -> Option<Kind> {
-        if held.until <= held.from || self.is_exposed(&held.owner, held.asked, false) {
+        if held.until <= held.from || self.is_exposed(held, false) {
             return None;
         }
-        let may_read = held.kind == Kind::Write && self.is_exposed(&held.owner, held.asked, true);
+        let may_read = held.kind == Kind::Write && self.is_exposed(held, true);
         Some(if may_read { Kind::Read } else { held.kind })
     }
 
@@ -270,9 +293,10 @@ impl<'a> Lock<'a> {
     ) -> Option<(Rule, u64, String)> {
         let is_exposed = |owner, at| self.is_exposed_at_all(owner, at);
         let may_be_revoked = |of: &str, from: u64, time| {
+            let is_near = |sent| sent <= time && self.last_confirmed(of, from) <= sent + LATEST;
             together[&(of, from)].iter().any(|event| match event {
-                Event::Revoking { at, .. } => *at <= time,
-                Event::Revoked { owner, asked, .. } => owner == of && *asked <= time,
+                Event::Revoking { at, .. } => is_near(*at),
+                Event::Revoked { owner, asked, .. } => owner == of && is_near(*asked),
                 _ => false,
             })
         };

@@ -1,5 +1,6 @@
 //! Sends the requests of one turn: each to any proxy, and some only for a moment.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -53,6 +54,8 @@ impl Answer {
 pub(super) struct Caller<'a, P> {
     pub(super) proxies: &'a P,
     pub(super) turn: &'a Turn,
+    /// No request with this uuid has asked for a value that lasts beyond this time, however late it is executed.
+    pub(super) asked_until: &'a AtomicU64,
 }
 
 impl<P: Proxies> Caller<'_, P> {
@@ -70,6 +73,21 @@ impl<P: Proxies> Caller<'_, P> {
     /// Records that the owner's value may exist for this many milliseconds.
     pub(super) fn may_stay(&self, millis: u64) {
         self.record_stay(millis, false);
+    }
+
+    /// Records that the owner has not released its lock for certain. The nodes keep it for as long as it has asked for, and
+    /// for no longer than their maximum lease or its `minimum` hold.
+    pub(super) fn may_stay_as_asked(&self, minimum: u64) {
+        let asked = self.asked_until.load(Ordering::Relaxed).saturating_sub(self.now()) / 1_000;
+        self.may_stay(asked.min(minimum.max(2 * self.proxies.max_lease())));
+    }
+
+    /// Notes that a request has just ended which asked for this many milliseconds. One that `adds` them has `extendBy`.
+    fn note_asked(&self, millis: u64, adds: bool) {
+        let (before, begins) =
+            (self.asked_until.load(Ordering::Relaxed), self.now() + LATEST * 1_000);
+        let until = if adds { begins.max(before) } else { begins } + millis * 1_000;
+        self.asked_until.fetch_max(until, Ordering::Relaxed);
     }
 
     fn record_stay(&self, millis: u64, is_attempt: bool) {
@@ -155,7 +173,8 @@ impl<P: Proxies> Drop for Call<'_, P> {
         // Repetitions and conversions change the value of a grant.
         let is_attempt = self.what.starts_with("acquire");
         let millis = body["lease"].as_u64().or(body["extendBy"].as_u64()).unwrap_or(0);
-        let lease = millis * 1_000;
+        let (lease, minimum) = (millis * 1_000, body["minHold"].as_u64().unwrap_or(0));
+        caller.note_asked(millis.max(minimum), !body["extendBy"].is_null());
         if !is_answered {
             let downgrade = body["downgrade"] == true;
             if (path == RELEASE || downgrade) && body["step"].is_null() {
@@ -170,12 +189,11 @@ impl<P: Proxies> Drop for Call<'_, P> {
                 });
             }
             if path == ACQUIRE {
-                let minimum = body["minHold"].as_u64().unwrap_or(0);
                 caller.record_stay((LATEST + millis).max(minimum), is_attempt);
             }
         }
         if path == RELEASE && ["shared", "permits"].iter().all(|it| body[it].is_null()) {
-            let keeps = body["minHold"].as_u64().unwrap_or(0) * 1_000;
+            let keeps = minimum * 1_000;
             caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent, keeps });
         }
         if body["downgrade"] == true {
@@ -206,6 +224,7 @@ impl<P: Proxies> Drop for Call<'_, P> {
                 from,
                 until,
                 lease,
+                minimum: minimum * 1_000,
                 is_answered,
             });
         }

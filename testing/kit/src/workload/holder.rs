@@ -58,7 +58,7 @@ pub(super) async fn hold(caller: Caller<'_, impl Proxies>, wish: &Wish, first_us
     } else if releases {
         holder.release_all(&mut holding, keeps_minimum, &dice).await;
     } else {
-        caller.may_stay(2 * caller.proxies.max_lease());
+        caller.may_stay_as_asked(0);
     }
 }
 
@@ -153,10 +153,10 @@ impl<P: Proxies> Holder<'_, P> {
     /// The other uuid does not release its permits, so its lease is short.
     async fn take_other_permits(&self, dice: &Dice) {
         let Kind::Permits { of, take } = self.wish.kind else { return };
-        let Caller { proxies, turn } = self.caller;
+        let turn = self.caller.turn;
         let other = Turn { owner: format!("{}-other", turn.owner), ..turn.clone() };
         let (caller, kind) =
-            (Caller { proxies, turn: &other }, Kind::Permits { of, take: of - take });
+            (Caller { turn: &other, ..self.caller }, Kind::Permits { of, take: of - take });
         let mut body = caller.body(dice);
         (body["permits"], body["take"]) = (of.into(), (of - take).into());
         (body["lease"], body["wait"]) = (1_000.into(), 0.into());
@@ -315,7 +315,7 @@ impl<P: Proxies> Holder<'_, P> {
                 return first;
             }
         }
-        caller.may_stay(self.wish.min_hold.max(2 * caller.proxies.max_lease()));
+        caller.may_stay_as_asked(self.wish.min_hold);
         first
     }
 }

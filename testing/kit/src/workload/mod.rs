@@ -14,6 +14,7 @@ mod plan;
 pub mod single;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 
 use serde_json::{Value, json};
 
@@ -78,14 +79,19 @@ pub async fn work(proxies: &impl Proxies, name: &str, seed: u64, until: u64) {
 pub struct Client {
     /// Its last uuid, and when it first used that.
     last: Option<(String, u64)>,
+    /// Until when the values that it has asked for with this uuid may last.
+    asked_until: AtomicU64,
 }
 
 impl Client {
     /// Takes one turn.
     pub async fn take(&mut self, proxies: &impl Proxies, turn: &Turn) {
         let last = self.last.take().filter(|(owner, _)| *owner == turn.owner);
+        if last.is_none() {
+            self.asked_until = AtomicU64::new(0);
+        }
         let first_use = self.last.insert(last.unwrap_or((turn.owner.clone(), proxies.now()))).1;
-        let caller = Caller { proxies, turn };
+        let caller = Caller { proxies, turn, asked_until: &self.asked_until };
         match &turn.wish {
             Some(wish) => holder::hold(caller, wish, first_use).await,
             None => operator::operate(caller).await,
