@@ -75,7 +75,8 @@ async fn a_lock_on_a_bare_quorum_is_copied_with_the_rest_of_its_lease() {
     cluster.kill(2);
     // These three have never had the lock, or have lost it.
     let rival = builder(&cluster).connect().await.unwrap();
-    assert!(rival.acquire("r", once()).await.is_err() && grant.is_valid());
+    assert_contended(&rival.acquire("r", once()).await);
+    assert!(grant.is_valid());
 }
 
 #[tokio::test]

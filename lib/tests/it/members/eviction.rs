@@ -71,7 +71,7 @@ async fn a_majority_that_has_evicted_a_lock_waits_until_the_operator_resumes_it(
     let client = impatient(&cluster).await;
     let grant = hold(&client, &cluster).await;
     cluster.servers()[..2].iter().for_each(evict);
-    assert!(client.acquire("r", once()).await.is_err());
+    assert_unavailable(&client.acquire("r", once()).await);
     is_refused(&impatient(&cluster).await, "other").await;
     let operator = operator(cluster.urls());
     let recovery = operator.overview().await.unwrap().nodes.remove(0).recovery;
@@ -170,7 +170,8 @@ async fn a_server_that_keeps_evicting_is_no_peer_and_stops_no_lock() {
     // A rebuild from the first node would lose the lock.
     let overview = operator(cluster.urls()).repair(SECOND).await.unwrap();
     assert!(!overview.has_quorum(), "{overview:?}");
-    assert!(grant.is_valid() && client.acquire("r", once()).await.is_err());
+    assert_unavailable(&client.acquire("r", once()).await);
+    assert!(grant.is_valid());
 }
 
 #[tokio::test]

@@ -266,7 +266,7 @@ async fn the_old_server_grants_nothing_beside_a_reclaimed_lock() {
     let (near, far) = (FaultProxy::in_front_of(&old).await, FaultProxy::in_front_of(&old).await);
     let (holder, rival) = (connect(near.url(), 4).await, connect(far.url(), 4).await);
     let grant = holder.acquire("r", held()).await.unwrap();
-    assert!(rival.acquire("r", held()).await.is_err());
+    assert_contended(&rival.acquire("r", held()).await);
 
     // The rival keeps its connection to the old server, and its request reaches that late.
     far.requests(Flow::Stall);
@@ -280,7 +280,7 @@ async fn the_old_server_grants_nothing_beside_a_reclaimed_lock() {
     // This stands for the end of the lease there.
     old.command(&["DEL", "r"]);
     far.requests(Flow::Pass);
-    assert!(late.await.unwrap().is_err(), "there are two holders");
+    assert_unavailable(&late.await.unwrap());
 
     renew_until_it_votes(&holder, &grant).await;
     assert!(all_vote(&rival, SLOW_STEP).await);

@@ -102,7 +102,8 @@ async fn a_single_try_succeeds_with_a_slow_node_beside_a_dead_clients_key() {
         world.memory[0].apply(&acquire_command("r", "dead", later));
         world.faulty[1].always(Mishap::ReplyDelayed(ms(100)));
         let grant = client.acquire("r", kind).await.unwrap();
-        assert!(rival.acquire("r", once()).await.is_err() && grant.is_valid());
+        assert_contended(&rival.acquire("r", once()).await);
+        assert!(grant.is_valid());
         assert!(client.extend(&grant, MINUTE).await.is_ok());
     }
 }

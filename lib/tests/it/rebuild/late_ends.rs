@@ -76,7 +76,7 @@ async fn fifty_locks_that_are_given_back_after_rebuilds_are_free_and_the_others_
         drop(rival.acquire(format!("r{number}"), options).await.unwrap());
     }
     for grant in &kept {
-        assert!(rival.acquire(grant.resource(), once()).await.is_err());
+        assert_contended(&rival.acquire(grant.resource(), once()).await);
         assert!(eventually(SLOW_STEP, async || client.extend(grant, MINUTE).await.is_ok()).await);
     }
 }

@@ -8,10 +8,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{BINARY, Client, Proxy, SOON, cluster, run, words};
+use crate::support::{Answer, BINARY, Client, Proxy, SOON, cluster, run, words};
 
 /// Longer than the lease of a job.
 const FAULT_TIME: Duration = Duration::from_secs(12);
+/// The exit code of a job that has lost its lock.
+const LOST: Option<i32> = Some(76);
 
 /// A primary that is initialised, and its replica.
 async fn replicated(max_lease: &str) -> (RedisServer, RedisServer) {
@@ -59,20 +61,47 @@ impl Jobs {
                 all.push(job(&format!("job-{} {kind} {way}", all.len())).await);
             }
         }
-        Self { all, proxies, _balancer: balancer }
+        let jobs = Self { all, proxies, _balancer: balancer };
+        jobs.assert_contended().await;
+        jobs
     }
 
-    async fn assert_running(&self) {
+    /// Each job runs, and a rival is refused because of its lock.
+    async fn assert_contended(&self) {
+        self.assert_refused(|answer| answer.code() == "contended").await;
+    }
+
+    /// Each job runs, and a rival is refused for this cause. That does not show that the jobs have their locks.
+    async fn assert_unavailable(&self, cause: &str) {
+        self.assert_refused(|it| it.code() == "unavailable" && it.message().contains(cause)).await;
+    }
+
+    /// The same in a pause, in which the server itself must show the locks.
+    async fn assert_reclaimed(&self, server: &RedisServer, cause: &str) {
+        self.assert_unavailable(cause).await;
+        for number in 0..self.all.len() {
+            let key = format!("Evermind:anonymous:job-{number}");
+            assert!(eventually(SOON, async || server.get(&key).is_some()).await, "{key}");
+        }
+    }
+
+    /// Each job runs, and a rival is refused for the expected cause.
+    async fn assert_refused(&self, is_expected: impl Fn(&Answer) -> bool) {
         for (number, job) in self.all.iter().enumerate() {
             assert_eq!(job.stderr(), "", "job {number}");
-            assert_ne!(try_lock(&self.proxies[0], &format!("job-{number}")).await, 200);
+            let answer = ask(&self.proxies[0], &format!("job-{number}")).await;
+            assert!(is_expected(&answer), "job {number}: {answer:?}");
         }
     }
 }
 
-async fn try_lock(proxy: &Proxy, key: &str) -> u16 {
+async fn ask(proxy: &Proxy, key: &str) -> Answer {
     let body = json!({"key": key, "lease": 5_000, "retryAttempts": 0});
-    proxy.client().post("/lock/acquire", body.to_string()).await.status
+    proxy.client().post("/lock/acquire", body.to_string()).await
+}
+
+async fn try_lock(proxy: &Proxy, key: &str) -> u16 {
+    ask(proxy, key).await.status
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,7 +117,7 @@ async fn jobs_end_before_an_old_primary_grants_their_locks() {
     for number in [0, 3] {
         let _rival = job(&format!("job-{number} --node {}", old.url())).await;
         let former = &mut jobs.all[number];
-        assert!(!former.wait_exit(Duration::from_secs(3)).await.success());
+        assert_eq!(former.wait_exit(Duration::from_secs(3)).await.code(), LOST);
         assert!(former.stderr().contains("?failover=fenced"), "{}", former.stderr());
     }
 }
@@ -109,7 +138,7 @@ async fn jobs_outlive_a_fenced_failover() {
     new.command(&["REPLICAOF", "NO", "ONE"]);
     lead_to(&address, &new);
     sleep(FAULT_TIME).await;
-    jobs.assert_running().await;
+    jobs.assert_reclaimed(&new, "pause").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,10 +170,11 @@ async fn jobs_outlive_a_server_that_takes_no_connections() {
     };
     allow(1).await;
     sleep(FAULT_TIME).await;
-    jobs.assert_running().await;
+    jobs.assert_unavailable("new connections fail").await;
     assert_eq!(try_lock(&jobs.proxies[0], "free").await, 503);
     allow(100).await;
     assert!(eventually(SOON, async || try_lock(&jobs.proxies[0], "free").await == 200).await);
+    jobs.assert_contended().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,7 +186,7 @@ async fn renewals_without_new_connections_end_before_a_successor_votes() {
     new.command(&["REPLICAOF", "NO", "ONE"]);
     let proxy = Proxy::over_urls(&[new.url()], &[]).await;
     assert!(eventually(2 * SOON, async || try_lock(&proxy, "k").await == 200).await);
-    assert!(!holder.wait_exit(Duration::from_secs(3)).await.success());
+    assert_eq!(holder.wait_exit(Duration::from_secs(3)).await.code(), LOST);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -177,7 +207,7 @@ async fn jobs_outlive_a_server_that_keeps_evicting() {
         sleep(Duration::from_millis(100)).await;
     }
     assert!(server.info("evicted_keys").unwrap().parse::<u32>().unwrap() > 10);
-    jobs.assert_running().await;
+    jobs.assert_reclaimed(&server, "evicted").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
