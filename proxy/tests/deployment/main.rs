@@ -26,6 +26,7 @@ mod notes;
 mod one_at_a_time;
 mod plan;
 mod process;
+mod rare_cases;
 mod run;
 mod servers;
 mod shrink;
@@ -45,7 +46,7 @@ use everlock_testkit::history::{Event, Excuse, Kind, Rule, Schedule};
 use everlock_testkit::schedules::number_in;
 use everlock_testkit::workload::{Action, Turn, Verb, Wish};
 
-use explore::{Faults, explore, replay};
+use explore::{Faults, explore};
 use plan::{Fault, Harm, Link, Message, Plan, Planned, Stall};
 use run::run;
 use shrink::{describe, shrink};
@@ -138,15 +139,6 @@ fn a_plan_with_one_fault_and_any_load_has_no_overlapping_faults() {
     assert_eq!(schedule(&[burst, restart]), Schedule::OneAtATime);
     assert_eq!(schedule(&[restart, restart]), Schedule::Overlapping);
     assert_eq!(Plan::draw(0).with_one_fault_at_a_time().schedule(), Schedule::OneAtATime);
-}
-
-/// Each of these needs a rule that few seeds meet.
-#[test]
-fn rare_seeds_pass() {
-    // A repeated acquire stores a new entry after an eviction, and the reader's extension meets it.
-    replay(&Faults::OneAtATime.apply(Plan::draw_single(401)));
-    // Five processes collide after a rest, and one of them has just set its token clock back.
-    replay(&Faults::Random.apply(Plan::draw(1855)));
 }
 
 #[test]
