@@ -15,7 +15,6 @@ pub(crate) const RENEWED: &str = "hold renewed during a fault";
 pub(crate) fn counts(plan: &Plan, outcome: &Outcome) -> Counts {
     let faults = outcome.faults.iter().map(|(name, times)| ((*name).to_owned(), *times));
     let mut counts: BTreeMap<_, _> = faults.collect();
-    counts.extend(outcome.excused.iter().map(|(why, holds)| (format!("excused: {why}"), *holds)));
     counts.insert(RENEWED.into(), Exposure::of(&outcome.events).renewed_during.values().sum());
     let mut count = |name: &str| *counts.entry(name.to_owned()).or_default() += 1;
     for event in &outcome.events {

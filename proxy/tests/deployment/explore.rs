@@ -8,6 +8,7 @@ use everlock_testkit::history::{Ceiling, Rule, Schedule, faults_of};
 use everlock_testkit::schedules::{number_in, search};
 
 use crate::counts::{Counts, RENEWED, counts};
+use crate::excuses::{Excused, Rates};
 use crate::plan::Plan;
 use crate::run::run;
 use crate::shrink::{describe, shrink};
@@ -61,6 +62,7 @@ impl Faults {
 #[derive(Default)]
 struct Results {
     counts: Counts,
+    excused: Excused,
     plans: BTreeMap<Schedule, u64>,
     requests: BTreeMap<Schedule, u64>,
     /// The seeds whose findings are only counted.
@@ -83,13 +85,15 @@ impl Results {
                     .findings
                     .iter()
                     .map(|it| (it.clone(), format!("{:?}", faults_of(it, &outcome.events))));
-                (Some((counts(&plan, &outcome), findings.collect::<Vec<_>>(), plan)), Counts::new())
+                let (counts, excused) = (counts(&plan, &outcome), Excused::of(&outcome));
+                (Some((counts, excused, findings.collect::<Vec<_>>(), plan)), Counts::new())
             };
-            for (_, (counts, findings, plan)) in search(BATCH, false, one).0 {
+            for (_, (counts, excused, findings, plan)) in search(BATCH, false, one).0 {
                 let (schedule, seed) = (plan.schedule(), plan.seed);
                 made += counts["operations"];
                 *self.requests.entry(schedule).or_default() += counts["operations"];
                 *self.plans.entry(schedule).or_default() += 1;
+                self.excused.add(&excused);
                 for (name, times) in counts {
                     *self.counts.entry(name).or_default() += times;
                 }
@@ -111,7 +115,8 @@ impl Results {
         made
     }
 
-    fn judge(&self) {
+    /// The excuses have ceilings only if their `rates` are known.
+    fn judge(&self, rates: Option<Rates>) {
         for (name, times) in &self.counts {
             println!("{name}: {times}");
         }
@@ -123,16 +128,19 @@ impl Results {
         println!(
             "overlapping faults lose or leave a lock in {counted} seeds, and may in {allowed}"
         );
+        let too_many = self.excused.judge(self.counts["holds"], self.counts["operations"], rates);
         for (rule, plan) in &self.failed {
             print_history(plan, *rule);
         }
         assert!(self.failed.is_empty(), "the specification is broken: see the histories above");
         assert!(counted <= allowed, "too many seeds lose or leave a lock: {:?}", self.counted);
+        assert!(too_many.is_empty(), "these excuses cover too many holds: {too_many:?}");
     }
 }
 
 /// Runs plans until they have made the number of requests in this variable. Each of the `events` must happen so `often`.
-pub(crate) fn explore(draw: Draw, variable: &str, (events, often): (&str, u64)) {
+/// The `rates` of the excuses are those of a run with all kinds of plans.
+pub(crate) fn explore(draw: Draw, variable: &str, (events, often): (&str, u64), rates: Rates) {
     let chosen = Faults::chosen();
     if let Some(seed) = number_in("EVERLOCK_SEED") {
         return replay(&chosen.unwrap_or(Faults::Random).apply(draw(seed)));
@@ -145,7 +153,7 @@ pub(crate) fn explore(draw: Draw, variable: &str, (events, often): (&str, u64)) 
             + results.add(draw, Faults::Zones, least.div_ceil(10));
         results.add(draw, Faults::OneAtATime, half);
     }
-    results.judge();
+    results.judge(chosen.is_none().then_some(rates));
     let events = events
         .split(", ")
         .chain([RENEWED])
@@ -164,7 +172,7 @@ pub(crate) fn explore(draw: Draw, variable: &str, (events, often): (&str, u64)) 
 /// Runs one plan, and prints a history for each rule that it breaks.
 pub(crate) fn replay(plan: &Plan) {
     let (outcome, schedule) = (run(plan), plan.schedule());
-    println!("{schedule}, excused: {:?}", outcome.excused);
+    println!("{schedule}, excused: {:?}, unexplained: {}", outcome.excused, outcome.unexplained);
     let rules: BTreeSet<_> = outcome.findings.iter().map(|finding| finding.rule).collect();
     for rule in &rules {
         print_history(plan, *rule);

@@ -132,6 +132,7 @@ impl World {
             return;
         };
         let (until, lease) = (self.notes.now(), request["lease"].as_u64().unwrap() * 1_000);
+        let minimum = request["minHold"].as_u64().unwrap_or(0) * 1_000;
         let keys = request["also"].as_array().into_iter().flatten().chain([&request["key"]]);
         for key in keys.filter_map(Value::as_str) {
             let (key, owner) = (key.to_owned(), owner.to_owned());
@@ -141,6 +142,7 @@ impl World {
                 from,
                 until,
                 lease,
+                minimum,
                 is_answered: false,
             });
         }

@@ -1,7 +1,7 @@
 //! Simulates a deployment: the proxies' handlers, the library's Redis sessions and the Lua scripts, on one, three or five
 //! servers. The workload of the test kit goes through them, and the specification checks what its clients see.
 //!
-//! A seed draws a `Plan`, and `run` plays it in a `World`. The tests in `stories.rs` drive such a world step by step.
+//! A seed draws a `Plan`, and `run` plays it in a `World`. Stories, such as those in `stories.rs`, drive such a world step by step.
 //!
 //! - `EVERLOCK_OPERATIONS` is the least number of requests on a quorum, and `EVERLOCK_SINGLE_OPERATIONS` that on a
 //!   single node. `EVERLOCK_FIRST_SEED` is the first seed.
@@ -18,6 +18,7 @@ mod applications;
 mod broken_rules;
 mod contests;
 mod counts;
+mod excuses;
 mod explore;
 mod faults;
 mod guards;
@@ -69,12 +70,17 @@ const SINGLE_EVENTS: &str = "restart, flush, evictions, promotion with a fence, 
 
 #[test]
 fn clients_of_several_proxies_see_what_is_promised() {
-    explore(Plan::draw, "EVERLOCK_OPERATIONS", (EVENTS, 10));
+    explore(Plan::draw, "EVERLOCK_OPERATIONS", (EVENTS, 10), excuses::ON_A_QUORUM);
 }
 
 #[test]
 fn a_single_node_keeps_its_promises() {
-    explore(Plan::draw_single, "EVERLOCK_SINGLE_OPERATIONS", (SINGLE_EVENTS, 1));
+    explore(
+        Plan::draw_single,
+        "EVERLOCK_SINGLE_OPERATIONS",
+        (SINGLE_EVENTS, 1),
+        excuses::ON_ONE_NODE,
+    );
 }
 
 /// One client that holds a lock for 3 s, with three nodes and two proxies.

@@ -24,6 +24,8 @@ pub(crate) struct Outcome {
     pub(crate) events: Vec<Event>,
     pub(crate) findings: Vec<Finding>,
     pub(crate) excused: BTreeMap<Excuse, u64>,
+    /// The number of holds that were lost, denied or left without an excuse.
+    pub(crate) unexplained: u64,
     /// The faults that had an effect.
     pub(crate) faults: BTreeMap<&'static str, u64>,
     /// The stalls that have begun.
@@ -78,8 +80,8 @@ async fn play(plan: &Plan) -> Outcome {
     }
     let (faults, lines) = (notes.faults.lock().clone(), notes.lines.lock().clone());
     let stalls = notes.stalls.lock().clone();
-    let Review { findings, excused, .. } = review(&events);
-    Outcome { events, findings, excused, faults, stalls, lines, began }
+    let Review { findings, excused, unexplained, .. } = review(&events);
+    Outcome { events, findings, excused, unexplained, faults, stalls, lines, began }
 }
 
 /// An application can use no other process, and no HTTP client can use an application.
