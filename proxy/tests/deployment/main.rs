@@ -1,7 +1,7 @@
 //! Simulates a deployment: the proxies' handlers, the library's Redis sessions and the Lua scripts, on one, three or five
 //! servers. The workload of the test kit goes through them, and the specification checks what its clients see.
 //!
-//! A seed draws a `Plan`, and `run` plays it in a `World`. The tests in `stories.rs` drive such a world step by step.
+//! A seed draws a `Plan`, and `run` plays it in a `World`. Stories, such as those in `stories.rs`, drive such a world step by step.
 //!
 //! - `EVERLOCK_OPERATIONS` is the least number of requests on a quorum, and `EVERLOCK_SINGLE_OPERATIONS` that on a
 //!   single node. `EVERLOCK_FIRST_SEED` is the first seed.
@@ -18,6 +18,7 @@ mod applications;
 mod broken_rules;
 mod contests;
 mod counts;
+mod excuses;
 mod explore;
 mod faults;
 mod guards;
@@ -26,6 +27,7 @@ mod notes;
 mod one_at_a_time;
 mod plan;
 mod process;
+mod rare_cases;
 mod run;
 mod servers;
 mod shrink;
@@ -45,7 +47,7 @@ use everlock_testkit::history::{Event, Excuse, Kind, Rule, Schedule};
 use everlock_testkit::schedules::number_in;
 use everlock_testkit::workload::{Action, Turn, Verb, Wish};
 
-use explore::{Faults, explore, replay};
+use explore::{Faults, explore};
 use plan::{Fault, Harm, Link, Message, Plan, Planned, Stall};
 use run::run;
 use shrink::{describe, shrink};
@@ -68,12 +70,17 @@ const SINGLE_EVENTS: &str = "restart, flush, evictions, promotion with a fence, 
 
 #[test]
 fn clients_of_several_proxies_see_what_is_promised() {
-    explore(Plan::draw, "EVERLOCK_OPERATIONS", (EVENTS, 10));
+    explore(Plan::draw, "EVERLOCK_OPERATIONS", (EVENTS, 10), excuses::ON_A_QUORUM);
 }
 
 #[test]
 fn a_single_node_keeps_its_promises() {
-    explore(Plan::draw_single, "EVERLOCK_SINGLE_OPERATIONS", (SINGLE_EVENTS, 1));
+    explore(
+        Plan::draw_single,
+        "EVERLOCK_SINGLE_OPERATIONS",
+        (SINGLE_EVENTS, 1),
+        excuses::ON_ONE_NODE,
+    );
 }
 
 /// One client that holds a lock for 3 s, with three nodes and two proxies.
@@ -138,15 +145,6 @@ fn a_plan_with_one_fault_and_any_load_has_no_overlapping_faults() {
     assert_eq!(schedule(&[burst, restart]), Schedule::OneAtATime);
     assert_eq!(schedule(&[restart, restart]), Schedule::Overlapping);
     assert_eq!(Plan::draw(0).with_one_fault_at_a_time().schedule(), Schedule::OneAtATime);
-}
-
-/// Each of these needs a rule that few seeds meet.
-#[test]
-fn rare_seeds_pass() {
-    // A repeated acquire stores a new entry after an eviction, and the reader's extension meets it.
-    replay(&Faults::OneAtATime.apply(Plan::draw_single(401)));
-    // Five processes collide after a rest, and one of them has just set its token clock back.
-    replay(&Faults::Random.apply(Plan::draw(1855)));
 }
 
 #[test]
