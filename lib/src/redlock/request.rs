@@ -166,7 +166,8 @@ impl Request {
     pub(super) fn demand(&self) -> Demand {
         match self.options.access {
             None | Some(Access::Upgrade) => Demand::Exclusive,
-            Some(Access::Read | Access::UpgradableRead) => Demand::Shared,
+            Some(Access::Read) => Demand::Shared,
+            Some(Access::UpgradableRead) => Demand::Upgradable,
             Some(Access::Permits { count, total }) => {
                 Demand::Permits { count: count.into(), total: total.into() }
             }

@@ -18,6 +18,7 @@ mod reservation;
 mod task;
 
 use std::collections::HashMap;
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -80,7 +81,10 @@ impl Waiting {
     pub(super) fn tried(&self, request: &Request, acquired: Option<&Acquired>) {
         if let Some(queue) = self.queue(&request.key) {
             acquired.inspect(|lock| queue.note_holder(lock));
-            queue.handle(Event::TriedAlone { acquired: acquired.is_some() });
+            queue.handle(Event::TriedAlone {
+                demand: request.demand(),
+                acquired: acquired.is_some(),
+            });
         }
     }
 
@@ -148,7 +152,7 @@ pub(super) async fn wait(
     ticket: Option<&Arc<Ticket>>,
 ) -> Option<Result<Acquired, Error>> {
     let _leaving = Leaving(request);
-    let place = Place::join(request, ticket);
+    let mut place = Place::join(request, ticket);
     let inner = &request.inner;
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
     let longest = request.options.jitter + inner.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
@@ -167,7 +171,13 @@ pub(super) async fn wait(
         };
         let polled = Event::Polled { position: place.position, deadline };
         if let Some(Action::Return(exit)) = place.queue.handle(polled) {
-            return result_of(exit, request);
+            if let ControlFlow::Break(result) = result_of(exit, request) {
+                return result;
+            }
+            // Both places have the same position, so the old one must end first.
+            drop(place);
+            place = Place::join(request, ticket);
+            continue;
         }
         if request.is_revoked.load(Ordering::Relaxed) {
             // No later attempt can succeed.
@@ -196,11 +206,18 @@ pub(super) async fn wait(
     }
 }
 
-/// The result of [`wait`].
-fn result_of(exit: Exit<Acquired>, request: &Request) -> Option<Result<Acquired, Error>> {
+/// The result of [`wait`], unless the request must join the queue again.
+fn result_of(
+    exit: Exit<Acquired>,
+    request: &Request,
+) -> ControlFlow<Option<Result<Acquired, Error>>> {
     let is_refused =
         matches!(exit, Exit::Refused(_)) || request.has_missed_turn.load(Ordering::Relaxed);
-    match exit {
+    ControlFlow::Break(match exit {
+        Exit::Rejoin(progress) => {
+            *request.progress.lock() = progress;
+            return ControlFlow::Continue(());
+        }
         Exit::Acquired(acquired) => Some(acquired).filter(Acquired::is_valid).map(Ok),
         Exit::Refused(progress) | Exit::Dismissed(progress) => {
             if let Some(progress) = progress {
@@ -208,5 +225,5 @@ fn result_of(exit: Exit<Acquired>, request: &Request) -> Option<Result<Acquired,
             }
             (is_refused || request.next_attempt().is_none()).then(|| Err(request.give_up()))
         }
-    }
+    })
 }

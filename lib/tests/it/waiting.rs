@@ -6,6 +6,7 @@ pub(crate) mod crowds;
 pub(crate) mod fairness;
 pub(crate) mod fifo;
 pub(crate) mod fifo_cost;
+pub(crate) mod habits;
 pub(crate) mod handing;
 pub(crate) mod line;
 pub(crate) mod relied_on;

@@ -7,6 +7,7 @@
 //! 2. B tries, wins, and leaves the list. In its *turn*, it may pass the lock to further waiters of its own.
 //! 3. If B is frozen instead, C sees that the lock stays free, and asks for a roll call. B does not answer, and loses its
 //!    place. It gets the same place back when it runs again.
+//! 4. If D gives up and asks again, it lines up where it was. Its order counts from its first wait since it has had the lock.
 //!
 //! Invariant: the list holds a process back only while nodes answer its requests, and for [`STALL`] at most while the lock
 //! stays free.
@@ -40,6 +41,7 @@ pub(crate) enum Order {
     Ticket(u64),
     /// By the time at which the waiter has begun to wait, perhaps in an earlier HTTP request.
     Since(u64),
+    /// Behind all that have lined up before the process did.
     Last,
 }
 
@@ -48,6 +50,8 @@ pub(crate) enum Order {
 pub(crate) struct Update {
     /// The serial number and the order of the place; `None` to leave the list.
     pub(crate) place: Option<(u32, Order)>,
+    /// How long ago the process has first lined up since it was served. Without a ticket, its order counts from then.
+    pub(crate) waited: Duration,
     pub(crate) permits: u32,
     pub(crate) roll_call: Option<u32>,
 }
@@ -110,6 +114,10 @@ pub(crate) struct Standing {
     is_deaf: bool,
     rivals: Rivals,
     turn_ends: Moment,
+    /// When the process has first lined up since it was served. That outlasts its place.
+    unserved_since: Option<Moment>,
+    /// Whether the last call has shown room for the process, and no attempt was refused since.
+    is_offered: bool,
 }
 
 impl Standing {
@@ -126,6 +134,8 @@ impl Standing {
             is_deaf: false,
             rivals: Rivals::KnownUntil(Moment::default()),
             turn_ends: Moment::default(),
+            unserved_since: None,
+            is_offered: false,
         }
     }
 
@@ -172,6 +182,7 @@ impl Standing {
             return self.leave();
         }
         self.permits = permits;
+        self.unserved_since.get_or_insert(now);
         let fits = |it: &Listed| it.order == order || !matches!(order, Order::Ticket(_));
         if !self.listed.as_ref().is_some_and(fits) {
             (self.serial, self.has_news) = ((self.serial + 1) % SERIALS, true);
@@ -185,12 +196,25 @@ impl Standing {
         }
     }
 
+    /// Leaves the list. A process that leaves a free lock behind has had its chance. If its waits are too short for an
+    /// attempt, it would otherwise stay at the front for ever.
     pub(super) fn leave(&mut self) {
-        self.has_news |= self.listed.take().is_some();
+        if self.listed.take().is_some() {
+            self.has_news = true;
+            if self.is_offered {
+                self.served();
+            }
+        }
+    }
+
+    /// Lets the order of the process begin anew with its next wait.
+    pub(super) const fn served(&mut self) {
+        (self.unserved_since, self.is_offered) = (None, false);
     }
 
     /// Records that the process has got the lock. That uses up its place and begins a turn, unless others were ahead.
     pub(super) fn won(&mut self, now: Moment) {
+        self.served();
         if self.behind().is_some() {
             return;
         }
@@ -208,6 +232,7 @@ impl Standing {
 
     /// Records that the free permits are gone. Only the first process tries for the next one.
     pub(super) fn refused(&mut self) {
+        self.is_offered = false;
         for call in self.listed.iter_mut().flat_map(|it| it.calls.iter_mut().flatten()) {
             call.room = call.room.min(1);
         }
@@ -238,7 +263,7 @@ impl Standing {
 
     /// Records a node's call. Returns whether it is a reason to try, or `None` if it is for an earlier place.
     pub(super) fn called(&mut self, node: usize, call: Call, now: Moment) -> Option<bool> {
-        self.is_deaf = false;
+        (self.is_deaf, self.is_offered) = (false, call.admits());
         if call.has_rivals {
             self.saw_rivals();
         }
@@ -299,7 +324,8 @@ impl Standing {
             listed.unanswered_since.get_or_insert(now);
             (self.serial, listed.order)
         });
-        Some(Update { place, permits: self.permits, roll_call })
+        let waited = now.saturating_since(self.unserved_since.unwrap_or(now));
+        Some(Update { place, waited, permits: self.permits, roll_call })
     }
 }
 

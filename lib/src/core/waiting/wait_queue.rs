@@ -12,6 +12,7 @@
 //! - Attempts are under way at the same time only for waiters that can hold the lock together.
 //! - Each lock that was won is taken by its waiter or undone, within [`CLAIM_TIMEOUT`]. So a future that is not polled
 //!   does not block others.
+//! - After such an undo, no lock is won for a waiter until its future was polled again. The whole process may be blocked.
 
 mod attempts;
 mod events;
@@ -79,6 +80,8 @@ pub(crate) struct WaitQueue<W, L> {
     idle_since: Moment,
     /// See [`Self::allow_for_backlog`].
     served_until: Option<Moment>,
+    /// Whether a waiter has not taken its lock in time, and the others are not [asleep](Phase::Asleep) yet.
+    has_missed_claim: bool,
 }
 
 impl<W: Clone, L> WaitQueue<W, L> {
@@ -103,6 +106,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             leaves_nodes_until: Moment::default(),
             idle_since: now,
             served_until: None,
+            has_missed_claim: false,
         }
     }
 
@@ -126,14 +130,16 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 self.fail(position, progress, ahead, now, out);
             }
             Event::Abandoned { position, progress } => self.abandon(position, progress, now, out),
-            Event::TriedAlone { acquired } => {
+            Event::TriedAlone { demand, acquired } => {
                 self.fairness.tried(acquired);
-                if acquired {
+                // A plain reader has passed the waiters of its process, so it must not use up their place.
+                if acquired && demand != Demand::Shared {
                     self.begin_turn(now);
                 }
             }
             Event::PassedOn { position, lock, roll } => {
                 self.fairness.kept(now, false);
+                self.standing.served();
                 self.prompted_at = None;
                 self.grant(position, lock, roll, now, out);
             }
@@ -224,7 +230,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 deadline == Deadline::Ahead || self.waiters.first() == Some(position)
             }
             Some(Phase::Trying) => true,
-            Some(Phase::Granted { .. } | Phase::Dismissed(_)) | None => false,
+            Some(Phase::Granted { .. } | Phase::Dismissed(_) | Phase::Asleep(_)) | None => false,
         };
         if goes_on {
             return;
@@ -234,6 +240,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Some(Phase::Trying) => Exit::Refused(None),
             Some(Phase::Granted { lock, .. }) => Exit::Acquired(lock),
             Some(Phase::Dismissed(progress)) => Exit::Dismissed(progress),
+            Some(Phase::Asleep(progress)) => Exit::Rejoin(progress),
             None => Exit::Dismissed(None),
         };
         out.push(Action::Return(exit));

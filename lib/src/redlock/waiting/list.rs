@@ -95,7 +95,7 @@ impl List {
         }
         let until = queue.state.lock().takes_calls_until();
         let is_over = until.is_some_and(|until| until <= client.clock.now());
-        let Update { place, permits, roll_call } = self.update;
+        let Update { place, permits, roll_call, .. } = self.update;
         let new = place.map(|(serial, _)| Place::new(self.process, serial, round_trip));
         if new.is_some() && queue.state.lock().listens_until().is_none() {
             // Far back on the list, the client was idle. It begins its look-ups now, so that the lock won't wait for them.
@@ -131,9 +131,11 @@ impl List {
             self.process = client.entropy.bits();
             self.nodes.resize_with(client.nodes.len(), OnNode::default);
         }
+        let first_wait = || client.number().saturating_sub(micros(update.waited));
         self.order = match update.place.filter(|_| update.place != self.update.place) {
-            Some((_, Order::Ticket(order) | Order::Since(order))) => order,
-            Some((_, Order::Last)) => client.number() + micros(head_start(round_trip)),
+            Some((_, Order::Ticket(order))) => order,
+            Some((_, Order::Since(order))) => order.min(first_wait()),
+            Some((_, Order::Last)) => first_wait() + micros(head_start(round_trip)),
             None => self.order,
         };
         self.update = update;

@@ -58,7 +58,7 @@ async fn shares(
 }
 
 /// The number of places on a server's waiting lists.
-fn places(server: &RedisServer) -> usize {
+pub(super) fn places(server: &RedisServer) -> usize {
     let count = |key: &String| server.command(&["ZCARD", key]).trim().parse::<usize>().unwrap() / 2;
     server.keys().iter().filter(|key| key.contains("~waiting")).map(count).sum()
 }

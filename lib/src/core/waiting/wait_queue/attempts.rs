@@ -12,7 +12,7 @@ use crate::core::quorum::vote_count::Failure;
 use crate::core::time::Moment;
 use crate::core::waiting::progress::{FailedAttempt, Progress};
 
-/// A queue without waiters is kept for this long, in case a request waits again.
+/// A queue without waiters is kept for this long, in case a request waits again. Until then, the process keeps its order.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// A busy application gets up to this much longer than [`CLAIM_TIMEOUT`]. Meanwhile, the queue looks at it this often.
@@ -34,7 +34,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
             let phase = self.waiters.set_phase(position, Phase::Dismissed(None));
             if let Some(Phase::Granted { lock, .. }) = phase {
                 self.undo(lock, now, out);
+                self.has_missed_claim = true;
             }
+        }
+        if self.attempts.is_empty() && std::mem::take(&mut self.has_missed_claim) {
+            self.put_all_to_sleep(now, out);
         }
         out.extend(self.standing.tick(now).map(Action::UpdateList));
         let next = self.try_if_due(now, out).into_iter().chain(self.standing.due_at()).min();
@@ -45,6 +49,17 @@ impl<W: Clone, L> WaitQueue<W, L> {
         let claim = self.waiters.first_granted().map_or(now + CLAIM_TIMEOUT, |(until, _)| until);
         let claim = if claim <= now { now + BACKLOG_INTERVAL } else { claim };
         out.push(Action::Sleep(next.map_or(claim, |next| next.min(claim))));
+    }
+
+    /// Wakes all waiters, and forgets each until it is polled. Otherwise the lock could stay unused once for each.
+    fn put_all_to_sleep(&mut self, now: Moment, out: &mut Actions<W, L>) {
+        while let Some(position) = self.waiters.first()
+            && let Some(mut progress) = self.waiters.progress(position).cloned()
+        {
+            // It joins like a request that has not tried yet, since its process has had a turn.
+            progress.last_failure.proposed = 0;
+            self.end_wait(position, Phase::Asleep(progress), now, out);
+        }
     }
 
     /// Begins the next attempt if it is due, and dismisses waiters whose plan is over. Otherwise returns when it is
@@ -69,7 +84,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
 
     /// The first waiter without an attempt, unless it must wait for the attempts that are under way.
     pub(super) fn next_to_try(&self) -> Option<(Position, Profile)> {
-        let (position, waiter) = self.waiters.waiting().next()?;
+        let (position, waiter) =
+            self.waiters.waiting().next().filter(|_| !self.has_missed_claim)?;
         let demand = waiter.profile.demand;
         let fits = self.attempts.values().next().is_none_or(|other| other.shares_with(demand));
         fits.then_some((position, waiter.profile))
@@ -118,6 +134,10 @@ impl<W: Clone, L> WaitQueue<W, L> {
             self.prompted_at = None;
             self.entry.must_wait();
             self.grant(position, lock, roll, now, out);
+            let next = self.waiters.waiting().next().map(|(_, waiter)| waiter.profile.demand);
+            if demand == Demand::Upgradable && next != Some(demand) {
+                self.try_beside(demand, free, now, out);
+            }
         }
     }
 
@@ -132,7 +152,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if self.waiters.waiting().next().is_none() {
             return;
         }
-        let is_permit = winner != Demand::Shared;
+        let is_permit = winner.permits() > 0;
         if is_permit && (now < self.backs_off_until || self.standing.gives_way(now)) {
             return self.try_by(Some(now));
         }

@@ -22,15 +22,18 @@ pub(crate) enum Demand {
     Exclusive,
     /// It holds the lock together with any number of other readers.
     Shared,
+    /// It holds the lock together with plain readers, but excludes its own kind. So it takes turns, as a writer does.
+    Upgradable,
     /// `count` of the `total` permits of a semaphore.
     Permits { count: u32, total: u32 },
 }
 
 impl Demand {
-    /// Whether both can hold the lock at the same time, if enough of it is free.
+    /// Whether the `other` one may try beside this one: both can hold the lock at the same time, if enough of it is free.
+    /// An upgradable reader joins nobody, since it would overtake those of other processes.
     pub(super) const fn shares_with(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Shared, Self::Shared) => true,
+            (Self::Shared | Self::Upgradable, Self::Shared) => true,
             (Self::Permits { total, .. }, Self::Permits { total: other, .. }) => {
                 total > 1 && other > 1
             }
@@ -47,7 +50,7 @@ impl Demand {
     pub(super) const fn permits(self) -> u32 {
         match self {
             Self::Permits { count, .. } => count,
-            Self::Exclusive | Self::Shared => 0,
+            Self::Exclusive | Self::Shared | Self::Upgradable => 0,
         }
     }
 }
@@ -95,7 +98,7 @@ pub(crate) enum Event<W, L> {
     /// An attempt was dropped before its end, and undone.
     Abandoned { position: Position, progress: Progress },
     /// A request that is not in the queue has made an attempt.
-    TriedAlone { acquired: bool },
+    TriedAlone { demand: Demand, acquired: bool },
     /// A section has passed its lock on to the waiter that [`next_section`](super::WaitQueue::next_section) named.
     PassedOn { position: Position, lock: L, roll: f64 },
     /// This process is about to send a release with this `number`. The actions are for the time after that.
@@ -143,6 +146,8 @@ pub(crate) enum Exit<L> {
     Refused(Option<Progress>),
     /// It has lost its place, and begins again unless its retry plan is over.
     Dismissed(Option<Progress>),
+    /// It has shown that it still runs, and joins the queue again at the same position.
+    Rejoin(Progress),
 }
 
 /// Most events have two actions at most, which need no allocation.

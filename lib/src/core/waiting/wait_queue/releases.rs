@@ -12,7 +12,7 @@ use crate::core::op::Op;
 use crate::core::time::Moment;
 
 impl<W: Clone, L> WaitQueue<W, L> {
-    /// Until when a new request must leave the lock to other processes. Readers take it from none.
+    /// Until when a new request must leave the lock to other processes. Plain readers take it from none.
     pub(crate) fn backs_off_until(&self, demand: Demand) -> Moment {
         if demand == Demand::Shared { Moment::default() } else { self.backs_off_until }
     }

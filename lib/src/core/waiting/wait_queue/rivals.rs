@@ -62,7 +62,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         (!self.has_waiters()).then(|| self.idle_since + LISTEN)
     }
 
-    /// Whether this first waiter waits for the processes ahead. Readers take the lock from none of them.
+    /// Whether this first waiter waits for the processes ahead. Plain readers take the lock from none of them.
     pub(super) fn follows_list(&self, first: Profile) -> bool {
         let hides_ticket = !first.has_ticket && self.waiters.any_has_ticket();
         first.demand != Demand::Shared && !hides_ticket && !self.waiters.any_blocks_others()

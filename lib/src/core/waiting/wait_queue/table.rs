@@ -170,11 +170,16 @@ impl Driver {
             Action::Return(Exit::Acquired(lock)) => format!("take {lock}"),
             Action::Return(Exit::Refused(_)) => "refused".to_owned(),
             Action::Return(Exit::Dismissed(_)) => "dismissed".to_owned(),
+            Action::Return(Exit::Rejoin(_)) => "rejoin".to_owned(),
             Action::UpdateList(Update { place: None, .. }) => "leave list".to_owned(),
             Action::UpdateList(Update { roll_call: Some(_), .. }) => "roll call".to_owned(),
-            Action::UpdateList(Update { place: Some((serial, order)), .. }) => {
+            Action::UpdateList(Update { place: Some((serial, order)), waited, .. }) => {
                 let is_new = std::mem::replace(&mut self.serial, serial) != serial;
-                if is_new { format!("line up {order:?}") } else { "renew".to_owned() }
+                match waited.as_millis() {
+                    _ if !is_new => "renew".to_owned(),
+                    0 => format!("line up {order:?}"),
+                    waited => format!("line up {order:?} after {waited}"),
+                }
             }
             Action::Sleep(until) => format!("sleep {}", millis(until)),
             Action::End => "end".to_owned(),

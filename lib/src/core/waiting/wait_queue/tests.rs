@@ -1,7 +1,7 @@
 //! The wait queue's behaviour, as tables: the time in milliseconds, an event, and the actions.
 
 use super::Deadline::{Ahead, Overdue, Reached};
-use super::Demand::{self, Exclusive, Shared};
+use super::Demand::{self, Exclusive, Shared, Upgradable};
 use super::table::Input::{
     Abandon, Call, Fail, Heard, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Release, Tick,
     Win, WinLeaving,
@@ -114,14 +114,39 @@ fn a_lock_is_not_passed_on_to_a_reader_nor_during_an_attempt() {
 }
 
 #[test]
-fn a_lock_that_is_not_taken_in_time_goes_to_the_next_waiter() {
+fn a_lock_that_is_not_taken_in_time_goes_to_the_next_waiter_that_is_polled() {
     let rows = [
         (5, PassOn, "wake 1"),
         (100, Tick, "sleep 205"),
-        (255, Tick, "undo 1, try 2, sleep 505"),
+        (255, Tick, "undo 1, wake 2, wake 3, sleep 505"),
+        (256, Poll(3, Ahead), "rejoin"),
+        (256, Join(3, Exclusive), "task"),
+        (256, Tick, "try 3, sleep 506"),
         (300, Poll(1, Ahead), "dismissed"),
     ];
+    with_waiters(&[Exclusive; 3], &rows);
+}
+
+#[test]
+fn a_waiter_that_is_trying_when_a_lock_is_not_taken_must_be_polled_too() {
+    let rows = [
+        (5, PassOn, "wake 1"),
+        (254, Tick, "try 2, sleep 255"),
+        (255, Tick, "undo 1, sleep 505"),
+        (256, Fail(2, HELD), "wake 2"),
+        (256, Tick, "wake 2, sleep 506"),
+        (900, Poll(2, Ahead), "rejoin"),
+    ];
     with_waiters(&[Exclusive; 2], &rows);
+}
+
+#[test]
+fn plain_readers_try_beside_an_upgradable_one_but_no_other_upgradable_one_does() {
+    let rows = [(5, Release(7), "try 1"), (6, Win(1), "wake 1, try 2, try 3")];
+    with_waiters(&[Upgradable, Shared, Shared, Upgradable], &rows);
+    let rows = [(5, Release(7), "try 1"), (6, Win(1), "wake 1"), (6, Tick, "sleep 206")];
+    with_waiters(&[Upgradable; 2], &rows);
+    with_rank(Upgradable, 1, &[(300, Tick, "sleep 500")]);
 }
 
 #[test]
@@ -319,4 +344,20 @@ fn a_process_that_gets_no_call_ignores_the_list() {
         (600, Tick, "try 1, sleep 850"),
     ];
     check_with(Standing::new(3, 0.0), &rows);
+}
+
+#[test]
+fn a_process_that_asks_again_keeps_its_order_unless_it_has_left_a_free_lock() {
+    for (room, lines_up) in
+        [(0, "line up Since(2) after 150, sleep 400"), (1, "line up Since(2), sleep 400")]
+    {
+        let rows = [
+            (99, Call(0, 0, room), "task"),
+            (100, Leave(1), "task"),
+            (100, Tick, "leave list, sleep 350"),
+            (150, Join(2, Exclusive), "task"),
+            (150, Tick, lines_up),
+        ];
+        with_rank(Exclusive, 1, &rows);
+    }
 }

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! join ─▶ Waiting ◀─ failed ─▶ Trying ── won ──▶ Granted ─▶ its future takes the lock
-//!           │ └──────────── passed on ─────────────▲ │
-//!           └── plan is over ─▶ Dismissed ◀─ not taken in time
+//!         │ │ └──────────── passed on ─────────────▲ │
+//!         │ └── plan is over ─▶ Dismissed ◀─ not taken in time
+//!         └── another one's lock was not taken in time ─▶ Asleep ─▶ its future joins again
 //! ```
 //!
 //! Invariant: only [`Waiters::insert`], [`Waiters::set_phase`] and [`Waiters::remove`] change a phase, so the indexes
@@ -24,6 +25,8 @@ pub(super) enum Phase<L> {
     Granted { lock: L, until: Moment },
     /// It has lost its place, which its future has not noticed yet.
     Dismissed(Option<Progress>),
+    /// It may not be polled any more, so the queue makes no attempt for it.
+    Asleep(Progress),
 }
 
 pub(super) struct Waiter<W, L> {
@@ -60,7 +63,7 @@ impl Index {
             Phase::Waiting(_) => self.waiting.insert(position),
             Phase::Trying => self.trying.insert(position),
             Phase::Granted { until, .. } => self.granted.insert((*until, position)),
-            Phase::Dismissed(_) => false,
+            Phase::Dismissed(_) | Phase::Asleep(_) => false,
         };
     }
 
@@ -69,7 +72,7 @@ impl Index {
             Phase::Waiting(_) => self.waiting.remove(&position),
             Phase::Trying => self.trying.remove(&position),
             Phase::Granted { until, .. } => self.granted.remove(&(*until, position)),
-            Phase::Dismissed(_) => false,
+            Phase::Dismissed(_) | Phase::Asleep(_) => false,
         };
     }
 }
