@@ -5,7 +5,7 @@
  * neither can tell the other's step from one whose response it has lost.
  *
  * Invariants:
- * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent.
+ * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent, unless that is a conversion.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 
@@ -88,9 +88,12 @@ class Claims {
     return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
   }
 
-  /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
-  before({ key, also, uuid: given, signal }: AcquireOptions, uuid: string): Claim[] {
-    return isGiven(given) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
+  /**
+   * The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing.
+   * An upgrade or a downgrade needs the earlier lock to be renewed while it waits.
+   */
+  before({ key, also, uuid: given, signal, upgrade, downgrade }: AcquireOptions, uuid: string): Claim[] {
+    return isGiven(given) && !upgrade && !downgrade && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
   }
 
   add(names: readonly string[]): Claim {

@@ -116,6 +116,18 @@ for (const [name, kind] of Object.entries({ upgrade: { upgradable: true }, downg
   });
 }
 
+onBoth("a lock stays held while a manual upgrade with its uuid waits", async (everlock, options) => {
+  const [reader, other] = [await everlock.lock({ ...options, upgradable: true }), await everlock.lock({ ...options, shared: true })];
+  const upgraded = everlock.acquire({ ...options, uuid: reader.uuid, upgrade: true, wait: 10_000 });
+  await eventually("the upgrade waits", async () => (await everlock.status({ key: "k" })).writersWaiting === 1);
+  const wasHeld = reader.isHeld;
+  await other.release();
+  await upgraded;
+  await everlock.release({ key: "k", uuid: reader.uuid });
+  await reader.release().catch(() => undefined);
+  assert.ok(wasHeld);
+});
+
 onBoth("a second lock ends an upgrade that waits", async (everlock, options) => {
   const [earlier, other] = [await everlock.lock({ ...options, upgradable: true }), await everlock.lock({ ...options, shared: true })];
   const upgraded = earlier.upgrade({ wait: 10_000 }).catch((error: unknown) => error);

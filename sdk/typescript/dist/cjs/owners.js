@@ -6,7 +6,7 @@
  * neither can tell the other's step from one whose response it has lost.
  *
  * Invariants:
- * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent.
+ * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent, unless that is a conversion.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
@@ -74,9 +74,12 @@ class Claims {
     of(names) {
         return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
     }
-    /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
-    before({ key, also, uuid: given, signal }, uuid) {
-        return (0, names_js_1.isGiven)(given) && signal?.aborted !== true ? this.of((0, names_js_1.namesOf)({ key, also, uuid })) : [];
+    /**
+     * The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing.
+     * An upgrade or a downgrade needs the earlier lock to be renewed while it waits.
+     */
+    before({ key, also, uuid: given, signal, upgrade, downgrade }, uuid) {
+        return (0, names_js_1.isGiven)(given) && !upgrade && !downgrade && signal?.aborted !== true ? this.of((0, names_js_1.namesOf)({ key, also, uuid })) : [];
     }
     add(names) {
         const claim = { names, hold: undefined, laterCalls: 0 };
