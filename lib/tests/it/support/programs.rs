@@ -17,9 +17,9 @@ pub(crate) fn output_of(module: &str, test: &str, argument: &str) -> String {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", &name, "--nocapture"]).env(ARGUMENT, argument);
     let output = command.output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success() && text.contains("running 1 test"), "{text}");
-    text
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success() && printed.contains("running 1 test"), "{printed}");
+    printed
 }
 
 /// Runs the body of this test in a child process, in which no thread may panic.
@@ -28,6 +28,6 @@ pub(crate) fn alone(module: &str, test: &str, body: impl FnOnce()) {
     if argument().is_some() {
         return body();
     }
-    let text = output_of(module, test, "alone");
-    assert!(!text.contains("panicked"), "{text}");
+    let printed = output_of(module, test, "alone");
+    assert!(!printed.contains("panicked"), "{printed}");
 }

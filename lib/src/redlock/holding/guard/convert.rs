@@ -157,14 +157,14 @@ impl Guard {
             }
         };
         hold.begin_conversion(&reader)?;
-        let held = hold.finish_conversion(&reader, writer.take());
+        let converted = hold.finish_conversion(&reader, writer.take());
         self.may_upgrade = false;
         if takes_over {
             reader.grant.expire();
         } else {
             hold.redlock.release_in_background(&reader.grant);
         }
-        self.held = held?;
+        self.held = converted?;
         Ok(())
     }
 
