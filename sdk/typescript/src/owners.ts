@@ -5,7 +5,7 @@
  * neither can tell the other's step from one whose response it has lost.
  *
  * Invariants:
- * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent, unless that is a conversion.
+ * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent. After an upgrade, it is lost at the grant.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 
@@ -32,12 +32,12 @@ export function withOneLockPerOwner(service: Service): Service {
   const claims = new Claims();
   return {
     ...service,
-    acquire: (options, uuid) => takingOver(claims.before(options, uuid), () => service.acquire(options, uuid)),
+    acquire: (options, uuid) => takingOver(claims.before(options, uuid), options, () => service.acquire(options, uuid)),
     async hold(options, uuid, onReleaseFailure) {
       const earlier = claims.before(options, uuid);
       const claim = claims.add(namesOf({ key: options.key, also: options.also, uuid }));
       try {
-        return await takingOver(earlier, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
+        return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
       } catch (error) {
         claims.delete(claim);
         throw error;
@@ -48,7 +48,10 @@ export function withOneLockPerOwner(service: Service): Service {
 }
 
 /** Ends the earlier locks, and then acquires. They stay lost if that fails, since the server may have executed it. */
-async function takingOver<T>(earlier: readonly Claim[], acquire: () => Promise<T>): Promise<T> {
+async function takingOver<T extends object>(earlier: readonly Claim[], options: AcquireOptions, acquire: () => Promise<T>): Promise<T> {
+  if (options.upgrade === true) {
+    return upgrading(earlier, acquire);
+  }
   for (const claim of earlier) {
     claim.laterCalls += 1;
     claim.hold?.abandon(TAKEN_OVER);
@@ -61,6 +64,15 @@ async function takingOver<T>(earlier: readonly Claim[], acquire: () => Promise<T
     }
     throw error;
   }
+}
+
+/** An upgrade needs the read lock to be renewed while it waits. So it ends that only when it is granted. */
+async function upgrading<T extends object>(earlier: readonly Claim[], acquire: () => Promise<T>): Promise<T> {
+  const result = await acquire();
+  if (!("acquired" in result) || result.acquired === true) {
+    earlier.forEach((claim) => claim.hold?.abandon(TAKEN_OVER));
+  }
+  return result;
 }
 
 /** Tells the locks that a release by their uuid ends. One with a step may be about an earlier acquisition, and then fails. */
@@ -88,12 +100,9 @@ class Claims {
     return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
   }
 
-  /**
-   * The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing.
-   * An upgrade or a downgrade needs the earlier lock to be renewed while it waits.
-   */
-  before({ key, also, uuid: given, signal, upgrade, downgrade }: AcquireOptions, uuid: string): Claim[] {
-    return isGiven(given) && !upgrade && !downgrade && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
+  /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
+  before({ key, also, uuid: given, signal }: AcquireOptions, uuid: string): Claim[] {
+    return isGiven(given) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
   }
 
   add(names: readonly string[]): Claim {

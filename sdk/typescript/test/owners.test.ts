@@ -123,9 +123,10 @@ onBoth("a lock stays held while a manual upgrade with its uuid waits", async (ev
   const wasHeld = reader.isHeld;
   await other.release();
   await upgraded;
-  await everlock.release({ key: "k", uuid: reader.uuid });
-  await reader.release().catch(() => undefined);
   assert.ok(wasHeld);
+  assertLost(reader);
+  await everlock.release({ key: "k", uuid: reader.uuid });
+  assert.ok(await isOpen(everlock, "k"));
 });
 
 onBoth("a second lock ends an upgrade that waits", async (everlock, options) => {

@@ -101,7 +101,7 @@ impl Redlock {
     ///
     /// With an [owner id](AcquireOptions::owner), this call takes the lock over from a guard of this client that has
     /// the same id and name. That guard is lost before the request is sent, and neither renews nor releases the lock.
-    /// An upgrade or a downgrade leaves the earlier guard alone.
+    /// An upgrade needs the read lock while it waits, so it takes over only when it is granted.
     /// The error is [`Error::Lost`] if another such call is still in progress when the lock is granted.
     ///
     /// ```

@@ -497,6 +497,7 @@ async fn a_guard_is_renewed_while_an_upgrade_with_its_owner_id_waits() {
         other.release().await.unwrap();
     };
     let (writer, ()) = tokio::join!(client.lock("r", as_owner().upgrade().retries(100)), leaving);
+    assert!(!reader.is_valid(), "the writer's release would end the read lock unnoticed");
     writer.unwrap().release().await.unwrap();
 }
 

@@ -17,7 +17,7 @@ async fn connect(urls: impl IntoIterator<Item = String>) -> Redlock {
 }
 
 /// The first of these clients is farther from the servers by `distance`.
-async fn unequal(
+pub(super) async fn unequal(
     cluster: &RedisCluster,
     count: usize,
     distance: Duration,

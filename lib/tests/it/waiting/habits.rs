@@ -8,7 +8,7 @@ use everlock::observer::AttemptOutcome;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::crowds::places;
+use super::crowds::{places, unequal};
 use crate::support::prelude::*;
 
 const HOLD: Duration = Duration::from_millis(100);
@@ -108,9 +108,10 @@ async fn a_client_that_repeats_a_cancelled_wait_gets_its_turns_beside_a_dead_nod
 }
 
 #[tokio::test]
-async fn upgradable_readers_of_one_client_leave_turns_to_another_one_and_to_a_writer() {
-    let (cluster, busy) = real_for_a_crowd(1).await;
-    let (other, writer) = tokio::join!(client_in_a_crowd(&cluster), client_in_a_crowd(&cluster));
+async fn upgradable_readers_of_one_client_leave_turns_to_a_farther_one_and_to_a_writer() {
+    let cluster = RedisCluster::start(1);
+    let (_links, clients) = unequal(&cluster, 3, ms(20)).await;
+    let [other, busy, writer] = &clients[..] else { panic!("there are three clients") };
     let taken = Arc::new(AtomicUsize::new(0));
     let take = |_| keep_taking(busy.clone(), patient().upgradable(), Arc::clone(&taken));
     let _running: JoinSet<_> = (0..3).map(take).collect();

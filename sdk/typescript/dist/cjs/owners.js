@@ -6,7 +6,7 @@
  * neither can tell the other's step from one whose response it has lost.
  *
  * Invariants:
- * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent, unless that is a conversion.
+ * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent. After an upgrade, it is lost at the grant.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
@@ -21,12 +21,12 @@ function withOneLockPerOwner(service) {
     const claims = new Claims();
     return {
         ...service,
-        acquire: (options, uuid) => takingOver(claims.before(options, uuid), () => service.acquire(options, uuid)),
+        acquire: (options, uuid) => takingOver(claims.before(options, uuid), options, () => service.acquire(options, uuid)),
         async hold(options, uuid, onReleaseFailure) {
             const earlier = claims.before(options, uuid);
             const claim = claims.add((0, names_js_1.namesOf)({ key: options.key, also: options.also, uuid }));
             try {
-                return await takingOver(earlier, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
+                return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
             }
             catch (error) {
                 claims.delete(claim);
@@ -37,7 +37,10 @@ function withOneLockPerOwner(service) {
     };
 }
 /** Ends the earlier locks, and then acquires. They stay lost if that fails, since the server may have executed it. */
-async function takingOver(earlier, acquire) {
+async function takingOver(earlier, options, acquire) {
+    if (options.upgrade === true) {
+        return upgrading(earlier, acquire);
+    }
     for (const claim of earlier) {
         claim.laterCalls += 1;
         claim.hold?.abandon(TAKEN_OVER);
@@ -51,6 +54,14 @@ async function takingOver(earlier, acquire) {
         }
         throw error;
     }
+}
+/** An upgrade needs the read lock to be renewed while it waits. So it ends that only when it is granted. */
+async function upgrading(earlier, acquire) {
+    const result = await acquire();
+    if (!("acquired" in result) || result.acquired === true) {
+        earlier.forEach((claim) => claim.hold?.abandon(TAKEN_OVER));
+    }
+    return result;
 }
 /** Tells the locks that a release by their uuid ends. One with a step may be about an earlier acquisition, and then fails. */
 async function releasing(claims, options, release) {
@@ -74,12 +85,9 @@ class Claims {
     of(names) {
         return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
     }
-    /**
-     * The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing.
-     * An upgrade or a downgrade needs the earlier lock to be renewed while it waits.
-     */
-    before({ key, also, uuid: given, signal, upgrade, downgrade }, uuid) {
-        return (0, names_js_1.isGiven)(given) && !upgrade && !downgrade && signal?.aborted !== true ? this.of((0, names_js_1.namesOf)({ key, also, uuid })) : [];
+    /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
+    before({ key, also, uuid: given, signal }, uuid) {
+        return (0, names_js_1.isGiven)(given) && signal?.aborted !== true ? this.of((0, names_js_1.namesOf)({ key, also, uuid })) : [];
     }
     add(names) {
         const claim = { names, hold: undefined, laterCalls: 0 };

@@ -5,7 +5,7 @@
  * neither can tell the other's step from one whose response it has lost.
  *
  * Invariants:
- * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent, unless that is a conversion.
+ * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent. After an upgrade, it is lost at the grant.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 import type { Service } from "./service.js";

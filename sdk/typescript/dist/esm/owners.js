@@ -5,7 +5,7 @@
  * neither can tell the other's step from one whose response it has lost.
  *
  * Invariants:
- * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent, unless that is a conversion.
+ * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent. After an upgrade, it is lost at the grant.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 import { ContendedError } from "./errors.js";
@@ -18,12 +18,12 @@ export function withOneLockPerOwner(service) {
     const claims = new Claims();
     return {
         ...service,
-        acquire: (options, uuid) => takingOver(claims.before(options, uuid), () => service.acquire(options, uuid)),
+        acquire: (options, uuid) => takingOver(claims.before(options, uuid), options, () => service.acquire(options, uuid)),
         async hold(options, uuid, onReleaseFailure) {
             const earlier = claims.before(options, uuid);
             const claim = claims.add(namesOf({ key: options.key, also: options.also, uuid }));
             try {
-                return await takingOver(earlier, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
+                return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
             }
             catch (error) {
                 claims.delete(claim);
@@ -34,7 +34,10 @@ export function withOneLockPerOwner(service) {
     };
 }
 /** Ends the earlier locks, and then acquires. They stay lost if that fails, since the server may have executed it. */
-async function takingOver(earlier, acquire) {
+async function takingOver(earlier, options, acquire) {
+    if (options.upgrade === true) {
+        return upgrading(earlier, acquire);
+    }
     for (const claim of earlier) {
         claim.laterCalls += 1;
         claim.hold?.abandon(TAKEN_OVER);
@@ -48,6 +51,14 @@ async function takingOver(earlier, acquire) {
         }
         throw error;
     }
+}
+/** An upgrade needs the read lock to be renewed while it waits. So it ends that only when it is granted. */
+async function upgrading(earlier, acquire) {
+    const result = await acquire();
+    if (!("acquired" in result) || result.acquired === true) {
+        earlier.forEach((claim) => claim.hold?.abandon(TAKEN_OVER));
+    }
+    return result;
 }
 /** Tells the locks that a release by their uuid ends. One with a step may be about an earlier acquisition, and then fails. */
 async function releasing(claims, options, release) {
@@ -71,12 +82,9 @@ class Claims {
     of(names) {
         return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
     }
-    /**
-     * The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing.
-     * An upgrade or a downgrade needs the earlier lock to be renewed while it waits.
-     */
-    before({ key, also, uuid: given, signal, upgrade, downgrade }, uuid) {
-        return isGiven(given) && !upgrade && !downgrade && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
+    /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
+    before({ key, also, uuid: given, signal }, uuid) {
+        return isGiven(given) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
     }
     add(names) {
         const claim = { names, hold: undefined, laterCalls: 0 };

@@ -4,7 +4,8 @@
 //! lock of the other.
 //!
 //! Invariants:
-//! - A guard is lost before another guard is requested with its owner id and one of its names, except by a conversion.
+//! - A guard is lost before another guard is requested with its owner id and one of its names. For an upgrade, it is
+//!   lost at the grant.
 //! - Of such requests that overlap in time, only the one that ends last gets a guard.
 
 use std::collections::HashMap;
@@ -15,7 +16,7 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
 use super::hold::Hold;
-use crate::config::AcquireOptions;
+use crate::config::{AcquireOptions, Conversion};
 use crate::core::names::{OwnerId, Resource};
 use crate::redlock::Grant;
 
@@ -40,9 +41,9 @@ pub(crate) struct Claim<'a> {
 
 impl Owners {
     /// Begins a request for a guard. The guards that it takes over stay lost if it fails, since nodes may have
-    /// executed it. An upgrade or a downgrade takes over none: it needs the earlier lock to be renewed while it waits.
+    /// executed it. An upgrade needs the read lock to be renewed while it waits, so it takes over only at its grant.
     pub(crate) fn claim(&self, names: &[Resource], options: &AcquireOptions) -> Claim<'_> {
-        let Some(owner) = options.owner.as_ref().filter(|_| options.conversion.is_none()) else {
+        let Some(owner) = &options.owner else {
             return Claim { owners: self, keys: Vec::new() };
         };
         let keys: Vec<Key> = names.iter().map(|name| (owner.clone(), name.clone())).collect();
@@ -54,7 +55,8 @@ impl Owners {
         }
         drop(state);
         let claim = Claim { owners: self, keys };
-        for hold in earlier {
+        for hold in earlier.into_iter().filter(|_| options.conversion != Some(Conversion::Upgrade))
+        {
             hold.leave_to_successor();
         }
         claim
@@ -80,10 +82,15 @@ impl Claim<'_> {
         let mut state = self.owners.0.lock();
         state.end_claim(&keys);
         let is_alone = !keys.iter().any(|key| state.claims.contains_key(key));
+        let reader = keys.first().and_then(|key| state.guards.get(key)?.upgrade());
         if is_alone {
             state.guards.extend(keys_of(grant).map(|key| (key, Arc::downgrade(hold))));
         }
         drop(state);
+        // After any request but an upgrade, this guard is lost already.
+        if let Some(reader) = reader {
+            reader.leave_to_successor();
+        }
         is_alone
     }
 }
