@@ -71,6 +71,8 @@ async fn a_client_that_asks_again_goes_before_one_that_has_come_later() {
         let held = holder.acquire("r", once()).await.unwrap();
         let first_wait = acquiring(&early, options.clone());
         assert!(has_places(1).await);
+        // The order is exact only to within a round trip, which is long on a busy machine.
+        sleep(SECOND).await;
         let later = acquiring(&late, options.clone());
         assert!(has_places(2).await);
         first_wait.abort();

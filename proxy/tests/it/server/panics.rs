@@ -4,21 +4,28 @@ use std::io::Write;
 use std::sync::{Arc, Mutex};
 
 use everlock::Redlock;
-use everlock::observer::{Event, Observer};
+use everlock::clock::SystemClock;
+use everlock::node::Node;
+use everlock::node::memory::MemoryNode;
+use everlock::protocol::Command;
 use everlock_proxy::admin::{self, AdminState};
 use everlock_proxy::{App, Authenticator, Metrics, Recorders, server};
+use everlock_testkit::nodes::faulty::FaultyNode;
 use tokio::net::TcpListener;
 
 use crate::admin::{exposition::Exposition, settings};
 use crate::support::Client;
 
-/// Panics on each release.
-struct Fragile;
-
-impl Observer for Fragile {
-    fn event(&self, event: &Event<'_>) {
-        assert!(!matches!(event, Event::Released { .. }), "a release");
-    }
+/// A node that panics when it gets its first release.
+fn fragile_node() -> Arc<dyn Node> {
+    let node = FaultyNode::new(Arc::new(MemoryNode::new("fragile", Arc::new(SystemClock))));
+    let mut has_panicked = false;
+    node.plan(move |command| {
+        let is_release = matches!(command, Command::Release { .. });
+        assert!(!is_release || std::mem::replace(&mut has_panicked, true), "a release");
+        None
+    });
+    Arc::new(node)
 }
 
 /// Stores the log.
@@ -43,7 +50,7 @@ async fn a_panic_is_a_500_and_is_logged_with_the_request_id() {
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
     let _logging = tracing::subscriber::set_default(subscriber.with_ansi(false).finish());
     let settings = settings();
-    let redlock = Redlock::builder().memory_nodes(3).observer(Arc::new(Fragile));
+    let redlock = Redlock::builder().nodes([fragile_node()]).initialise(None);
     let recorders = Recorders { metrics: Metrics::on(), ..Recorders::default() };
     let app = App::new(
         redlock.connect().await.unwrap(),
