@@ -13,21 +13,25 @@ use crate::run::Outcome;
 pub(crate) type Rates = &'static [(Excuse, u64)];
 
 pub(crate) const ON_A_QUORUM: Rates = &[
-    (Excuse::NoWay, 200),
-    (Excuse::Revoked, 20),
-    (Excuse::Promotion, 220),
-    (Excuse::UnansweredRelease, 670),
-    (Excuse::UnansweredAcquire, 20),
-    (Excuse::NotReleased, 600),
+    (Excuse::NoWay, 170),
+    (Excuse::LateResponse, 2),
+    (Excuse::Promotion, 343),
+    (Excuse::UnansweredRelease, 1_657),
+    (Excuse::UnansweredAcquire, 207),
+    (Excuse::CrossedRelease, 1),
+    (Excuse::NotReleased, 525),
+    (Excuse::UnknownOwner, 4),
 ];
 pub(crate) const ON_ONE_NODE: Rates = &[
-    (Excuse::NoWay, 720),
-    (Excuse::Revoked, 30),
-    (Excuse::Promotion, 1_570),
-    (Excuse::NoReceipt, 30),
-    (Excuse::LostRelease, 330),
-    (Excuse::UnansweredRelease, 1_560),
-    (Excuse::NotReleased, 130),
+    (Excuse::NoWay, 827),
+    (Excuse::Revoked, 4),
+    (Excuse::Promotion, 1_514),
+    (Excuse::NoReceipt, 10),
+    (Excuse::Forgotten, 3),
+    (Excuse::LostRelease, 101),
+    (Excuse::UnansweredRelease, 1_035),
+    (Excuse::UnansweredAcquire, 15),
+    (Excuse::NotReleased, 99),
 ];
 
 const MILLION: u64 = 1_000_000;
