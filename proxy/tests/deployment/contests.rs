@@ -435,18 +435,6 @@ fn a_process_that_repeats_a_short_wait_gets_half_of_the_average() {
     }
 }
 
-/// Such a process would stay at the front of the list for ever, if it kept its order until it has won.
-#[test]
-fn a_process_that_cancels_too_soon_to_win_does_not_hold_up_the_others() {
-    for patience in [5, 30] {
-        let habit = Habit::Cancels(patience);
-        let contest = Contest { processes: 4, far: 20_000, habit, ..PAIR };
-        let locks = contest.locks(&simulate(contest.play()));
-        let most = contest.length() / (contest.hold * 1_000);
-        assert!(locks.iter().sum::<u64>() >= most * 2 / 3, "{contest:?}: {locks:?}");
-    }
-}
-
 #[test]
 fn upgradable_readers_and_a_writer_all_get_turns() {
     for lock in [Lock::Upgradable, Lock::UpgradableAndPlain] {

@@ -190,3 +190,42 @@ fn a_first_waiter_that_is_not_polled_does_not_block_the_next_one() {
         assert!(asked.elapsed() < SECOND / 2, "{:?}", asked.elapsed());
     });
 }
+
+/// Such a process would stay at the front of the list for ever, if it kept its order until it has won.
+#[test]
+fn a_process_that_cancels_too_soon_to_win_does_not_hold_up_the_others() {
+    simulate(async {
+        let world = open(1, 21, 20_000).await;
+        let guard = world.client(1).lock("job", patient()).await.unwrap();
+        let far = world.client(0);
+        let _hasty = tokio::spawn(async move {
+            // In its first wait, it gets the first place and learns of its rivals. The others are shorter than a round trip.
+            for patience in std::iter::once(2 * SECOND).chain(std::iter::repeat(HOLD)) {
+                drop(tokio::time::timeout(patience, far.lock("job", patient())).await);
+            }
+        });
+        sleep(SECOND / 5).await;
+        let tasks = line_up(&world, &patient()).await;
+        sleep(3 * SECOND).await;
+        let released = Instant::now();
+        drop(guard);
+        assert!(join_all(tasks).await.iter().all(Result::is_ok));
+        assert!(released.elapsed() < SECOND / 2, "{:?}", released.elapsed());
+    });
+}
+
+#[test]
+fn a_plain_reader_does_not_use_up_the_place_of_an_upgradable_one_in_its_process() {
+    simulate(async {
+        let (world, options) = (open(1, 4, 200).await, patient().upgradable());
+        let guard = world.client(0).lock("job", options.clone()).await.unwrap();
+        let tasks = line_up(&world, &options).await;
+        // With an owner id, as over HTTP, it tries without waiting behind the others of its process.
+        let reader = patient().shared().owner("reader".try_into().unwrap());
+        let _reader = world.client(1).lock("job", reader).await.unwrap();
+        sleep(SECOND).await;
+        drop(guard);
+        let times: Vec<_> = join_all(tasks).await.into_iter().map(Result::unwrap).collect();
+        assert!(times.is_sorted(), "{times:?}");
+    });
+}
