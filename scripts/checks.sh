@@ -175,7 +175,7 @@ check_manual() {
 # Only the tests that depend most on the server's version.
 check_servers() {
     if have micromamba; then
-        COMPATIBILITY_TESTS="node::conformance_redis acquire::other_clients setups::node_acl sentinel::a_deletion" \
+        COMPATIBILITY_TESTS="node::conformance_redis acquire::other_clients members::append_only setups::node_acl sentinel::a_deletion" \
             testing/platforms/servers
     else
         skip micromamba

@@ -1,5 +1,6 @@
 //! Which servers are nodes, and whether their votes count.
 
+mod append_only;
 pub(crate) mod attacks_opening;
 pub(crate) mod attacks_redis;
 pub(crate) mod clock_guard;

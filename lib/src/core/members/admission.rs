@@ -245,6 +245,20 @@ pub(crate) fn admit_marked(
     }
 }
 
+/// The loss to record first, if a durable server has restarted, and this run may not have loaded its append-only file.
+///
+/// The `loss` of [`admit_marked`] alone would adopt the new run id. Recorded after this one, it only notes that the server
+/// is durable from now on. So a rewrite of the file decides about this restart, and not about the next one.
+pub(crate) fn untrusted_restart(
+    loss: &DataLoss,
+    state: &Marked,
+    may_have_skipped_its_file: bool,
+) -> Option<DataLoss> {
+    let is_new_run = state.marker().is_some_and(|marker| marker.run_id != *state.run.id);
+    (loss.durable && is_new_run && may_have_skipped_its_file)
+        .then(|| DataLoss { durable: false, ..loss.clone() })
+}
+
 /// Why a node of `cluster` can't be a node of this client. `None` if it can.
 pub(crate) fn mismatch(
     cluster: &ClusterInfo,

@@ -112,6 +112,8 @@ pub(crate) struct Latest {
 #[derive(Clone)]
 pub(crate) struct Facts {
     pub(crate) server: ServerFacts,
+    /// Whether this run [may have got its data elsewhere](Info::may_have_skipped_its_file) than from its append-only file.
+    pub(crate) may_have_skipped_its_file: bool,
     pub(crate) asked_at: Moment,
     /// The number of changes that the connection had seen by then.
     pub(crate) changes: u64,
@@ -221,6 +223,20 @@ impl<'a> Info<'a> {
                 && self.field("second_repl_offset").is_some_and(|offset| offset != "-1");
         let is_word = |id: &&str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
         is_promoted.then(|| self.field("master_replid").filter(is_word).unwrap_or("unknown"))
+    }
+
+    /// Whether this run of the server may have started without loading the append-only file that it writes now.
+    ///
+    /// A server that starts with `appendonly no` loads its snapshot, which may be old. If a script then turns
+    /// `appendonly` on, the settings look like those of a server that has lost nothing. But that change begins a rewrite
+    /// of the file. A routine rewrite looks the same. Fields that a server hides count as no rewrite.
+    pub(crate) fn may_have_skipped_its_file(&self) -> bool {
+        let differs = |name, expected| self.field(name).is_some_and(|value| value != expected);
+        // The script may run between this answer and those to `CONFIG GET`.
+        differs("aof_enabled", "1")
+            || differs("aof_last_rewrite_time_sec", "-1")
+            || differs("aof_rewrite_in_progress", "0")
+            || differs("aof_rewrite_scheduled", "0")
     }
 
     fn replicates(&self) -> bool {

@@ -15,7 +15,7 @@ use super::first::Findings;
 use super::marker::Found;
 use crate::clock::{Moment, WallTime};
 use crate::core::members::admission::{
-    ServerFacts, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,
+    ServerFacts, admit_marked, unfit, unfit_as_cache, unfit_by_eviction, untrusted_restart,
 };
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::{Marked, StoredMarker};
@@ -98,7 +98,13 @@ impl Checker {
         let has_returned =
             stored.as_ref().is_some_and(|it| self.context.succession.lock().has_returned(it, run));
         let mut found = match loss {
-            Some(loss) => self.guard(loss).await?,
+            Some(loss) => {
+                let skipped = facts.may_have_skipped_its_file;
+                if let Some(restart) = untrusted_restart(&loss, &found.marked, skipped) {
+                    self.guard(restart).await?;
+                }
+                self.guard(loss).await?
+            }
             None => self.renew_redirected(found).await?,
         };
         if has_returned && let Some(generation) = found.marked.generations().map(|it| it.own) {

@@ -18,12 +18,15 @@ use crate::node::redis::ops::commands;
 impl Connection {
     /// Reads the server's description of itself, by INFO and CONFIG GET. Only INFO must be permitted.
     pub(crate) async fn facts(&mut self) -> Result<ServerFacts, Fault> {
-        let mut commands = Pipeline::new();
-        let sections = Sections::All { asked_at: self.clock.now() };
-        sections.add_to(&mut commands);
+        Ok(self.read_facts().await?.server)
+    }
+
+    async fn read_facts(&mut self) -> Result<Facts, Fault> {
+        let (mut commands, asked_at) = (Pipeline::new(), self.clock.now());
+        Sections::All { asked_at }.add_to(&mut commands);
         ask_for_settings(&mut commands);
         let mut answers = self.send(&commands).await?.into_iter();
-        self.facts_in(answers.next().unwrap_or(Value::Nil), answers, sections)
+        self.facts_in(answers.next().unwrap_or(Value::Nil), answers, asked_at)
     }
 
     /// Reads the answers to `INFO` and to [`ask_for_settings`].
@@ -31,11 +34,11 @@ impl Connection {
         &self,
         info: Value,
         settings: impl Iterator<Item = Value>,
-        sections: Sections,
-    ) -> Result<ServerFacts, Fault> {
+        asked_at: Moment,
+    ) -> Result<Facts, Fault> {
         let info = text(info)?;
         let info = Info::new(&info);
-        self.known.note(&info, sections);
+        self.known.note(&info, Sections::All { asked_at });
         let value =
             |pair| from_redis_value::<HashMap<String, String>>(pair).ok()?.into_values().next();
         let settings: Option<Vec<_>> = settings.map(value).collect();
@@ -44,7 +47,12 @@ impl Connection {
         let has_loaded_all = info.number("unexpected_error_replies") == 0;
         let durable =
             settings.map(|settings| settings == ["yes", "always", "no"] && has_loaded_all);
-        Ok(ServerFacts { durable, ..info.facts() })
+        Ok(Facts {
+            server: ServerFacts { durable, ..info.facts() },
+            may_have_skipped_its_file: info.may_have_skipped_its_file(),
+            asked_at,
+            changes: self.latest().changes,
+        })
     }
 
     /// Like [`Connection::facts`], but an earlier answer will do if it was asked for after this moment, and no change
@@ -55,9 +63,8 @@ impl Connection {
         if let Some(facts) = last.as_ref().filter(is_recent) {
             return Ok(facts.clone());
         }
-        let asked_at = self.clock.now();
-        let server = self.clone().facts().await?;
-        Ok(last.insert(Facts { server, asked_at, changes: self.latest().changes }).clone())
+        let facts = self.clone().read_facts().await?;
+        Ok(last.insert(facts).clone())
     }
 
     /// The problem, if the server lacks a command that each lock needs. Versions don't show that, since other

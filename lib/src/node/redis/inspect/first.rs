@@ -33,9 +33,8 @@ impl Connection {
         let mut values = values.into_iter();
         let [tried, settings, marker] =
             [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());
-        let server = self.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), sections)?;
-        let findings = (lacking_in(tried, &server), self.found(marker, sections, times));
-        let facts = Facts { server, asked_at, changes: self.latest().changes };
+        let facts = self.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), asked_at)?;
+        let findings = (lacking_in(tried, &facts.server), self.found(marker, sections, times));
         *self.known.facts.lock().await = Some(facts.clone());
         Ok((facts, findings))
     }
