@@ -91,7 +91,8 @@ impl Clock for ManualClock {
 /// The time of one tokio runtime, which a test may pause and advance. Outside of that runtime, also after its end, time
 /// goes on from the last reading at the speed of the machine's clock.
 ///
-/// It stops while the machine is suspended. So it is only for nodes in memory, which use the same clock as their client.
+/// It stops while the machine is suspended. So it is only for nodes in memory, which use the same clock as their client,
+/// and for times that no lock depends on.
 #[derive(Debug)]
 pub(crate) struct RuntimeClock {
     runtime: Id,

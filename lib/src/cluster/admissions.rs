@@ -13,13 +13,18 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::clock::Clock;
 use crate::core::members::admission::{IS_REPLICA, mismatch};
+use crate::core::members::look_up_faults::is_slow_dns;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::moving::AWAITS_MOVE;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
 use crate::error::messages::FOR_LOCKS;
+use crate::node::redis::LONGEST_DNS_DELAY;
 use crate::node::{Admission, Node};
+
+/// A node whose first connection still waits for DNS is checked again after this time.
+const DNS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a check waits for a quorum. A new connection and its check take about a dozen round trips.
 pub(super) fn connect_time(node_timeout: Duration) -> Duration {
@@ -78,7 +83,7 @@ impl Admissions {
     }
 
     /// Checks all nodes. Once a quorum can be used, it waits for the others for as long as the quorum took, and
-    /// for the `extra` time.
+    /// for the `extra` time. Slow DNS prolongs the time `within` which it waits for a quorum.
     pub(super) async fn check(
         nodes: &[Arc<dyn Node>],
         clock: &dyn Clock,
@@ -87,9 +92,14 @@ impl Admissions {
     ) -> Self {
         let mut admissions = vec![None; nodes.len()];
         let mut seen = Self::of(nodes, &admissions);
-        let checks = nodes.iter().enumerate();
+        let check = async |index: usize, is_repeated: bool| {
+            if is_repeated {
+                tokio::time::sleep(DNS_INTERVAL).await;
+            }
+            (index, nodes[index].check().await)
+        };
         let mut checks: FuturesUnordered<_> =
-            checks.map(async |(index, node)| (index, node.check().await)).collect();
+            (0..nodes.len()).map(|index| check(index, false)).collect();
         let started = clock.now();
         let mut end = started + within;
         loop {
@@ -99,6 +109,12 @@ impl Admissions {
                 return seen;
             };
             let had_quorum = seen.cluster().is_some();
+            if matches!(&admission, Admission::Unreachable(fault) if is_slow_dns(fault)) {
+                checks.push(check(index, true));
+                if !had_quorum {
+                    end = (clock.now() + within).min(started + within + LONGEST_DNS_DELAY);
+                }
+            }
             admissions[index] = Some(admission);
             seen = Self::of(nodes, &admissions);
             if !had_quorum && seen.cluster().is_some() {

@@ -26,6 +26,7 @@ use crate::core::names::NodeId;
 use crate::core::time::{median, micros};
 use crate::core::vote::{Fault, Vote, majority};
 use crate::entropy::Entropy;
+use crate::node::redis::{LONGEST_DNS_DELAY, timeout_beside_dns};
 use crate::node::{Checked, Node, RecoveryClient};
 use crate::observer::{Event, Observer};
 
@@ -172,8 +173,10 @@ impl Maintenance {
     /// Whether the node's address leads to the server that gave this answer.
     pub(super) async fn look_up(&self, node: usize, marked: &Marked) -> bool {
         // A new connection takes several round trips.
-        let timeout = STEP_TIMEOUT.max(self.timeout * 4);
-        RecoveryClient { timeout, ..self.client_of(node, marked) }.look_up().await
+        let time = STEP_TIMEOUT.max(self.timeout * 4);
+        let client =
+            RecoveryClient { timeout: time + LONGEST_DNS_DELAY, ..self.client_of(node, marked) };
+        timeout_beside_dns(time, client.look_up()).await.unwrap_or(false)
     }
 
     pub(super) fn address(&self, node: usize) -> u32 {

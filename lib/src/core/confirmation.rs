@@ -50,7 +50,7 @@ pub(crate) struct Confirmation {
     pub(crate) replicates: bool,
     /// The start of the last look-up that has found the server.
     pub(crate) found_at: Moment,
-    /// Whether the latest look-up has failed.
+    /// Whether the latest look-up has failed, or has waited for DNS for so long that no request can wait for one.
     pub(crate) is_failing: bool,
     /// When all other nodes have last confirmed the server's generation.
     pub(crate) peers_agreed_at: Option<Moment>,

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crate::core::members::look_up_faults::is_slow_dns;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, Report, Vote, majority};
 
@@ -17,6 +18,7 @@ impl Fault {
     pub fn cause(&self) -> &'static str {
         match self.kind {
             FaultKind::Unreachable if self.is_of_tls() => "failed the TLS handshake",
+            FaultKind::Timeout if is_slow_dns(self) => "can't be reached in time",
             FaultKind::Refused => "refused the connection",
             FaultKind::Unreachable => "can't be reached",
             FaultKind::Timeout => "did not answer within the timeout",

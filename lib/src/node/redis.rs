@@ -35,6 +35,7 @@ pub(crate) use self::client_context::ClientContext;
 use self::codec::keys::Keys;
 use self::connect::connection::Connection;
 use self::connect::connector::{Connector, LookUp};
+pub(crate) use self::connect::dns_delay::{LONGEST_DNS_DELAY, timeout_beside_dns};
 pub(crate) use self::connect::link::{Connect, from_function};
 #[cfg(feature = "test-util")]
 pub(crate) use self::connect::listener::Listener;

@@ -3,12 +3,13 @@
 //! A node's server may change. So a connection is replaced after each error, and whenever the lock client has
 //! connected anew: a replaced primary may still answer.
 //!
-//! Invariant: each call to a node ends within a few seconds. While a node does not respond, one caller
-//! at a time tries to connect, and all others get an error at once. So calls to a node that hangs don't
-//! pile up.
+//! Invariant: once the first attempt to connect is over, each call to a node ends within a few seconds. While a node
+//! does not respond, one attempt at a time tries to connect, and all other calls get an error at once. So calls to a
+//! node that hangs don't pile up. An attempt that waits for DNS goes on without its caller, and serves the next call.
 
 mod replicas;
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use everlock::majority;
 use everlock::node::redis::DataNode;
 use redis::aio::MultiplexedConnection;
 use redis::{FromRedisValue, InfoDict, RedisResult};
-use tokio::sync::{Mutex, Notify, mpsc, watch};
+use tokio::sync::{Mutex, Notify, OnceCell, mpsc, watch};
 use tokio::time::timeout;
 
 use super::script::Call;
@@ -49,7 +50,9 @@ pub(crate) struct Store {
 pub(super) struct Node {
     data: DataNode,
     /// With the number of the lock client's sessions when it was opened.
-    connection: Mutex<Option<(u64, MultiplexedConnection)>>,
+    connection: Arc<Mutex<Option<(u64, MultiplexedConnection)>>>,
+    /// Whether the first attempt to connect has succeeded.
+    first_attempt: OnceCell<bool>,
     /// Whether the last call failed.
     is_down: AtomicBool,
     /// Notified when the node has got the deleted API keys again. It may lack other data, too.
@@ -62,7 +65,8 @@ impl Store {
         let open = |data| {
             Arc::new(Node {
                 data,
-                connection: Mutex::default(),
+                connection: Arc::default(),
+                first_attempt: OnceCell::new(),
                 is_down: AtomicBool::new(false),
                 was_incomplete: Notify::new(),
             })
@@ -178,8 +182,12 @@ impl Node {
             // Another caller tries to connect.
             return Err(Unavailable);
         }
-        let time = (3 * self.data.node_timeout()).clamp(CALL_TIME.0, CALL_TIME.1);
-        let called = timeout(time, async {
+        // A command makes only one call, so the first calls wait for slow DNS.
+        let connect = async || self.connect().await.is_ok();
+        if !self.first_attempt.initialized() && !self.first_attempt.get_or_init(connect).await {
+            return Err(self.fail());
+        }
+        let called = timeout(self.call_time(), async {
             let (connection, is_new) = self.connect().await?;
             match work(connection).await {
                 Err(_) if !is_new => self.disconnect(),
@@ -190,6 +198,10 @@ impl Node {
         let response = called.await.ok().and_then(Result::ok).ok_or_else(|| self.fail())?;
         self.is_down.store(false, Ordering::Relaxed);
         Ok(response)
+    }
+
+    fn call_time(&self) -> Duration {
+        (3 * self.data.node_timeout()).clamp(CALL_TIME.0, CALL_TIME.1)
     }
 
     fn fail(&self) -> Unavailable {
@@ -207,16 +219,21 @@ impl Node {
 
     /// The connection, and whether it was opened now.
     async fn connect(&self) -> RedisResult<(MultiplexedConnection, bool)> {
-        let mut connection = self.connection.lock().await;
+        let mut connection = Arc::clone(&self.connection).lock_owned().await;
         let sessions = self.data.sessions();
         if let Some((_, open)) = connection.as_ref().filter(|(then, _)| *then == sessions) {
             return Ok((open.clone(), false));
         }
-        let mut opened = self.data.connect().await?;
-        // A server that hangs still accepts connections.
-        redis::cmd("PING").exec_async(&mut opened).await?;
-        *connection = Some((sessions, opened.clone()));
-        Ok((opened, true))
+        let (data, time) = (self.data.clone(), self.call_time());
+        let attempt = tokio::spawn(DataNode::within(time, async move {
+            let mut opened = data.connect().await?;
+            // A server that hangs still accepts connections.
+            redis::cmd("PING").exec_async(&mut opened).await?;
+            *connection = Some((sessions, opened.clone()));
+            Ok((opened, true))
+        }));
+        let timed_out = || Err(io::Error::from(io::ErrorKind::TimedOut).into());
+        attempt.await.ok().flatten().unwrap_or_else(timed_out)
     }
 }
 

@@ -8,6 +8,7 @@
 //! - [`PostgresServer`]: a real Postgres server, as storage that checks fencing tokens.
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
+//! - [`TestDns`]: host names for these servers, which resolve as slowly as with a dead name server.
 //! - [`HaProxy`]: a real load balancer with the configuration of `deploy/`.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.
 //! - [`Terminal`]: a program in a pseudo-terminal, with keys, job control, size and hang-up.
@@ -30,6 +31,7 @@
 
 mod clock;
 mod dice;
+mod dns;
 mod fault_proxy;
 pub mod fuzz;
 mod haproxy;
@@ -44,6 +46,7 @@ mod redis;
 pub mod scenarios;
 pub mod schedules;
 mod seeds;
+mod shim;
 pub mod simulated;
 mod temp_dir;
 mod terminal;
@@ -54,6 +57,7 @@ pub mod workload;
 
 pub use clock::{ManualClock, TokioClock};
 pub use dice::Dice;
+pub use dns::TestDns;
 pub use fault_proxy::{Door, FaultProxy, Flow};
 pub use haproxy::HaProxy;
 pub use polar::{FakePolar, Fault as PolarFault, Licence as PolarLicence};

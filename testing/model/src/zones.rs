@@ -32,6 +32,8 @@ rules! {
     look_up_peers,
     /// The floor of a successor's tokens is the end of its wait, and not the end of the discovery time.
     floor_covers_wait,
+    /// A slow look-up counts from its start, and not from its end.
+    counts_from_start,
 }
 
 /// The configuration of the model.
@@ -41,6 +43,8 @@ pub struct Config {
     pub stale: u8,
     /// Whether that time begins again for an address that changes during the wait of another successor.
     pub stale_again: bool,
+    /// A look-up may end so many ticks after DNS has given it the address.
+    pub slow: u8,
     /// The longest lease, in ticks.
     pub lease: u8,
     /// The rules.
@@ -49,7 +53,7 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { stale: 0, stale_again: false, lease: WAIT, rules: Rules::default() }
+        Self { stale: 0, stale_again: false, slow: 0, lease: WAIT, rules: Rules::default() }
     }
 }
 
@@ -160,10 +164,11 @@ impl State {
         self.pairs_without(node).any(|[one, two]| self.agree(&[Server::Old(node), one, two]))
     }
 
-    /// Whether a look-up may find this server now.
-    fn may_find(&self, server: Server) -> bool {
+    /// Whether a look-up that ends now may have found this server, if it has taken up to `slow` ticks.
+    fn may_find(&self, server: Server, slow: u8) -> bool {
         let node = &self.nodes[server.node()];
-        matches!(server, Server::New(_)) || node.waits.is_none() || node.stale > 0
+        let was_named = node.stale > 0 || node.unseen < slow;
+        matches!(server, Server::New(_)) || node.waits.is_none() || was_named
     }
 
     fn tick(&mut self) {
@@ -188,6 +193,8 @@ impl Config {
     fn counts(self, state: &State, server: Server, lease: u8) -> bool {
         let Server::Old(node) = server else { return true };
         let Node { unseen, was_confirmed, .. } = state.nodes[node];
+        let unseen =
+            unseen.saturating_sub(if self.rules.counts_from_start { 0 } else { self.slow });
         let limit = DISCOVERY + if self.rules.half_of_wait { WAIT / 2 } else { WAIT };
         let is_in_time = unseen + lease <= limit || !self.rules.limited_time;
         let is_confirmed = was_confirmed || state.peers_confirm(node) || !self.rules.ask_peers;
@@ -233,7 +240,7 @@ impl Model for Config {
                 actions.extend(servers.map(|told| Action::Replace { node, told }));
             }
             for peers @ [one, two] in state.pairs_without(node).filter(|_| own.waits > Some(0)) {
-                let are_found = state.may_find(one) && state.may_find(two);
+                let are_found = state.may_find(one, self.slow) && state.may_find(two, self.slow);
                 if state.agree(&[Server::New(node), one, two])
                     && (are_found || !self.rules.look_up_peers)
                 {

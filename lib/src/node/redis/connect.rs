@@ -3,9 +3,11 @@
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod dialer;
+pub(crate) mod dns_delay;
 pub(crate) mod feed;
 mod handshake;
 pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod login;
+mod resolver;

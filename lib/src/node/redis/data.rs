@@ -9,6 +9,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 
 use super::codec::keys::Keys;
+use super::connect::dns_delay::timeout_beside_dns;
 use super::connect::link::Connect;
 use super::locate::sentinel::Sentinels;
 use crate::core::members::marker::Marker;
@@ -89,6 +90,11 @@ impl DataNode {
     /// The key on the server. All keys of a node are in one hash slot.
     pub fn key(&self, name: &str) -> String {
         self.keys.of(name).into_owned()
+    }
+
+    /// Gives `work` this much time, apart from the time that [`connect`](Self::connect) waits for DNS.
+    pub async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
+        timeout_beside_dns(time, work).await.ok()
     }
 
     /// Opens a connection to the node's present server, without a timeout. After an error, the node may have

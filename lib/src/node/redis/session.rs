@@ -25,7 +25,7 @@ use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use redis::Pipeline;
 
-use self::discovery::Discovery;
+use self::discovery::{Discovery, Dns, Progress};
 use self::idle::{Activity, Unwritten, asks_for_vote};
 use self::late::LateReply;
 use self::overlap::{Overlap, after_woken_tasks};
@@ -120,12 +120,17 @@ impl<'a> Session<'a> {
     pub(super) fn new(
         task: &'a mut NodeTask,
         connection: Connection,
-        started: Moment,
+        (started, dns): (Moment, Dns),
         first: Option<FirstAnswers>,
     ) -> Self {
         let (look_up, run_id) = (task.connector.look_up(), connection.run_id.clone());
-        let discovery =
-            Discovery::new(look_up, task.hints.clone(), task.waking.clone(), run_id, started);
+        let discovery = Discovery::new(
+            look_up,
+            task.hints.clone(),
+            task.waking.clone(),
+            run_id,
+            (started, dns),
+        );
         Self {
             overlap: Overlap::new(task.context.nodes()),
             task,
@@ -212,14 +217,7 @@ impl<'a> Session<'a> {
                     self.await_next_commands(commands).await;
                 }
                 check = &mut self.check => self.checked(check?),
-                run_id = &mut self.discovery.running => {
-                    self.note_running(self.now());
-                    let was_failing = self.discovery.warning().is_some();
-                    self.task.record_connect(run_id.as_ref().err());
-                    self.discovery.ended(run_id, self.now())?;
-                    self.looked_up(was_failing);
-                    self.pass_late_replies();
-                }
+                progress = &mut self.discovery.running => self.looked_up(progress)?,
                 () = &mut asked => {
                     asked.set(waking.asked.notified());
                     self.wake();
@@ -339,12 +337,23 @@ impl<'a> Session<'a> {
     }
 
     /// After a look-up that failed, the other nodes may confirm the server. The next check reports a change.
-    fn looked_up(&mut self, was_failing: bool) {
+    fn looked_up(&mut self, progress: Progress) -> Result<(), Fault> {
+        self.note_running(self.now());
+        let was_failing = self.discovery.warning().is_some();
+        match progress {
+            Progress::Slow(rest) => self.discovery.run_on(rest),
+            Progress::Ended(run_id, dns) => {
+                self.task.record_connect(run_id.as_ref().err());
+                self.discovery.ended(run_id, dns, self.now())?;
+            }
+        }
         let has_failed = self.discovery.warning().is_some();
         self.needs_check |= has_failed != was_failing;
         if has_failed {
             self.task.context.environment.maintenance_due.notify_one();
         }
+        self.pass_late_replies();
+        Ok(())
     }
 
     /// Whether the marker is gone since the last check.

@@ -12,6 +12,7 @@ mod runbooks;
 mod self_signed;
 mod sentinel;
 mod shipped;
+mod slow_dns;
 mod statistics;
 mod status;
 mod tls;

@@ -8,7 +8,6 @@ mod replication;
 mod resp;
 mod sentinels;
 mod server;
-mod shim;
 
 pub use builder::RedisBuilder;
 pub use cluster::RedisCluster;

@@ -33,6 +33,14 @@ fn the_whole_wait_is_too_long_if_dns_is_stale_and_then_fails() {
 }
 
 #[test]
+fn a_slow_look_up_is_safe_if_it_counts_from_its_start() {
+    let slow = |config| Config { slow: 1, ..config };
+    explore(slow(Config::default()), None).assert_properties();
+    explore(slow(stale_dns()), None).assert_properties();
+    breaks(without(slow(Config::default()), |it| &mut it.counts_from_start), ONE_HOLDER);
+}
+
+#[test]
 fn a_rebuild_from_replaced_servers_misses_a_lock() {
     breaks(without(Config::default(), |it| &mut it.look_up_peers), ONE_HOLDER);
 }

@@ -10,8 +10,9 @@ use futures_util::future::BoxFuture;
 use redis::Pipeline;
 
 use super::connection::{Connection, FirstAnswers, FirstQuestions};
+use super::dns_delay::timeout_beside_dns;
 use super::link::Connect;
-use crate::core::vote::{Fault, FaultKind};
+use crate::core::vote::Fault;
 use crate::node::redis::codec::values;
 
 /// The shortest time for a connection, its TLS handshake and the first commands.
@@ -100,8 +101,12 @@ impl Connector {
             let has_scripts = !present.is_empty() && !present.contains(&redis::Value::Int(0));
             Ok((connection, further.filter(|_| has_scripts)))
         };
-        let timeout = |_| Err(too_slow());
-        tokio::time::timeout(self.connect_timeout, connected).await.unwrap_or_else(timeout)
+        timeout_beside_dns(self.connect_timeout, connected).await?
+    }
+
+    /// The time for an attempt, apart from its waits for DNS.
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.connect_timeout
     }
 
     pub(crate) fn look_up(&self) -> LookUp {
@@ -130,15 +135,16 @@ impl LookUp {
     /// A new connection that is not meant for locks.
     pub(crate) async fn open(&self) -> Result<Connection, Fault> {
         let opened = Connection::open(Arc::clone(&self.connect), self.timeout);
-        tokio::time::timeout(self.timeout, opened).await.unwrap_or_else(|_| Err(too_slow()))
+        timeout_beside_dns(self.timeout, opened).await?
+    }
+
+    /// The time for a look-up, apart from its waits for DNS.
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.timeout
     }
 }
 
-/// The time for a connection, including the look-up of its address.
+/// The time for a connection. An attempt that still waits for DNS then counts as failing, but it runs on.
 pub(crate) fn connect_timeout(node_timeout: Duration) -> Duration {
     SHORTEST_CONNECT_TIMEOUT.max(node_timeout * 4)
-}
-
-fn too_slow() -> Fault {
-    Fault::unsent(FaultKind::Timeout, "no connection in time")
 }

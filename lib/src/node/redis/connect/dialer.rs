@@ -22,6 +22,7 @@ use super::handshake::Handshakes;
 use super::link::Link;
 use super::listener::Listener;
 use super::login::{Login, auth};
+use super::resolver::Resolver;
 use crate::config::{Credentials, NodeTls, crypto_provider};
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors;
@@ -43,6 +44,7 @@ pub(crate) struct Dialer {
     /// Whether RESP2 was asked for, or a server has refused RESP3.
     is_resp2: Arc<AtomicBool>,
     is_cluster: bool,
+    resolver: Resolver,
 }
 
 impl Dialer {
@@ -67,6 +69,7 @@ impl Dialer {
             db: access.db,
             is_resp2: Arc::new(AtomicBool::new(access.is_resp2)),
             is_cluster: false,
+            resolver: Resolver::new(),
         })
     }
 
@@ -183,6 +186,7 @@ impl Dialer {
         };
         let info = address.into_connection_info()?.set_redis_settings(settings);
         let client = Client::open(info.set_tcp_settings(TcpSettings::default().set_nodelay(true)))?;
+        let config = config.set_dns_resolver(self.resolver.clone());
         client.get_multiplexed_async_connection_with_config(&config).await
     }
 
@@ -197,12 +201,8 @@ impl Dialer {
             Address::Unix(_) => return Err(io::ErrorKind::Unsupported.into()),
         };
         // All at once, since some addresses of a name may not answer.
-        let found = tokio::net::lookup_host((host, port)).await?;
-        let attempts: Vec<_> = found.map(|address| TcpStream::connect(address).boxed()).collect();
-        if attempts.is_empty() {
-            return Err(io::Error::other("the host has no address"));
-        }
-        let (socket, _) = select_ok(attempts).await?;
+        let found = self.resolver.addresses(host, port).await?.into_iter();
+        let (socket, _) = select_ok(found.map(|it| TcpStream::connect(it).boxed())).await?;
         socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
         Ok(Box::new(Box::pin(tls.connect(host, socket)).await?))

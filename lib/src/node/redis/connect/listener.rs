@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use redis::{Msg, PushInfo, PushKind};
 use tokio::sync::mpsc;
 
+use super::dns_delay::timeout_beside_dns;
 use super::feed::{Feed, Heard};
 use crate::core::names::Resource;
 use crate::node::subscribers::{OnRelease, Subscribers};
@@ -186,7 +187,7 @@ impl Task {
             while self.routes.is_empty() {
                 self.changed.recv().await?;
             }
-            let feed = tokio::time::timeout(CONNECT_TIMEOUT, open()).await;
+            let feed = timeout_beside_dns(CONNECT_TIMEOUT, open()).await;
             while self.changed.try_recv().is_ok() {}
             if let Ok(Some(feed)) = feed {
                 self.serve(feed).await?;

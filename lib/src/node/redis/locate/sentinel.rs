@@ -24,6 +24,7 @@ use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
 use crate::node::redis::connect::dialer::Dialer;
+use crate::node::redis::connect::dns_delay::{DnsDelay, timeout_beside_dns};
 use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
 use crate::node::redis::url::{Access, Address};
@@ -83,6 +84,11 @@ impl Sentinels {
 
     /// Asks all Sentinels at once.
     pub(crate) async fn primary(&self) -> Result<Address, Fault> {
+        // A Sentinel whose name is still being resolved after the answer must not give the primary more time.
+        DnsDelay::default().measure(self.ask_all()).await
+    }
+
+    async fn ask_all(&self) -> Result<Address, Fault> {
         let mut answers = FuturesUnordered::new();
         for sentinel in &self.all {
             let (sentinel, name) = (Arc::clone(sentinel), self.name.clone());
@@ -230,7 +236,7 @@ impl Sentinel {
     async fn watch(&self, name: &str, moves: &Moves) {
         let (mut back_off, mut is_first) = (SHORTEST_BACK_OFF, true);
         loop {
-            let feed = timeout(SUBSCRIBE_TIMEOUT, self.dialer.feed(&self.address)).await;
+            let feed = timeout_beside_dns(SUBSCRIBE_TIMEOUT, self.dialer.feed(&self.address)).await;
             if let Ok(Some(mut feed)) = feed {
                 let mut subscribe = redis::cmd("SUBSCRIBE");
                 subscribe.arg(&EVENTS);

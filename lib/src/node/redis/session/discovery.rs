@@ -15,6 +15,9 @@
 //! With several nodes, S2 may be rebuilt instead of waiting. Its generation is first announced on the other nodes, whose
 //! replies then keep the votes of S1 from counting.
 //!
+//! A look-up that waits for slow DNS counts as failing after the time for a connection, so that no request waits longer.
+//! But it runs on. If it finds the server after 5 s, a discovery time of 15 s has 10 s left.
+//!
 //! Invariant: that rule is checked both when a command that can grant a lock is sent, and when its reply arrives.
 
 use std::sync::Arc;
@@ -28,11 +31,12 @@ use super::idle::IDLE_INTERVAL;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
 use crate::core::confirmation::{Confirmation, Terms};
-use crate::core::members::look_up_faults;
+use crate::core::members::look_up_faults::{self, is_slow_dns, slow_dns};
 use crate::core::members::settings::SHORT_DISCOVERY;
 use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::redis::connect::connector::LookUp;
+use crate::node::redis::connect::dns_delay::DnsDelay;
 use crate::node::redis::locate::moves::Signals;
 
 /// A look-up that failed is repeated after this time.
@@ -43,6 +47,10 @@ const LONG_WAIT: Duration = Duration::from_secs(20);
 const FEW_USES: u32 = 20;
 /// Its look-up ends this long before the discovery time does, if it is as fast as the fastest one.
 const MARGIN: Duration = TIME_FOR_REPLY.saturating_add(Duration::from_millis(30));
+/// The system's resolver waits this long for a dead name server before it asks the next one.
+const DEAD_NAME_SERVER: Duration = Duration::from_secs(5);
+/// The time for the rest of such a look-up, and for the tick that begins it.
+const AFTER_DNS: Duration = Duration::from_secs(1);
 /// The least time between two look-ups that signals cause.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a look-up after a signal is tried. The new server may not take connections yet.
@@ -68,6 +76,44 @@ fn moved() -> Fault {
     Fault::maybe_executed(FaultKind::Disconnected, "its address leads to another server now")
 }
 
+/// How an attempt to connect has found the server's IP address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Dns {
+    #[default]
+    NotUsed,
+    InTime,
+    Slow,
+}
+
+impl Dns {
+    pub(crate) fn of(delay: &DnsDelay) -> Self {
+        if delay.has_run() { Self::InTime } else { Self::NotUsed }
+    }
+}
+
+/// What a look-up reports.
+pub(crate) enum Progress {
+    /// It has waited for DNS for too long. This is the rest of it.
+    Slow(BoxFuture<'static, Self>),
+    Ended(Result<Arc<str>, Fault>, Dns),
+}
+
+fn run(look_up: &LookUp) -> BoxFuture<'static, Progress> {
+    let (delay, found, time) = (DnsDelay::default(), look_up.run_id(), look_up.timeout());
+    let measured = delay.clone();
+    let mut found = async move { measured.measure(found).await }.boxed();
+    let first_part = async move {
+        tokio::select! {
+            biased;
+            found = &mut found => Progress::Ended(found, Dns::of(&delay)),
+            () = delay.until_slow(time) => {
+                Progress::Slow(found.map(|found| Progress::Ended(found, Dns::Slow)).boxed())
+            }
+        }
+    };
+    first_part.boxed()
+}
+
 /// The look-ups for one connection.
 pub(crate) struct Discovery {
     look_up: LookUp,
@@ -80,9 +126,11 @@ pub(crate) struct Discovery {
     uses: u32,
     /// The shortest time that a look-up has taken.
     fastest: Duration,
-    /// Why the last look-up failed.
+    /// Why the last look-up failed, or that it was slow.
     failure: Option<Fault>,
-    pub(crate) running: Fuse<BoxFuture<'static, Result<Arc<str>, Fault>>>,
+    /// Whether a look-up has needed DNS.
+    has_name: bool,
+    pub(crate) running: Fuse<BoxFuture<'static, Progress>>,
 }
 
 impl Discovery {
@@ -92,18 +140,23 @@ impl Discovery {
         hints: Arc<Mutex<Hints>>,
         waking: Arc<Waking>,
         run_id: Arc<str>,
-        started: Moment,
+        (started, dns): (Moment, Dns),
     ) -> Self {
+        let failure = (dns == Dns::Slow).then(slow_dns);
         Self {
             look_up,
             hints,
             run_id,
-            confirmation: Confirmation::new(started),
+            confirmation: Confirmation {
+                is_failing: failure.is_some(),
+                ..Confirmation::new(started)
+            },
             waking,
             started,
             uses: 0,
             fastest: SHORT_DISCOVERY,
-            failure: None,
+            failure,
+            has_name: dns != Dns::NotUsed,
             running: Fuse::terminated(),
         }
     }
@@ -111,7 +164,7 @@ impl Discovery {
     fn begin(&mut self, now: Moment) {
         if self.running.is_terminated() {
             (self.started, self.uses) = (now, 0);
-            self.running = self.look_up.run_id().fuse();
+            self.running = run(&self.look_up).fuse();
         }
     }
 
@@ -124,13 +177,16 @@ impl Discovery {
         back_off: Duration,
     ) -> Option<Duration> {
         let Terms { discovery_time, recovery_wait, has_format_4, .. } = self.confirmation.terms;
-        let interval = if self.failure.is_some() {
+        let interval = if self.failure.as_ref().is_some_and(is_slow_dns) {
+            // An idle client stays confirmed, too, since its next request could not wait for a look-up.
+            RETRY_AFTER.max(discovery_time / 3)
+        } else if self.failure.is_some() {
             RETRY_AFTER + back_off
         } else if is_idle {
             // An idle client needs a confirmation only before its next vote.
             IDLE_INTERVAL
         } else if !has_format_4 {
-            discovery_time * 2 / 3
+            self.interval_with_spare_time()
         } else if self.uses == 0 {
             // A holder that only renews now and then would need too many look-ups to stay confirmed.
             (recovery_wait / 20).clamp(discovery_time * 2, IDLE_INTERVAL)
@@ -146,6 +202,14 @@ impl Discovery {
         (self.is_seldom_used() && !left.is_zero()).then_some(left)
     }
 
+    /// If the discovery time is long enough, even the first look-up after the death of a name server ends within it.
+    fn interval_with_spare_time(&self) -> Duration {
+        let discovery_time = self.confirmation.terms.discovery_time;
+        let early = discovery_time.saturating_sub(DEAD_NAME_SERVER + AFTER_DNS);
+        let usual = discovery_time * 2 / 3;
+        if self.has_name && early >= DEAD_NAME_SERVER { usual.min(early) } else { usual }
+    }
+
     /// Whether this is a single node whose recovery wait is so long that it [covers](Self::covers) most renewals.
     pub(crate) fn has_long_wait(&self) -> bool {
         self.has_format_4() && self.confirmation.terms.recovery_wait >= LONG_WAIT
@@ -156,14 +220,25 @@ impl Discovery {
         (1..=FEW_USES).contains(&self.uses) && self.has_long_wait()
     }
 
+    /// Lets a look-up count as failing while the `rest` of it runs.
+    pub(crate) fn run_on(&mut self, rest: BoxFuture<'static, Progress>) {
+        self.running = rest.fuse();
+        self.failure.get_or_insert_with(slow_dns);
+        self.confirmation.is_failing = true;
+        self.waking.publish(Some(self.confirmation));
+    }
+
     /// Handles the result of a look-up. An error means that the connection must end.
     pub(crate) fn ended(
         &mut self,
         run_id: Result<Arc<str>, Fault>,
+        dns: Dns,
         now: Moment,
     ) -> Result<(), Fault> {
-        self.failure = run_id.as_ref().err().cloned();
-        self.confirmation.is_failing = run_id.is_err();
+        // After a slow look-up, the next one will be slow, too. So requests don't wait for it.
+        self.failure = run_id.as_ref().err().cloned().or_else(|| (dns == Dns::Slow).then(slow_dns));
+        self.confirmation.is_failing = self.failure.is_some();
+        self.has_name |= dns != Dns::NotUsed;
         if let Ok(run_id) = run_id {
             if run_id != self.run_id {
                 return Err(moved());
@@ -289,7 +364,7 @@ mod tests {
                 Arc::default(),
                 Arc::default(),
                 "S1".into(),
-                at(0),
+                (at(0), Dns::NotUsed),
             );
             let (discovery_time, recovery_wait) = (SHORT_DISCOVERY, Duration::from_secs(wait));
             it.follow(
@@ -297,7 +372,7 @@ mod tests {
                 false,
             );
             it.uses = uses;
-            it.ended(Ok("S1".into()), at(took)).unwrap();
+            it.ended(Ok("S1".into()), Dns::NotUsed, at(took)).unwrap();
             let begins = (took..20_000).find(|millis| {
                 it.tick(at(*millis), false, Duration::ZERO);
                 !it.running.is_terminated()

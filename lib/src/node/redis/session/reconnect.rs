@@ -2,20 +2,24 @@
 //!
 //! It connects, serves the connection until it breaks, and connects again, until the node is dropped. Before
 //! the first connection, commands wait, and also after the server has closed an idle one. After a failure they fail
-//! at once, since a quorum must not wait for a node that is known to be down.
+//! at once, since a quorum must not wait for a node that is known to be down. An attempt that waits for slow
+//! DNS counts as such a failure, too, but it runs on.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::discovery::until_moved;
-use super::task::NodeTask;
+use super::discovery::{Dns, until_moved};
+use super::status::StatusWriter;
+use super::task::{NodeTask, QueuedOp};
 use super::{End, Session};
 use crate::clock::Moment;
+use crate::core::members::look_up_faults::slow_dns;
 use crate::core::vote::Fault;
 use crate::node::Admission;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
+use crate::node::redis::connect::dns_delay::DnsDelay;
 use crate::node::redis::connect::login::Renewal;
 use crate::node::redis::inspect::first;
 use crate::node::redis::locate::moves::Signals;
@@ -34,15 +38,13 @@ impl NodeTask {
     /// Runs until the node is dropped. If the future is dropped, it can be run again.
     pub(crate) async fn run(&mut self) {
         self.status.change(|status| status.connection = None);
-        let mut last_fault = None;
+        let (mut last_fault, mut dns) = (None, Dns::NotUsed);
         let (mut back_off, mut signals) = (Duration::ZERO, self.moves.watch());
         loop {
             // The process may be paused after it has looked up the address.
             let started = self.context.environment.clock.now();
-            let Some(connected) = self.connect(back_off, last_fault.as_ref(), &mut signals).await
-            else {
-                return;
-            };
+            let connected = self.connect(back_off, last_fault.take(), &mut dns, &mut signals);
+            let Some(connected) = connected.await else { return };
             self.record_connect(connected.as_ref().err());
             let ended = match connected {
                 Ok((connection, first)) => {
@@ -50,7 +52,8 @@ impl NodeTask {
                     let connection = connection.for_client(&self.context.environment);
                     let connected = Some(Ok(connection.clone()));
                     self.status.change(|status| status.connection = connected);
-                    let ended = self.serve((connection, first), started, &mut signals).await;
+                    let began = (started, std::mem::take(&mut dns));
+                    let ended = self.serve((connection, first), began, &mut signals).await;
                     // Otherwise the first check has failed, and will probably fail again.
                     if !matches!(self.status.read().admission, Some(Admission::Unreachable(_))) {
                         back_off = Duration::ZERO;
@@ -65,20 +68,13 @@ impl NodeTask {
                     // Only the next attempt to connect shows whether the server is down.
                     self.context.disconnected(self.index);
                     self.status.change(|status| status.connection = None);
-                    last_fault = None;
                     continue;
                 }
                 Err(fault) => fault,
             };
             self.context.disconnected(self.index);
             self.context.environment.event(&Event::NodeDown { node: &self.id, fault: &fault });
-            self.status.change(|status| {
-                status.connection = Some(Err(fault.clone()));
-                status.admission = Some(Admission::Unreachable(fault.clone()));
-            });
-            for request in self.waiting.drain(..) {
-                request.sender.fail(fault.clone());
-            }
+            fail(&self.status, &mut self.waiting, &fault);
             last_fault = Some(fault);
             back_off = (back_off * 2).clamp(SHORTEST_BACK_OFF, self.longest_back_off);
         }
@@ -88,12 +84,12 @@ impl NodeTask {
     async fn serve(
         &mut self,
         (connection, first): Opened,
-        started: Moment,
+        began: (Moment, Dns),
         signals: &mut Signals,
     ) -> Result<End, Fault> {
         let moved = until_moved(self.connector.look_up(), Arc::clone(&connection.run_id), signals);
         let renewal = connection.renewal.clone().map(Renewal::run);
-        let session = Session::new(self, connection, started, first).run();
+        let session = Session::new(self, connection, began, first).run();
         tokio::select! {
             biased;
             ended = along_with(session, renewal) => ended,
@@ -102,16 +98,18 @@ impl NodeTask {
     }
 
     /// Connects after a back-off, or at once after a signal. After a failure, it answers requests meanwhile. `None` once
-    /// the node was dropped.
+    /// the node was dropped. `dns` describes the last attempt, and then this one.
     async fn connect(
         &mut self,
         back_off: Duration,
-        last_fault: Option<&Fault>,
+        mut last_fault: Option<Fault>,
+        dns: &mut Dns,
         signals: &mut Signals,
     ) -> Option<Result<Opened, Fault>> {
         let (tls_back_off, is_urgent) = (self.back_off.time(), Notify::new());
+        let (delay, time) = (DnsDelay::default(), self.connector.timeout());
+        let questions = last_fault.is_none().then(|| first::questions(&self.keys));
         let connecting = async {
-            let questions = last_fault.is_none().then(|| first::questions(&self.keys));
             let questions = questions.as_ref().map(|it| (it, &*self.context.environment.clock));
             let attempt = async {
                 tokio::time::sleep(back_off).await;
@@ -128,15 +126,29 @@ impl NodeTask {
             };
             connected.map(|(connection, first)| (connection.with_keys(&self.keys), first))
         };
-        tokio::pin!(connecting);
+        let (connecting, slow) = (delay.measure(connecting), delay.until_slow(time));
+        tokio::pin!(connecting, slow);
+        let was_slow = std::mem::take(dns) == Dns::Slow;
         loop {
             tokio::select! {
                 biased;
-                connected = &mut connecting => return Some(connected),
+                connected = &mut connecting => {
+                    *dns = Dns::of(&delay).max(*dns);
+                    return Some(connected);
+                }
+                () = &mut slow, if *dns != Dns::Slow => {
+                    *dns = Dns::Slow;
+                    // Otherwise, the last attempt's own result says more, such as that the server is down.
+                    if !was_slow {
+                        let (node, fault) = (&self.id, &*last_fault.insert(slow_dns()));
+                        self.context.environment.event(&Event::NodeDown { node, fault });
+                        fail(&self.status, &mut self.waiting, fault);
+                    }
+                }
                 // The next session subscribes to all locks.
                 Some(_) = self.changed.recv() => {}
                 request = self.requests.recv(), if last_fault.is_some() => {
-                    let (request, fault) = (request?, last_fault?.clone());
+                    let (request, fault) = (request?, last_fault.clone()?);
                     self.back_off.note_refused(&request.op, request.sender.is_awaited());
                     if self.back_off.time().is_zero() {
                         is_urgent.notify_one();
@@ -145,6 +157,17 @@ impl NodeTask {
                 }
             }
         }
+    }
+}
+
+/// Records that the node has no connection, and answers the requests that wait for one.
+fn fail(status: &StatusWriter, waiting: &mut Vec<QueuedOp>, fault: &Fault) {
+    status.change(|status| {
+        status.connection = Some(Err(fault.clone()));
+        status.admission = Some(Admission::Unreachable(fault.clone()));
+    });
+    for request in waiting.drain(..) {
+        request.sender.fail(fault.clone());
     }
 }
 

@@ -11,6 +11,7 @@ use super::hints::Hints;
 use super::status::StatusWriter;
 use super::waking::Waking;
 use crate::clock::Moment;
+use crate::core::members::look_up_faults::is_slow_dns;
 use crate::core::names::{NodeId, Resource};
 use crate::core::op::Op;
 use crate::core::vote::Fault;
@@ -59,6 +60,8 @@ pub(crate) struct NodeTask {
 impl NodeTask {
     /// Records the result of a new connection, which may be a look-up.
     pub(super) fn record_connect(&mut self, fault: Option<&Fault>) {
-        self.back_off.record(fault.map(|it| it.kind), || roll(&*self.context.environment.entropy));
+        // Slow DNS says nothing about the server's load.
+        let kind = fault.filter(|it| !is_slow_dns(it)).map(|it| it.kind);
+        self.back_off.record(kind, || roll(&*self.context.environment.entropy));
     }
 }

@@ -7,16 +7,19 @@ use tokio::sync::Mutex;
 
 use crate::clock::{Clock, Moment};
 use crate::core::vote::Fault;
+use crate::node::redis::connect::dns_delay::{DnsDelay, DnsWait, POLL_INTERVAL};
 
 /// The last result of a request, and when that request began.
 pub(super) struct Recent<T> {
     clock: Arc<dyn Clock>,
     last: Mutex<Option<(Moment, Result<T, Fault>)>>,
+    /// That of the request which is running.
+    dns: DnsDelay,
 }
 
 impl<T: Clone> Recent<T> {
     pub(super) fn new(clock: &Arc<dyn Clock>) -> Self {
-        Self { clock: Arc::clone(clock), last: Mutex::default() }
+        Self { clock: Arc::clone(clock), last: Mutex::default(), dns: DnsDelay::default() }
     }
 
     /// The result of a request that began at most `age` before this call. It makes the `request` if there is none.
@@ -27,12 +30,19 @@ impl<T: Clone> Recent<T> {
         request: impl Future<Output = Result<T, Fault>>,
     ) -> Result<T, Fault> {
         let called = self.clock.now();
-        let mut last = self.last.lock().await;
+        let mut turn = std::pin::pin!(self.last.lock());
+        let mut last = loop {
+            // While another caller's request waits for DNS, so does this caller.
+            let _wait = self.dns.is_running().then(DnsWait::begin);
+            if let Ok(last) = tokio::time::timeout(POLL_INTERVAL, &mut turn).await {
+                break last;
+            }
+        };
         if let Some((_, result)) = last.as_ref().filter(|(began, _)| called < *began + age) {
             return result.clone();
         }
         let began = self.clock.now();
-        let result = request.await;
+        let result = self.dns.measure(request).await;
         *last = Some((began, result.clone()));
         result
     }

@@ -1,4 +1,4 @@
-//! C libraries that are preloaded into `redis-server` to change its clock and to record its syncs.
+//! C libraries that are preloaded into a process, to change its clock, to record its syncs or to delay its DNS.
 //!
 //! They are compiled with `cc` on first use and stored next to the test program.
 
@@ -12,17 +12,20 @@ use std::{env, fs};
 
 /// One preloaded library.
 #[derive(Debug)]
-pub(super) struct Shim {
+pub(crate) struct Shim {
     name: &'static str,
     source: &'static str,
     built: OnceLock<PathBuf>,
 }
 
 /// Changes the wall clock by the offset in the file `TESTKIT_CLOCK`.
-pub(super) static CLOCK: Shim = Shim::new("clock", include_str!("clock.c"));
+pub(crate) static CLOCK: Shim = Shim::new("clock", include_str!("clock.c"));
 
 /// Records in the directory `TESTKIT_SYNCED` how much of the append-only file is synced.
-pub(super) static DISK: Shim = Shim::new("disk", include_str!("disk.c"));
+pub(crate) static DISK: Shim = Shim::new("disk", include_str!("disk.c"));
+
+/// Resolves the names in `.test`, after the delay in the file `TESTKIT_DNS`.
+pub(crate) static DNS: Shim = Shim::new("dns", include_str!("dns.c"));
 
 impl Shim {
     const fn new(name: &'static str, source: &'static str) -> Self {
@@ -30,7 +33,7 @@ impl Shim {
     }
 
     /// The path of the library. Compiles it if necessary.
-    pub(super) fn library(&self) -> &Path {
+    pub(crate) fn library(&self) -> &Path {
         self.built.get_or_init(|| self.build())
     }
 

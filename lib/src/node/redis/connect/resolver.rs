@@ -1,0 +1,175 @@
+//! Finds the IP addresses of host names with the system's resolver, which blocks a thread for each call.
+//!
+//! A call can't be cancelled, and takes 5 s if one packet is lost. So a name that usually resolves quickly is asked for
+//! again while the first call still runs.
+//!
+//! Invariants: each answer comes from a call that began after it was asked for, so nothing is cached. Only a few calls
+//! for one name run at once.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use redis::RedisFuture;
+use redis::io::AsyncDNSResolver;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::dns_delay::{DnsWait, Stopwatch};
+
+/// The most calls that run at once for one name.
+const MOST_CALLS: usize = 6;
+/// Repetitions leave room for so many first calls.
+const RESERVED_CALLS: usize = 2;
+/// Beyond this number, names without a call are forgotten. The servers of a Redis Cluster may get new ones for ever.
+const MANY_NAMES: usize = 256;
+/// A call is repeated after this time, which is within the shortest time for a connection. Further repetitions follow
+/// at twice this interval.
+const REPEAT_AFTER: Duration = Duration::from_millis(900);
+
+type Call = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
+
+/// Clones share their limits.
+#[derive(Clone)]
+pub(super) struct Resolver {
+    call: Call,
+    names: Arc<Mutex<HashMap<String, Arc<Name>>>>,
+}
+
+struct Name {
+    calls: Arc<Semaphore>,
+    /// Whether the last answer came from a slow call. A repetition would then be no faster.
+    is_slow: AtomicBool,
+}
+
+impl Resolver {
+    pub(super) fn new() -> Self {
+        let call: Call = |host, port| Ok((host, port).to_socket_addrs()?.collect());
+        Self { call, names: Arc::default() }
+    }
+
+    /// The addresses of a host, which may be an IP address itself. There is at least one.
+    pub(super) async fn addresses(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(address) = host.parse::<IpAddr>() {
+            return Ok(vec![(address, port).into()]);
+        }
+        let (name, _wait) = (self.name(host), DnsWait::begin());
+        let permit = Arc::clone(&name.calls).acquire_owned().await.map_err(io::Error::other)?;
+        let mut calls = FuturesUnordered::new();
+        calls.push(self.call(host, port, permit));
+        let mut patience = REPEAT_AFTER;
+        loop {
+            if let Ok(Some(answer)) = timeout(patience, calls.next()).await {
+                let (addresses, took) = answer?;
+                name.is_slow.store(took > REPEAT_AFTER, Ordering::Relaxed);
+                return Ok(addresses);
+            }
+            patience = 2 * REPEAT_AFTER;
+            if !name.is_slow.load(Ordering::Relaxed)
+                && name.calls.available_permits() > RESERVED_CALLS
+                && let Ok(permit) = Arc::clone(&name.calls).try_acquire_owned()
+            {
+                calls.push(self.call(host, port, permit));
+            }
+        }
+    }
+
+    fn name(&self, host: &str) -> Arc<Name> {
+        let mut names = self.names.lock();
+        if names.len() > MANY_NAMES {
+            names.retain(|_, name| name.calls.available_permits() < MOST_CALLS);
+        }
+        let new = || Name { calls: Arc::new(Semaphore::new(MOST_CALLS)), is_slow: false.into() };
+        Arc::clone(names.entry(host.to_owned()).or_insert_with(|| Arc::new(new())))
+    }
+
+    /// Begins a call, which keeps its permit until its thread is free. The result has the time that it took.
+    fn call(
+        &self,
+        host: &str,
+        port: u16,
+        permit: OwnedSemaphorePermit,
+    ) -> impl Future<Output = io::Result<(Vec<SocketAddr>, Duration)>> + use<> {
+        let (call, host, stopwatch) = (self.call, host.to_owned(), Stopwatch::start());
+        let thread = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            call(&host, port)
+        });
+        async move {
+            let addresses = thread.await??;
+            if addresses.is_empty() {
+                return Err(io::Error::other("the host has no address"));
+            }
+            Ok((addresses, stopwatch.time()))
+        }
+    }
+}
+
+impl AsyncDNSResolver for Resolver {
+    fn resolve<'a, 'b: 'a>(
+        &'a self,
+        host: &'b str,
+        port: u16,
+    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
+        async move { Ok(Box::new(self.addresses(host, port).await?.into_iter()) as Box<_>) }.boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use futures_util::future::join_all;
+    use parking_lot::RwLock;
+
+    use super::*;
+
+    fn found(port: u16) -> Vec<SocketAddr> {
+        vec![([127, 0, 0, 1], port).into()]
+    }
+
+    #[tokio::test]
+    async fn a_lost_packet_delays_an_answer_only_until_the_call_is_repeated() {
+        static CALLS: AtomicUsize = AtomicUsize::new(0);
+        static FIRST_CALL: Semaphore = Semaphore::const_new(0);
+        let call: Call = |_, port| {
+            if CALLS.fetch_add(1, Ordering::Relaxed) == 0 {
+                _ = tokio::runtime::Handle::current().block_on(FIRST_CALL.acquire());
+            }
+            Ok(found(port))
+        };
+        let resolver = Resolver { call, ..Resolver::new() };
+        let answer = timeout(Duration::from_secs(20), resolver.addresses("redis-1", 7)).await;
+        FIRST_CALL.close();
+        assert_eq!(answer.unwrap().unwrap(), found(7));
+    }
+
+    #[test]
+    fn calls_that_were_given_up_do_not_pile_up() {
+        static CALLS: AtomicUsize = AtomicUsize::new(0);
+        static OUTAGE: RwLock<()> = RwLock::new(());
+        let call: Call = |_, port| {
+            CALLS.fetch_add(1, Ordering::Relaxed);
+            drop(OUTAGE.read());
+            Ok(found(port))
+        };
+        let resolver = Resolver { call, ..Resolver::new() };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let outage = OUTAGE.write();
+        for _ in 0..5 {
+            let give_up =
+                async |_| timeout(REPEAT_AFTER / 20, resolver.addresses("redis-1", 7)).await;
+            assert!(runtime.block_on(join_all((0..10).map(give_up))).iter().all(Result::is_err));
+        }
+        drop(outage);
+        assert_eq!(runtime.block_on(resolver.addresses("redis-1", 7)).unwrap(), found(7));
+        drop(runtime);
+        assert_eq!(CALLS.load(Ordering::Relaxed), MOST_CALLS + 1);
+    }
+}
