@@ -8,6 +8,7 @@
 //! - [`PostgresServer`]: a real Postgres server, as storage that checks fencing tokens.
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
+//! - [`hosted`]: a relay that hides or changes fields of a server's `INFO`.
 //! - [`HaProxy`]: a real load balancer with the configuration of `deploy/`.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.
 //! - [`Terminal`]: a program in a pseudo-terminal, with keys, job control, size and hang-up.
@@ -34,6 +35,7 @@ mod fault_proxy;
 pub mod fuzz;
 mod haproxy;
 pub mod history;
+pub mod hosted;
 pub mod leases;
 pub mod nodes;
 mod polar;

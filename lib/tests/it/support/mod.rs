@@ -3,7 +3,6 @@
 //! With a paused tokio clock (`start_paused`), tests take no real time.
 
 pub(crate) mod clocks;
-pub(crate) mod hosted;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod kube_api;
 pub(crate) mod lease_world;
@@ -19,6 +18,7 @@ use everlock::cluster::Cluster;
 use everlock::entropy::SystemEntropy;
 use everlock::node::memory::MemoryNode;
 use everlock::protocol::NodeState;
+pub(crate) use everlock_testkit::hosted;
 use everlock_testkit::nodes::conformance::release;
 
 use prelude::*;

@@ -4,32 +4,36 @@ use std::net::SocketAddr;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_util::task::AbortOnDropHandle;
-
-use super::prelude::*;
+use tokio::task::JoinSet;
 
 /// Fields of `INFO`, each with the line that replaces it. An empty line hides the field.
-pub(crate) type Fields = &'static [(&'static str, &'static str)];
+pub type Fields = &'static [(&'static str, &'static str)];
 
-pub(crate) struct Hosted {
-    pub(crate) addr: SocketAddr,
-    _task: AbortOnDropHandle<()>,
+/// The relay. It ends when it is dropped.
+#[derive(Debug)]
+pub struct Hosted {
+    /// Where it listens.
+    pub addr: SocketAddr,
+    _task: JoinSet<()>,
 }
 
 impl Hosted {
-    pub(crate) async fn start(target: SocketAddr, fields: Fields) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap();
-        let task = tokio::spawn(async move {
+    /// Starts a relay to this server on a free loopback port.
+    pub async fn start(target: SocketAddr, fields: Fields) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
+        let addr = listener.local_addr().expect("the listener is bound");
+        let mut task = JoinSet::new();
+        task.spawn(async move {
             let mut relays = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
                 relays.spawn(relay(client, target, fields));
             }
         });
-        Self { addr, _task: AbortOnDropHandle::new(task) }
+        Self { addr, _task: task }
     }
 
-    pub(crate) fn url(&self) -> String {
+    /// The URL for clients.
+    pub fn url(&self) -> String {
         format!("redis://{}", self.addr)
     }
 }
