@@ -3,7 +3,9 @@
 //! Invariant: a returned response is complete, within the size limit, and arrived before the timeout.
 //! Redirects are not followed. No error contains a header or a body, since these may hold secrets.
 //!
-//! The variables `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` apply, except to loopback addresses.
+//! The variables `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY` apply, except to loopback addresses.
+
+mod forward_proxy;
 
 use std::error::Error as StdError;
 use std::net::IpAddr;
@@ -24,8 +26,12 @@ use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use thiserror::Error;
 
+use self::forward_proxy::ForwardProxy;
+
 /// The default limit for the body of a response.
 const MAX_BODY: usize = 256 * 1024;
+/// What hyper-util says if it can't connect to the forward proxy for a tunnel. The type of that error is private.
+const NO_TUNNEL: &str = "failed to create underlying connection";
 
 /// The TLS configuration of a client that trusts the authorities in this PEM, or the public ones.
 pub(crate) fn client_tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
@@ -72,14 +78,13 @@ impl HttpResponse {
 
 /// No usable response arrived.
 #[derive(Clone, Debug, Error)]
-#[error("{url} does not answer: {reason}")]
+#[error("{message}")]
 pub(crate) struct HttpError {
     /// `timeout`, `unavailable` or `unexpected_response`.
     pub(crate) code: &'static str,
     /// Whether no connection was made. Otherwise the server may have executed the request.
     pub(crate) is_unsent: bool,
-    url: String,
-    reason: String,
+    message: String,
 }
 
 /// A client for one base URL.
@@ -90,6 +95,7 @@ pub(crate) struct HttpClient {
     /// The path of each request is appended to it.
     base: String,
     is_insecure: bool,
+    forward_proxy: Option<ForwardProxy>,
     /// The token in the header `Authorization` of all requests.
     pub(crate) token: Option<String>,
     /// The limit for the body of a response.
@@ -125,6 +131,7 @@ impl HttpClient {
             url: base.to_owned(),
             base: url.as_str().trim_end_matches('/').to_owned(),
             is_insecure: url.scheme() == "http" && !is_local,
+            forward_proxy: ForwardProxy::of(url.as_str()).filter(|_| !is_local),
             token: None,
             max_body: MAX_BODY,
         })
@@ -138,6 +145,16 @@ impl HttpClient {
     /// Whether requests leave this machine without TLS.
     pub(crate) const fn is_insecure(&self) -> bool {
         self.is_insecure
+    }
+
+    /// Adds the forward proxy to the message of a failure that it may have caused.
+    pub(crate) fn with_forward_proxy(&self, message: String) -> String {
+        match &self.forward_proxy {
+            Some(ForwardProxy { name, remedy }) => {
+                format!("{message}. The request went to {name}: {remedy}")
+            }
+            None => message,
+        }
     }
 
     /// Sends one request, without retries. If the future is dropped, the server may still execute the
@@ -162,18 +179,7 @@ impl HttpClient {
     }
 
     async fn send(&self, request: RequestBuilder) -> Result<HttpResponse, HttpError> {
-        let response = request.send().await.map_err(|error| {
-            // The first cause is clear, such as "connection refused".
-            let error = error.without_url();
-            let causes =
-                std::iter::successors(Some(&error as &dyn StdError), |&error| error.source());
-            let first = causes.last().map(ToString::to_string).unwrap_or_default();
-            let reason = match certificate_remedy(&first) {
-                Some(remedy) => format!("{first}; {remedy}"),
-                None => first,
-            };
-            HttpError { is_unsent: error.is_connect(), ..self.error("unavailable", &reason) }
-        })?;
+        let response = request.send().await.map_err(|error| self.failure(&error.without_url()))?;
         let (status, headers) = (response.status(), response.headers().clone());
         let body = Limited::new(Body::from(response), self.max_body).collect().await;
         let body = body.map_err(|_| {
@@ -182,8 +188,28 @@ impl HttpClient {
         Ok(HttpResponse { status, headers, body: body.to_bytes() })
     }
 
+    fn failure(&self, error: &reqwest::Error) -> HttpError {
+        let causes = std::iter::successors(Some(error as &dyn StdError), |&error| error.source());
+        let causes: Vec<_> = causes.map(ToString::to_string).collect();
+        // The first cause is clear, such as "connection refused".
+        let first = causes.last().map_or("", String::as_str);
+        let (url, is_unsent) = (&self.url, error.is_connect());
+        // With https://, a connection includes the tunnel and the handshake with the server.
+        let is_before_server = is_unsent
+            && (self.base.starts_with("http:") || causes.iter().any(|it| it.contains(NO_TUNNEL)));
+        let message = match (&self.forward_proxy, certificate_remedy(first)) {
+            (Some(ForwardProxy { name, remedy }), _) if is_before_server => {
+                format!("{name} can't be reached: {first}. It is set for {url}: {remedy}")
+            }
+            (_, Some(remedy)) => format!("{url} does not answer: {first}; {remedy}"),
+            (_, None) => self.error("unavailable", first).message,
+        };
+        HttpError { code: "unavailable", is_unsent, message }
+    }
+
     fn error(&self, code: &'static str, reason: &str) -> HttpError {
-        HttpError { code, is_unsent: false, url: self.url.clone(), reason: reason.to_owned() }
+        let message = self.with_forward_proxy(format!("{} does not answer: {reason}", self.url));
+        HttpError { code, is_unsent: false, message }
     }
 }
 

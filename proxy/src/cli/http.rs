@@ -62,7 +62,7 @@ pub(super) fn refusal(client: &HttpClient, response: &HttpResponse, answer: Valu
             let status = response.status.as_u16();
             let problem = "and not from the lock API to this request";
             let message = format!("unexpected response from {url}: status {status}, {problem}");
-            Failure::new("unexpected_response", message)
+            Failure::new("unexpected_response", client.with_forward_proxy(message))
         }
     }
 }
@@ -115,6 +115,8 @@ impl HealthArgs {
         }
         let (status, body) = (response.status, String::from_utf8_lossy(&response.body));
         let message = format!("{url} answers with status {status}: {body}");
+        let is_of_everlock = response.json().is_object();
+        let message = if is_of_everlock { message } else { server.with_forward_proxy(message) };
         Err(Failure::new("unavailable", message))
     }
 }
