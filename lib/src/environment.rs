@@ -1,7 +1,7 @@
 //! The environment of a client, which all of its parts share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -32,6 +32,8 @@ pub(crate) struct Environment {
     /// The node's [`short_wait`] in microseconds; zero if it has none.
     pub(crate) short_wait: Arc<AtomicU64>,
     pub(crate) freezes: Arc<Mutex<Freezes>>,
+    /// Whether the client has warned of a server without a replication id.
+    pub(crate) has_warned_of_hidden_failover: Arc<AtomicBool>,
 }
 
 impl Environment {

@@ -207,8 +207,8 @@ pub enum Event<'a> {
     GuardEnded { end: GuardEnd, held: Duration },
     /// An acquire is refused, since the client [is overloaded](crate::Error::is_overloaded).
     Overloaded,
-    /// A lock of this client could get a second holder in a failover, since its settings don't suit the node. A client
-    /// reports each problem once.
+    /// A lock of this client could get a second holder in a failover, since its settings don't suit the node, or since the
+    /// node has a replica and reports no replication id. A client reports each problem once.
     #[non_exhaustive]
     UnsafeSetting {
         /// The node.

@@ -200,8 +200,8 @@ impl Redlock {
 
     /// Problems of the configuration that don't prevent a quorum: nodes that can't be used, an even number
     /// of nodes, a recovery wait of zero, a URL with too few Sentinels, a parameter inside a URL's prefix,
-    /// and the use of a name that has the [prefix](RedlockBuilder::global_prefix) already. The
-    /// last one is also written to standard error, once.
+    /// a setting that has no effect in a Redis Cluster, and the use of a name that has the
+    /// [prefix](RedlockBuilder::global_prefix) already. The last one is also written to standard error, once.
     pub fn warnings(&self) -> Vec<String> {
         let nodes = self.node_count();
         let even = nodes.is_multiple_of(2).then(|| {
@@ -218,7 +218,8 @@ impl Redlock {
         let sentinels = wait.and_then(|wait| self.inner.nodes[0].data()?.sentinel_warning(wait));
         let no_wait = of_nodes.and_then(|settings| unprotected(&settings, own.init));
         let prefix = own.prefix_mistake.map(PrefixMistake::warning);
-        let others = [no_wait, sentinels, prefix, self.inner.namespace.warning()];
+        let ignored = own.ignored.map(str::to_owned);
+        let others = [no_wait, sentinels, prefix, ignored, self.inner.namespace.warning()];
         even.into_iter().chain(unfit).chain(others.into_iter().flatten()).collect()
     }
 

@@ -78,6 +78,26 @@ impl Cluster {
         init.mismatch(&stored.filter(|it| it.marker.nonce.is_none())?)
     }
 
+    /// The servers whose failover may go unnoticed, each with its name and the warning. It relies on an earlier request
+    /// to the nodes. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn failover_warnings(&self) -> Vec<(String, &'static str)> {
+        if let Some(groups) = &self.slot_groups {
+            let map = groups.slots.map();
+            let facts = tokio::time::timeout(STEP_TIMEOUT, groups.slots.facts(&map)).await;
+            let primaries = map.primaries().iter().zip(facts.unwrap_or_default());
+            return primaries
+                .filter_map(|(address, it)| Some((address.to_string(), it.failover_warning?)))
+                .collect();
+        }
+        let checked = self.nodes().iter().filter(|node| node.admission().is_some());
+        let all = checked.map(async |node| {
+            let server = within(STEP_TIMEOUT, node.server()).await.ok()??;
+            Some((node.id().to_string(), server.failover_warning()?))
+        });
+        join_all(all).await.into_iter().flatten().collect()
+    }
+
     /// Fails if a node that answers would refuse extensions. This is not part of the stable interface.
     #[doc(hidden)]
     pub async fn try_extensions(&self) -> Result<(), ConfigError> {

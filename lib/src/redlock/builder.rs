@@ -64,8 +64,11 @@ pub struct RedlockBuilder {
     stores_identities: bool,
     /// States that no client can write to the old primary of a single node after a failover, as `?failover=fenced` does
     /// in a URL. Only then, or with Sentinels, holders keep their locks through a failover. If the statement is wrong,
-    /// a lock can get a second holder.
+    /// a lock can get a second holder. It has no effect in a Redis Cluster.
     fenced_failover: bool,
+    /// Whether the URLs in the configuration of a Redis Cluster have parameters for a single server.
+    #[setters(skip)]
+    has_ignored_parameters: bool,
     /// The first segment of all keys on the nodes, by default [`DEFAULT_GLOBAL_PREFIX`].
     ///
     /// The lock `orders:42` has the key `<global prefix>:<identity>:orders:42`, also for the HTTP API, the
@@ -114,6 +117,7 @@ impl Default for RedlockBuilder {
             allow_eviction: false,
             stores_identities: false,
             fenced_failover: false,
+            has_ignored_parameters: false,
             global_prefix: DEFAULT_GLOBAL_PREFIX.to_owned(),
             identity: DEFAULT_IDENTITY.to_owned(),
             initialise: None,

@@ -6,3 +6,4 @@ mod facts;
 pub(crate) mod first;
 pub(crate) mod marker;
 mod moving;
+mod replication_id;

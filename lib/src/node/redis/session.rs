@@ -6,6 +6,7 @@ pub(crate) mod back_off;
 mod batch;
 mod checks;
 pub(crate) mod discovery;
+mod hidden_failover;
 pub(crate) mod hints;
 pub(crate) mod idle;
 mod late;

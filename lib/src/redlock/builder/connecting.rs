@@ -222,6 +222,7 @@ impl RedlockBuilder {
                 is_fenced: self.is_fenced(),
                 init,
                 prefix_mistake: self.prefix_mistake(),
+                ignored: self.ignored_setting(),
                 stores_identities: self.stores_identities,
             },
             process_note: ProcessNote::new(self.process_note, self.has_own_clock),
@@ -236,6 +237,7 @@ impl RedlockBuilder {
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),
             freezes: Arc::default(),
+            has_warned_of_hidden_failover: Arc::default(),
         };
         let has_own_nodes = self.sources.iter().any(|source| matches!(source, Source::Ready(_)));
         let format = if has_own_nodes { 2 } else { 3 };

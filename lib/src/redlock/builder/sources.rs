@@ -16,6 +16,13 @@ use crate::error::ConfigError;
 use crate::node::Node;
 use crate::node::redis::{Asker, Connect, Endpoint, Located, Target, from_function};
 
+const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: remove it. Holders keep their \
+    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
+const IGNORED_OPTION: &str = "fenced_failover has no effect in a Redis Cluster: remove it. Holders keep their \
+    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
+const IGNORED_PARAMETERS: &str = "failover=fenced, init and pause have no effect in a Redis Cluster: remove \
+    them from the URLs of the configuration. `everlock cluster init` sets the limits of a Redis Cluster";
+
 /// Gives each node a simulated way to its server.
 pub(super) type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
 
@@ -132,6 +139,8 @@ impl RedlockBuilder {
     /// connections repeat and redirect commands by themselves.
     #[cfg(feature = "cluster")]
     pub fn node_cluster_config(mut self, config: &deadpool_redis::cluster::Config) -> Self {
+        let mut seeds = config.urls.iter().flatten().filter_map(|url| Target::parse(url).ok());
+        self.has_ignored_parameters = seeds.any(|seed| seed.is_fenced() || seed.init.is_some());
         self.sources.push(Source::Target(Target::of_cluster_config(config)));
         self
     }
@@ -268,6 +277,16 @@ impl RedlockBuilder {
     #[doc(hidden)]
     pub fn prefix_warning(&self) -> Option<String> {
         self.prefix_mistake().map(PrefixMistake::warning)
+    }
+
+    /// The warning if a setting has no effect, since the nodes are a Redis Cluster. This is not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    pub fn ignored_setting(&self) -> Option<&'static str> {
+        let target = self.only_target().filter(|target| target.is_cluster())?;
+        let in_url = target.is_fenced().then_some(IGNORED_FENCE);
+        let in_config = self.has_ignored_parameters.then_some(IGNORED_PARAMETERS);
+        in_url.or(in_config).or(self.fenced_failover.then_some(IGNORED_OPTION))
     }
 
     /// The parameter `prefix` of the first URL. This is not part of the stable interface.

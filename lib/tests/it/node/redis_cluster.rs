@@ -1,5 +1,6 @@
 //! Hazard: a Redis Cluster refuses keys of several slots, fails over, and moves slots.
 
+mod ignored_settings;
 mod layouts;
 mod moves;
 mod tombstones;

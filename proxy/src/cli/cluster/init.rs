@@ -88,6 +88,7 @@ impl InitArgs {
         }
         let done = done.map_err(Failure::internal)?;
         cluster.try_extensions().await.map_err(Failure::internal)?;
+        warn(&cluster, &access).await;
         // The nodes are initialised, also if they fail now.
         let overview = cluster.overview().await.ok();
         // Only a Redis Cluster has no nodes but those of its groups.
@@ -163,6 +164,16 @@ impl InitArgs {
         }
         print_stderr(&format!("warning: {problem}"));
         Ok(())
+    }
+}
+
+/// Prints the warnings about the servers and their URL.
+async fn warn(cluster: &Cluster, access: &NodeAccess) {
+    for (server, warning) in cluster.failover_warnings().await {
+        print_stderr(&format!("warning: {server}: {warning}"));
+    }
+    if let Some(warning) = access.builder().ignored_setting() {
+        print_stderr(&format!("warning: {warning}"));
     }
 }
 

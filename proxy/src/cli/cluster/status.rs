@@ -33,8 +33,16 @@ impl StatusArgs {
         let nodes = self.nodes.checked()?;
         let cluster = nodes.for_operator().cluster()?;
         // Without an overview, the status of each node has the reason.
-        let mut state = State::read(&cluster, cluster.overview().await.ok()).await;
-        state.rows.iter_mut().for_each(|row| row.warnings.extend(nodes.builder().prefix_warning()));
+        let overview = cluster.overview().await.ok();
+        let (mut state, of_servers) =
+            tokio::join!(State::read(&cluster, overview), cluster.failover_warnings());
+        let builder = nodes.builder();
+        for row in &mut state.rows {
+            let own = of_servers.iter().filter(|(server, _)| *server == row.node);
+            row.warnings.extend(own.map(|(_, warning)| (*warning).to_owned()));
+            row.warnings.extend(builder.prefix_warning());
+            row.warnings.extend(builder.ignored_setting().map(str::to_owned));
+        }
         let url_problem = cluster.url_problem().await;
         let assessment =
             state.deployment(&nodes.node).map(|it| Deployment { url_problem, ..it }.assess());

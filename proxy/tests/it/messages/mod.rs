@@ -3,6 +3,7 @@
 //! Each test makes a mistake on real servers, compares the output with `messages.txt`, and follows the advice in it.
 
 mod connections;
+mod failovers;
 mod forward_proxy;
 mod limits;
 mod names;

@@ -91,9 +91,12 @@ impl Sections {
 
 /// The facts in the latest answers.
 #[derive(Clone, Copy, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Latest {
     /// Whether the server has or had replicas, or was one. `REPLICAOF` leaves connections open.
     pub(crate) replicates: bool,
+    /// Whether the server reports no replication id, or a fixed one.
+    pub(crate) lacks_replication_id: bool,
     pub(crate) may_evict: bool,
     /// Whether the server writes an append-only file.
     pub(crate) appends: bool,
@@ -163,6 +166,7 @@ impl Known {
         let Some(asked_at) = sections.policy_asked_at() else { return };
         if let Sections::All { .. } = sections {
             latest.clients = info.number("connected_clients");
+            latest.lacks_replication_id = info.random_id("master_replid").is_none();
         }
         latest.may_evict = info.may_evict();
         latest.appends = info.field("aof_enabled") == Some("1");
@@ -205,12 +209,16 @@ impl<'a> Info<'a> {
 
     /// The random id of this run of the server. It is empty if there is none, or if it can't be random.
     pub(crate) fn run_id(&self) -> &'a str {
+        self.random_id("run_id").unwrap_or_default()
+    }
+
+    fn random_id(&self, name: &str) -> Option<&'a str> {
         let may_be_random = |id: &&str| {
             let mut digits = id.bytes().filter(u8::is_ascii_alphanumeric);
             let first = digits.next();
             id.len() >= SHORTEST_RUN_ID && digits.any(|digit| Some(digit) != first)
         };
-        self.field("run_id").filter(may_be_random).unwrap_or_default()
+        self.field(name).filter(may_be_random)
     }
 
     /// The replication id that the server got when it was promoted from a replica. It remembers the one of its

@@ -49,6 +49,7 @@ pub(crate) struct PrimaryFacts {
     pub(crate) facts: Result<ServerFacts, Fault>,
     /// `None` if the setting can't be read.
     pub(crate) requires_full_coverage: Option<bool>,
+    pub(crate) failover_warning: Option<&'static str>,
 }
 
 impl HashSlots {
@@ -102,11 +103,20 @@ impl HashSlots {
             let mut connection = match primary.connection().await {
                 Ok(connection) => connection,
                 Err(fault) => {
-                    return PrimaryFacts { facts: Err(fault), requires_full_coverage: None };
+                    return PrimaryFacts {
+                        facts: Err(fault),
+                        requires_full_coverage: None,
+                        failover_warning: None,
+                    };
                 }
             };
             let requires_full_coverage = requires_full_coverage(&mut connection).await;
-            PrimaryFacts { facts: connection.facts().await, requires_full_coverage }
+            let facts = connection.facts().await;
+            PrimaryFacts {
+                facts,
+                requires_full_coverage,
+                failover_warning: connection.failover_warning(),
+            }
         });
         join_all(all).await
     }

@@ -69,6 +69,7 @@ impl Session<'_> {
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
         self.note_replicas();
+        self.warn_of_hidden_failover();
         self.task.back_off.note_clients(self.connection.latest().clients);
         self.has_commands = !matches!(admission, Admission::Refused(_));
         if facts.replica {
