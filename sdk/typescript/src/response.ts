@@ -63,8 +63,11 @@ const CLASSES = new Map<ErrorCode, typeof EverlockError>([
 
 type Body = Readonly<Record<string, unknown>>;
 
-/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
-export function read(operation: Operation, uuid: string | undefined, response: Answer, request: string): Body {
+/**
+ * Returns the body of a successful operation, or throws the error that the response stands for, which names the request.
+ * If another server has responded, the hint follows that name.
+ */
+export function read(operation: Operation, uuid: string | undefined, response: Answer, request: string, hint: () => string): Body {
   const { status, headers, text } = response;
   const json = withoutOwnWarnings(parse(text));
   const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
@@ -78,7 +81,7 @@ export function read(operation: Operation, uuid: string | undefined, response: A
   const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
   const retryAfter = body?.["retryAfter"];
   const isOfGateway = status === 502 || status === 504;
-  throw new kind(code, `${message} (${request})`, {
+  throw new kind(code, `${message} (${request}${json === undefined ? hint() : ""})`, {
     status,
     body,
     requestId: headers.get("x-request-id") ?? undefined,

@@ -240,7 +240,8 @@ function proxyService(options, warnings) {
         }
     }
     const endpoints = new endpoints_js_1.Endpoints(options.endpoint);
-    const target = { endpoints, transport: transportOf(options) };
+    const hasGlobalFetch = options.nodeHttp !== true && !(0, names_js_1.isGiven)(options.fetch);
+    const target = { endpoints, transport: transportOf(options), hasGlobalFetch };
     const operations = new operations_js_1.Operations(target, policy, timeoutMs, (0, names_js_1.prefixOf)(options), warnings);
     return {
         acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,

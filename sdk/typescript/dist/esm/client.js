@@ -235,7 +235,8 @@ function proxyService(options, warnings) {
         }
     }
     const endpoints = new Endpoints(options.endpoint);
-    const target = { endpoints, transport: transportOf(options) };
+    const hasGlobalFetch = options.nodeHttp !== true && !isGiven(options.fetch);
+    const target = { endpoints, transport: transportOf(options), hasGlobalFetch };
     const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
     return {
         acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,

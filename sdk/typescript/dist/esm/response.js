@@ -35,8 +35,11 @@ const CLASSES = new Map([
     ["request_timeout", UnavailableError],
     ["internal", UnavailableError],
 ]);
-/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
-export function read(operation, uuid, response, request) {
+/**
+ * Returns the body of a successful operation, or throws the error that the response stands for, which names the request.
+ * If another server has responded, the hint follows that name.
+ */
+export function read(operation, uuid, response, request, hint) {
     const { status, headers, text } = response;
     const json = withoutOwnWarnings(parse(text));
     const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
@@ -50,7 +53,7 @@ export function read(operation, uuid, response, request) {
     const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
     const retryAfter = body?.["retryAfter"];
     const isOfGateway = status === 502 || status === 504;
-    throw new kind(code, `${message} (${request})`, {
+    throw new kind(code, `${message} (${request}${json === undefined ? hint() : ""})`, {
         status,
         body,
         requestId: headers.get("x-request-id") ?? undefined,

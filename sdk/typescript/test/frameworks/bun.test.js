@@ -22,3 +22,24 @@ test("fifty locks in a row share a connection", async () => {
   await Array.from({ length: 50 }).reduce((earlier) => earlier.then(lock), Promise.resolve());
   expect(connections).toBe(1);
 });
+
+test("a forward proxy that is down is named, and can be avoided", async () => {
+  const down = createServer();
+  await once(down.listen(0, "127.0.0.1"), "listening");
+  const address = `127.0.0.1:${down.address().port}`;
+  await once(down.close(), "close");
+  const program = `
+    import { Everlock } from "@everlock/client";
+    const locked = Everlock.fromEnv().withLock({ key: "forward", wait: 0 }, () => "locked");
+    console.log(await locked.catch((error) => error.message));
+    process.exit();`;
+  const says = (more) => {
+    const env = { EVERLOCK_ENDPOINT: process.env.EVERLOCK_ENDPOINT, all_proxy: `http://ada:s3cret@${address}`, ...more };
+    return Bun.spawnSync([process.execPath, "--eval", program], { env }).stdout.toString();
+  };
+  const said = says({});
+  expect(said).toContain(`forward proxy ${address} in all_proxy`);
+  expect(said).not.toContain("s3cret");
+  const [, host, variable] = /add (\S+) to (\w+)/.exec(said);
+  expect(says({ [variable]: host })).toBe("locked\n");
+});

@@ -58,6 +58,10 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
         return found.find() ? Long.parseLong(found.group(1)) : 0;
     }
 
+    Reply withHint(String hint) {
+        return new Reply(status, body, failure + hint, retryAfter, validUntil);
+    }
+
     boolean isSuccess() {
         return failure == null;
     }

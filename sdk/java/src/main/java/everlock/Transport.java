@@ -151,7 +151,8 @@ final class Transport {
             } else if (result.isUnknown() && (result.status() == 0 || !result.isCut(sent, wait))) {
                 avoid(index);
             }
-            reply.complete(result);
+            boolean isOfOther = !result.isSuccess() && result.is("");
+            reply.complete(isOfOther ? result.withHint(ForwardProxy.hint(request.uri())) : result);
         }
     }
 }
