@@ -9,6 +9,7 @@
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
 //! - [`TestDns`]: host names for these servers, which resolve as slowly as with a dead name server.
+//! - [`hosted`]: a relay that hides or changes fields of a server's `INFO`.
 //! - [`HaProxy`]: a real load balancer with the configuration of `deploy/`.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.
 //! - [`Terminal`]: a program in a pseudo-terminal, with keys, job control, size and hang-up.
@@ -36,6 +37,7 @@ mod fault_proxy;
 pub mod fuzz;
 mod haproxy;
 pub mod history;
+pub mod hosted;
 pub mod leases;
 pub mod nodes;
 mod polar;
