@@ -137,7 +137,8 @@ impl Init {
         (pause < needed).then(|| {
             format!(
                 "the URL's pause={} is too short for a node timeout of {}, since holders need four \
-                 timeouts and 3s to find a new server: write pause={} or more, or lower the node timeout to {}",
+                 timeouts and 3s to find a new server: write pause={} or more, or lower the node timeout to {}. \
+                 All clients need the same pause: those with another one don't start",
                 shown(pause),
                 shown(node_timeout),
                 shown(needed),
@@ -158,26 +159,7 @@ impl Init {
     /// The problem if the server has another recovery wait. After a loss of data, this client could shorten it.
     pub(crate) fn mismatch(self, stored: &StoredMarker) -> Option<String> {
         let wait = stored.settings().map_or_else(|| stored.max_lease(), |it| it.recovery_wait);
-        if let (Self::MaxLease(time), true) = (self, wait.is_zero()) {
-            let time = shown(time);
-            return Some(format!(
-                "the URL has {self}, but the server has no recovery wait, as after init=test: run \
-                 `everlock cluster set --max-lease {time} --recovery-wait {time}`. That ends longer leases, and clients with \
-                 init=test don't start after it: give tests another prefix"
-            ));
-        }
-        if self.has_pause() {
-            return self.mismatch_of_pause(stored, wait);
-        }
-        (self.limits().1 != wait).then(|| {
-            let right = fitting(stored, wait);
-            format!("the URL has {self}, but the server's recovery wait is {wait:?}: write {right}")
-        })
-    }
-
-    /// With `pause`, the maximum lease must be the same, too, and holders must be able to reclaim their locks.
-    fn mismatch_of_pause(self, stored: &StoredMarker, wait: Duration) -> Option<String> {
-        if stored.format() < 4 {
+        if self.has_pause() && stored.format() < 4 {
             return Some(format!(
                 "the URL has {self}, but the server has format {}, in which holders can't keep their locks \
                  through a pause: run `everlock cluster upgrade --format 4`, or remove pause",
@@ -185,15 +167,31 @@ impl Init {
             ));
         }
         let (own_lease, own_wait) = self.limits();
-        ((own_lease, own_wait) != (stored.max_lease(), wait)).then(|| {
-            format!(
-                "the URL has {self}, but the server has a maximum lease of {} and a recovery wait of {}: \
-                 write {}. To change the pause for all clients, see docs/guides/maintenance.md#shortening-the-pause",
-                shown(stored.max_lease()),
-                shown(wait),
-                fitting(stored, wait),
-            )
-        })
+        if wait.is_zero() && self != Self::Test {
+            return Some(format!(
+                "the URL has {self}, but the server has no recovery wait, as after init=test: run \
+                 `everlock cluster set --max-lease {} --recovery-wait {}`. That ends longer leases, and clients with \
+                 init=test don't start after it: give tests another prefix",
+                shown(own_lease),
+                shown(own_wait)
+            ));
+        }
+        // With `pause`, the maximum lease must be the same, too.
+        if own_wait == wait && (!self.has_pause() || own_lease == stored.max_lease()) {
+            return None;
+        }
+        let (lease, wait, remedy) = (shown(stored.max_lease()), shown(wait), fitting(stored, wait));
+        let limits = if lease == wait && !self.has_pause() {
+            format!("the server's recovery wait is {wait}")
+        } else {
+            format!("the server has a maximum lease of {lease} and a recovery wait of {wait}")
+        };
+        let change = if self.has_pause() {
+            ". To change the pause for all clients, see docs/guides/maintenance.md#shortening-the-pause"
+        } else {
+            ""
+        };
+        Some(format!("the URL has {self}, but {limits}: {remedy}{change}"))
     }
 
     /// The text for the log of the client that has initialised a server.
@@ -219,13 +217,19 @@ impl Init {
     }
 }
 
-/// The parameters that fit a server with this recovery wait. The server does not record whether `pause` has set the wait.
+/// The remedy for a URL that does not fit a server with this recovery wait.
+///
+/// The advised URL may be the one that initialises the server after a loss of data. So it must not lower the maximum
+/// lease, which would shut out the clients with `pause`, and those with longer leases.
 fn fitting(stored: &StoredMarker, wait: Duration) -> String {
-    let plain = if wait.is_zero() { Init::Test } else { Init::MaxLease(wait) };
-    match Init::with_pause(stored.max_lease(), wait + SHORT_DISCOVERY) {
-        Some(short) if stored.format() == 4 => {
-            format!("{plain} or {short}, whichever the other clients have")
-        }
-        _ => plain.to_string(),
-    }
+    let init = if wait >= stored.max_lease() {
+        Some(Init::MaxLease(wait))
+    } else {
+        Init::with_pause(stored.max_lease(), wait + SHORT_DISCOVERY)
+            .filter(|_| stored.format() == 4)
+    };
+    init.map_or_else(
+        || "remove init and any pause from the URL, since they can't state these limits".to_owned(),
+        |init| format!("write {init}"),
+    )
 }

@@ -90,3 +90,39 @@ async fn the_advice_for_a_shorter_pause_ends_no_holder() {
     succeeds(&format!("lock other --node {new} -- sleep 31")).await;
     job.excludes_on(&new).await;
 }
+
+#[tokio::test]
+async fn a_url_without_the_pause_is_led_to_one_that_shuts_out_no_client() {
+    let server = RedisServer::start();
+    let url = |query: &str| format!("{}?{query}", server.url());
+    let right = url("init=30s&pause=5s");
+    succeeds(&format!("cluster init --node {right}")).await;
+    let said =
+        lock_says("Limits: init=30s for a server with a short pause", &url("init=30s")).await;
+    server.restart();
+    let job = Job::on(&url(said.to_write())).await;
+    succeeds(&format!("lock long --lease 30s --node {right} -- true")).await;
+    job.excludes_on(&right).await;
+}
+
+#[tokio::test]
+async fn limits_that_no_url_can_state_get_no_init() {
+    let server = RedisServer::start();
+    let url = server.url();
+    succeeds(&format!("cluster init --max-lease 30s --recovery-wait 1s --node {url}")).await;
+    let job = Job::on(&url).await;
+    let said = lock_says("Limits: no init fits", &format!("{url}?init=30s")).await;
+    assert!(!said.0.contains("write init="), "{}", said.0);
+    job.excludes_on(&url).await;
+}
+
+#[tokio::test]
+async fn a_url_with_a_pause_is_not_led_to_init_for_tests() {
+    let server = RedisServer::start();
+    let job = Job::on(&(server.url() + "?init=test")).await;
+    let url = server.url() + "?init=30s&pause=5s";
+    let said =
+        says("Limits: a pause after init=test", &format!("lock job --node {url} -- true")).await;
+    succeeds(&format!("{} --node {url}", said.advice(0))).await;
+    job.excludes_on(&url).await;
+}
