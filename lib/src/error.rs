@@ -288,10 +288,10 @@ pub enum ConfigError {
     /// The nodes are new: they have not been initialised. Programs can do that with
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
-        "Redis is not initialised: it is new, or has lost its data. For one server, add `?init=30s` to the URL, or its \
-         earlier maximum lease if longer; a pool needs `node_pool_with_url`. For several, run `everlock cluster init \
-         --unattended` with their earlier limits. If nothing has ever locked on your one server, \
-         `?init=test&prefix=test:` skips the first pause"
+        "Redis is not initialised: it is new, or has lost its data. For one server, add `?init=30s` to the URL (with & \
+         after another parameter, and before any #), or its earlier maximum lease if longer; a pool needs \
+         `node_pool_with_url`. For several, run `everlock cluster init --unattended` with their earlier limits. If \
+         nothing has ever locked on your one server, `?init=test&prefix=test:` skips the first pause"
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.

@@ -33,7 +33,6 @@ pub use self::nodes::{ClientSettings, NodeAccess};
 pub(crate) use self::parse::{
     is_blank, is_word, number, prefix as global_prefix, toml_problem, with_switch_value,
 };
-pub(crate) use self::redacted::url_with;
 pub(crate) use self::sources::{
     ADMIN_TOKEN_ENV, GLOBAL_PREFIX_ENV, SECRETS_ENV, command_secret, read_file,
 };

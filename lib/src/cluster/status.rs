@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, STEP_TIMEOUT, within};
+use crate::config::mistakes::evicted;
 use crate::core::clocks::Span;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
@@ -76,6 +77,18 @@ impl Cluster {
         let init = self.url_init?;
         let stored = self.maintenance.client(0).mark(Change::READ).await.ok()?.stored;
         init.mismatch(&stored.filter(|it| it.marker.nonce.is_none())?)
+    }
+
+    /// The error for nodes that are not initialised, if an eviction is the likely cause. This is not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    pub async fn eviction_problem(&self) -> Option<String> {
+        let all = self.own_groups().await.ok()?.iter().flat_map(Self::nodes);
+        let policies = all.map(async |node| {
+            let asked = async { node.server().await.ok()??.evicting_policy().await };
+            tokio::time::timeout(STEP_TIMEOUT, asked).await.ok()?
+        });
+        join_all(policies).await.into_iter().flatten().next().map(|policy| evicted(&policy))
     }
 
     /// Fails if a node that answers would refuse extensions. This is not part of the stable interface.

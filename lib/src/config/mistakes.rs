@@ -1,4 +1,7 @@
-//! Explains common mistakes in URLs and certificates. The proxy uses this, too. It is not part of the stable interface.
+//! Explains common mistakes in URLs, times and certificates. The proxy uses this, too. It is not part of the stable
+//! interface.
+
+use std::time::Duration;
 
 /// The characters that a shell would have removed.
 pub const QUOTES: [char; 2] = ['"', '\''];
@@ -27,13 +30,81 @@ pub fn not_initialised(urls: &[String]) -> String {
     if is_cluster(url) {
         return NEEDS_CLUSTER_INIT.to_owned();
     }
-    let join = if url.contains('?') { '&' } else { '?' };
     let prefix = if url.contains("prefix=") { "" } else { "&prefix=test:" };
+    let for_tests = format!("init=test{prefix}");
+    // Nothing can be appended to a URL with a fragment.
+    let (safe, for_tests) = if url.contains('#') {
+        let safe = url_with(url, "init=30s");
+        (format!("Write the URL as `{safe}`, or with"), url_with(url, &for_tests))
+    } else {
+        let join = if url.contains('?') { '&' } else { '?' };
+        (format!("Add `{join}init=30s` to the URL, or"), format!("{join}{for_tests}"))
+    };
     format!(
-        "Redis is not initialised: it is new, or has lost its data. Add `{join}init=30s` to the URL, or its earlier \
-         maximum lease if that was longer. New locks then pause once, for about that time. To try everlock where nothing \
-         has ever locked, `{join}init=test{prefix}` has no pause"
+        "Redis is not initialised: it is new, or has lost its data. {safe} its earlier maximum lease if that was \
+         longer. New locks then pause once, for about that time. To try everlock where nothing has ever locked, \
+         `{for_tests}` has no pause"
     )
+}
+
+/// The error for empty nodes, if one of them has evicted keys under this policy, which spares none.
+pub(crate) fn evicted(policy: &str) -> String {
+    format!(
+        "Redis is not initialised: it was full, and has evicted keys under maxmemory-policy {policy}, so it probably \
+         has lost its data. Set `maxmemory-policy volatile-lru` or noeviction, which keep everlock's own keys. Then run \
+         `everlock cluster init --unattended` with all nodes, and with their earlier --max-lease, --recovery-wait and \
+         --format. New locks then pause once, by default for five minutes"
+    )
+}
+
+/// A node's valid URL with further parameters. Words in capitals stand for its secrets.
+pub fn url_with(url: &str, parameters: &str) -> String {
+    let url = url.trim();
+    let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
+    let (start, query) = url.split_once('?').unwrap_or((url, ""));
+    let parts = start.split_once("://").filter(|(_, rest)| !rest.starts_with('/'));
+    let start = match parts.and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?))) {
+        Some((scheme, (login, host))) => format!("{scheme}://{}@{host}", masked(login)),
+        None => start.to_owned(),
+    };
+    let shown = |pair: &str| match pair.split_once('=') {
+        Some((_, "")) | None => pair.to_owned(),
+        Some((name, value)) if name.contains("pass") || value.contains(['@', '?']) => {
+            format!("{name}={}", name.to_uppercase())
+        }
+        Some(_) => pair.to_owned(),
+    };
+    let pairs = query.split('&').filter(|it| !it.is_empty()).map(shown);
+    let pairs: Vec<_> = pairs.chain([parameters.to_owned()]).collect();
+    format!("{start}?{}{fragment}", pairs.join("&"))
+}
+
+/// What stands for the text before the `@` of a URL.
+pub(crate) fn masked(login: &str) -> &'static str {
+    match login.split_once(':').unwrap_or((login, "")) {
+        ("", "") => "",
+        ("", _) => ":PASSWORD",
+        (_, "") => "USER",
+        _ => "USER:PASSWORD",
+    }
+}
+
+/// The forms of a time with the units that it may lack. There are none unless only its last unit is missing.
+pub fn with_units(time: &str) -> Vec<(String, Duration)> {
+    let units = match time.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.').trim_end()
+    {
+        _ if !time.ends_with(|last: char| last.is_ascii_digit()) => &[][..],
+        "" => &["s", "ms"],
+        // The last number of `1h30` or `1m30` has the next smaller unit.
+        start if start.ends_with('h') => &["m"],
+        start if start.ends_with('m') => &["s"],
+        _ => &[],
+    };
+    let form = |unit: &&str| {
+        let text = format!("{time}{unit}");
+        humantime::parse_duration(&text).ok().map(|parsed| (text, parsed))
+    };
+    units.iter().filter_map(form).collect()
 }
 
 /// Whether an invalid URL is in quotes, or is the first or the last of a list in quotes.
@@ -69,4 +140,40 @@ pub fn certificate_remedy(error: &str) -> Option<String> {
         )
     });
     of_form.or_else(|| REMEDIES.into_iter().find(matches).map(|(_, remedy)| remedy.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parameter_goes_before_the_fragment_of_a_url_without_secrets() {
+        for (url, shown) in [
+            ("rediss://:p@ss@a:1#insecure", "rediss://:PASSWORD@a:1?x=1#insecure"),
+            (
+                "rediss://me:p@a/2?prefix=b:#insecure\n",
+                "rediss://USER:PASSWORD@a/2?prefix=b:&x=1#insecure",
+            ),
+            ("redis://me@a?password=", "redis://USER@a?password=&x=1"),
+            ("redis://a?password=p@ss#", "redis://a?password=PASSWORD&x=1#"),
+            ("unix:///a@b?pass=p", "unix:///a@b?pass=PASS&x=1"),
+        ] {
+            assert_eq!(url_with(url, "x=1"), shown);
+        }
+    }
+
+    #[test]
+    fn only_a_missing_unit_is_added() {
+        for (time, forms) in [
+            ("45", "45s 45ms"),
+            ("1m30", "1m30s"),
+            ("1h30", "1h30m"),
+            ("5s", ""),
+            ("x5", ""),
+            ("", ""),
+        ] {
+            let found: Vec<_> = with_units(time).into_iter().map(|(text, _)| text).collect();
+            assert_eq!(found.join(" "), forms, "{time}");
+        }
+    }
 }

@@ -145,12 +145,13 @@ async fn open(
     settings: &Settings,
     recorders: &Recorders,
 ) -> Result<(Redlock, Authenticator), Unopened> {
-    let redlock = connect(settings, recorders).await.map_err(|error| match error {
-        ConfigError::Unreachable { .. } | ConfigError::AwaitsMove => {
-            Unopened::Unreachable(error.to_string())
+    let redlock = match connect(settings, recorders).await {
+        Ok(redlock) => redlock,
+        Err(error @ (ConfigError::Unreachable { .. } | ConfigError::AwaitsMove)) => {
+            return Err(Unopened::Unreachable(error.to_string()));
         }
-        _ => Unopened::Refused(settings.nodes.explain(&error)),
-    })?;
+        Err(error) => return Err(Unopened::Refused(settings.nodes.explain(&error).await)),
+    };
     let authenticator = Authenticator::new(settings, &redlock).map_err(Unopened::Misconfigured)?;
     for warning in redlock.warnings() {
         tracing::warn!("{warning}");

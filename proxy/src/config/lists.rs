@@ -61,9 +61,17 @@ fn continues(item: &str, words: &[(usize, &str)]) -> bool {
         _ if item.rsplit(['?', '&']).next().is_some_and(|it| it.starts_with("password=")) => {
             words.next().is_some()
         }
+        // A connection string of .NET stays whole, so that it gets one error.
+        _ if !item.contains("://") => words.any(|word| item.contains('=') || word.contains('=')),
         // A password ends with `@`.
-        _ => item.contains("://") && words.any(|word| word.contains('@')),
+        _ => words.any(|word| word.contains('@') || is_option(item, word)),
     }
+}
+
+/// Whether the word is an option of a connection string, after a URL that ends with its host or with another option.
+fn is_option(item: &str, word: &str) -> bool {
+    let host = item.split_once("://").map_or(item, |(_, rest)| rest).split(is_separator).next();
+    word.contains('=') && host.is_some_and(|host| !host.contains(['/', '?', '#']))
 }
 
 #[cfg(test)]
@@ -105,9 +113,17 @@ mod tests {
             "redis://:comma,@a",
             "unix:/run/my locks/a,b.sock",
             "redis+unix:///run/r.sock?pass=a,b:c",
+            "redis://a:6380,password=a/b=,ssl=True",
         ] {
             assert_eq!(items(item), [item]);
             assert_eq!(items(&format!("{item}, {item}")), [item, item]);
         }
+    }
+
+    #[test]
+    fn a_connection_string_stays_whole() {
+        let text = "a:6380,b:6380,password=a b,ssl=True";
+        assert_eq!(items(&format!("{text},redis://c")), [text, "redis://c"]);
+        assert_eq!(items("redis://a?prefix=b,init=30s"), ["redis://a?prefix=b", "init=30s"]);
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::config::mistakes::QUOTES;
+use everlock::config::mistakes::{QUOTES, not_initialised};
 use everlock::config::{MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::protocol::MAX_DRIFT_FACTOR;
 use everlock::{ConfigError, NodeTls, Redlock, RedlockBuilder};
@@ -72,14 +72,26 @@ impl NodeAccess {
     }
 
     /// The message for an error of a client of these nodes.
-    pub(crate) fn explain(&self, error: &ConfigError) -> String {
+    pub(crate) async fn explain(&self, error: &ConfigError) -> String {
         match error {
-            ConfigError::NotInitialised => everlock::config::mistakes::not_initialised(&self.node),
+            ConfigError::NotInitialised => self.if_empty().await,
             error => error.to_string(),
         }
     }
 
-    /// The same for the `cluster` commands, which have no `--node-timeout`.
+    /// The cause and the remedy if these nodes are not initialised.
+    pub(crate) async fn if_empty(&self) -> String {
+        // Without this flag, a server that may evict any key is refused, or the URL initialises it.
+        if self.allow_eviction
+            && let Ok(cluster) = self.for_operator().cluster()
+            && let Some(problem) = Box::pin(cluster.eviction_problem()).await
+        {
+            return problem;
+        }
+        not_initialised(&self.node)
+    }
+
+    /// A client for the `cluster` commands, which have no `--node-timeout`.
     pub(crate) fn for_operator(&self) -> RedlockBuilder {
         self.builder().node_timeout(OPERATOR_TIMEOUT)
     }

@@ -17,30 +17,6 @@ pub(super) fn url(url: &str) -> String {
     format!("{scheme}://{}", rest.split(['?', '#']).next().unwrap_or_default())
 }
 
-/// A node's valid URL with one more parameter. Words in capitals stand for its secrets.
-pub(crate) fn url_with(url: &str, parameter: &str) -> String {
-    let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
-    let (start, query) = url.split_once('?').unwrap_or((url, ""));
-    let start = match (start.split_once("://"), start.rsplit_once('@')) {
-        (Some((scheme, login)), Some((_, host))) if !login.starts_with('/') => {
-            format!(
-                "{scheme}://{}:PASSWORD@{host}",
-                if login.starts_with(':') { "" } else { "USER" }
-            )
-        }
-        _ => start.to_owned(),
-    };
-    let shown = |pair: &str| match pair.split_once('=') {
-        Some((name, value)) if name.contains("pass") || value.contains(['@', '?']) => {
-            format!("{name}={}", name.to_uppercase())
-        }
-        _ => pair.to_owned(),
-    };
-    let pairs: Vec<_> =
-        query.split('&').filter(|it| !it.is_empty()).chain([parameter]).map(shown).collect();
-    format!("{start}?{}{fragment}", pairs.join("&"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use everlock::config::mistakes::with_units;
+
 use super::parse::Parser;
 use super::text::trim;
 
@@ -13,10 +15,20 @@ pub(crate) fn any_duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(trim(text)) {
         Ok(parsed) => Ok(parsed),
         Err(_) if has_capital_m(text) => Err(format!("{text:?} is not a duration ({MONTHS})")),
-        Err(_) => {
-            in_lower_case().ok_or_else(|| format!("{text:?} is not a duration, write 3s or 250ms"))
-        }
+        Err(_) => in_lower_case().ok_or_else(|| {
+            without_unit(text, |_| true)
+                .unwrap_or_else(|| format!("{text:?} is not a duration, write 3s or 250ms"))
+        }),
     }
+}
+
+/// The problem of an invalid duration that lacks only its unit. It offers the units with which the duration `fits`.
+fn without_unit(text: &str, fits: impl Fn(Duration) -> bool) -> Option<String> {
+    let forms = Some(with_units(trim(text))).filter(|forms| !forms.is_empty())?;
+    let forms = forms.into_iter().filter_map(|(form, time)| fits(time).then_some(form));
+    let forms = forms.collect::<Vec<_>>().join(" or ");
+    let write = if forms.is_empty() { "" } else { ": write " };
+    Some(format!("{text:?} is not a duration, since it lacks a unit{write}{forms}"))
 }
 
 /// Returns a parser of durations within these bounds.
@@ -29,7 +41,10 @@ pub(crate) fn duration(least: Duration, most: Duration) -> impl Parser<Duration>
                 Err(format!("{text} is out of bounds ({MONTHS}): {bounds}"))
             }
             Ok(_) => Err(format!("{text} is out of bounds: {bounds}")),
-            Err(problem) => Err(format!("{problem}: {bounds}")),
+            Err(problem) => match without_unit(text, |time| (least..=most).contains(&time)) {
+                Some(problem) => Err(format!("{problem}; {bounds}")),
+                None => Err(format!("{problem}: {bounds}")),
+            },
         }
     }
 }
@@ -60,6 +75,15 @@ pub(crate) fn shown(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_number_is_offered_the_units_that_fit_its_bounds() {
+        let parse = duration(Duration::from_millis(100), Duration::from_mins(1));
+        for (text, advice) in [("45", ": write 45s;"), ("500", ": write 500ms;"), ("90", ";")] {
+            let problem = parse(text).unwrap_err();
+            assert!(problem.contains(&format!("lacks a unit{advice} it takes")), "{problem}");
+        }
+    }
 
     #[test]
     fn units_may_have_capitals_but_m_is_never_minutes_in_silence() {

@@ -14,7 +14,7 @@ use crate::core::time::WallTime;
 
 /// Why a holder can't reclaim its lock, and the remedy.
 pub(crate) const UNFENCED: &str = "holders can't keep their locks through this failover, since the old \
-    primary may still grant them: use a Sentinel URL, or add ?failover=fenced to the URL (with & after another parameter) if no client \
+    primary may still grant them: use a Sentinel URL, or add ?failover=fenced to the URL (with & after another parameter, and before any #) if no client \
     can write to an old primary";
 
 /// The warning for a URL with `pause`, if a stale address may lead to an old primary.

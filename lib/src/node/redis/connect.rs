@@ -9,3 +9,4 @@ pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod login;
+mod probe;

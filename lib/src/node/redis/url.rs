@@ -3,6 +3,7 @@
 //! Invariant: errors and addresses contain no part of a password. An unencoded `#` or `?` in a
 //! password would end it, and the rest would become a fragment or a parameter. So unknown ones are refused.
 
+mod forms;
 mod parameters;
 #[cfg(test)]
 mod tests;
@@ -97,9 +98,14 @@ impl Access {
             _ => return Err(NOT_A_URL),
         };
         let settings = info.redis_settings();
-        let user = settings.username().map(ToOwned::to_owned);
-        let password = settings.password().map(ToOwned::to_owned);
-        Ok((address, Self { encryption, user, password, db: settings.db(), ..Self::default() }))
+        let access = Self { encryption, db: settings.db(), ..Self::default() };
+        Ok((address, access.with_login(settings.username(), settings.password())))
+    }
+
+    /// An empty user or password counts as none, since templates leave them so.
+    pub(super) fn with_login(self, user: Option<&str>, password: Option<&str>) -> Self {
+        let given = |text: Option<&str>| text.filter(|it| !it.is_empty()).map(ToOwned::to_owned);
+        Self { user: given(user), password: given(password), ..self }
     }
 
     /// `None` if there is no login. A user without a password can log in with any.
@@ -160,16 +166,28 @@ impl Target {
 
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let url = url.trim();
+        // Its options could pass for a part of the host, which reports show.
+        if let Some(problem) = forms::connection_string(url) {
+            return Err(problem);
+        }
+        Self::read(url).map_err(|problem| {
+            let cause = match &*problem {
+                NOT_A_URL if has_quotes(url) => return QUOTED_URL.to_owned(),
+                NOT_A_URL => forms::other_form(url),
+                _ => None,
+            };
+            forms::wrong_order(url, |url| Self::read(url).is_ok()).or(cause).unwrap_or(problem)
+        })
+    }
+
+    fn read(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        let target = match scheme.to_ascii_lowercase().split_once('+') {
+        match scheme.to_ascii_lowercase().split_once('+') {
             Some((scheme, "sentinel")) => Self::sentinel(scheme, rest),
             Some((scheme, "cluster")) => Self::cluster(scheme, rest),
             _ if scheme.eq_ignore_ascii_case("sentinel") => Err(OF_CELERY.to_owned()),
             _ => Server::parse(url, &[]).map(|it| it.target(Servers::One(it.address.clone()))),
-        };
-        target.map_err(|problem| {
-            if problem == NOT_A_URL && has_quotes(url) { QUOTED_URL.to_owned() } else { problem }
-        })
+        }
     }
 
     fn sentinel(scheme: &str, rest: &str) -> Result<Self, String> {
@@ -182,15 +200,16 @@ impl Target {
         let name = decoded(name).ok_or(NO_NAME)?;
         let known = parameters::OF_SENTINEL;
         let server = Server::parse(&list.with_path(db), &known)?;
-        let [user, password, tls] = known.map(|name| server.parameters.get(name).cloned());
-        let encryption = match (tls.as_deref(), server.access.encryption) {
+        let [user, password, tls] =
+            known.map(|name| server.parameters.get(name).map(String::as_str));
+        let encryption = match (tls, server.access.encryption) {
             (Some("false"), _) => Encryption::None,
             (Some("true"), Encryption::None) => Encryption::Tls,
             (Some("true") | None, same) => same,
             _ => return Err(SENTINEL_TLS.to_owned()),
         };
         let files = server.access.files.clone();
-        let access = Access { encryption, user, password, files, ..Access::default() };
+        let access = Access { encryption, files, ..Access::default() }.with_login(user, password);
         let sentinels = list.hosts.into_iter().map(|host| (host, access.clone())).collect();
         Ok(server.target(Servers::Sentinel { sentinels, name }))
     }
@@ -268,6 +287,10 @@ impl Server {
         }
         let has_database =
             !url.scheme().ends_with("unix") && !url.path().trim_matches('/').is_empty();
+        if url.scheme().ends_with("unix") {
+            let query = url.query().map(parameters::without_empty_login);
+            url.set_query(query.as_deref());
+        }
         if is_tls {
             // The redis crate refuses the scheme if the application has given it no TLS.
             url.set_scheme("redis").map_err(|()| NOT_A_URL)?;

@@ -82,3 +82,16 @@ async fn a_provider_may_be_slower_than_a_connection_and_its_errors_are_shown() {
     let client = slow.node_timeout(ms(250)).connect().await.unwrap();
     assert!(all_vote(&client, SLOW_STEP).await);
 }
+
+#[tokio::test]
+async fn an_empty_user_or_password_of_a_provider_is_none() {
+    for (server, password) in
+        [(RedisServer::start(), ""), (RedisServer::builder().password("pw").start(), "pw")]
+    {
+        let url = format!("redis://{}?init=test&protocol=resp2", server.addr());
+        let provide =
+            move |_| async move { Ok::<_, String>(Credentials::password(password).user("")) };
+        let client = bare().node_urls([url]).node_credentials(provide).connect().await.unwrap();
+        full_turn(&client, "r").await;
+    }
+}

@@ -320,10 +320,8 @@ impl DirectArgs {
                     }
                     tokio::time::sleep(RECONNECT_EVERY).await;
                 }
-                connected => {
-                    break connected
-                        .map_err(|error| Failure::new("unavailable", nodes.explain(&error)))?;
-                }
+                Err(error) => return Err(Failure::new("unavailable", nodes.explain(&error).await)),
+                Ok(redlock) => break redlock,
             }
         };
         for warning in redlock.warnings() {

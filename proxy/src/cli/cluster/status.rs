@@ -36,8 +36,9 @@ impl StatusArgs {
         let mut state = State::read(&cluster, cluster.overview().await.ok()).await;
         state.rows.iter_mut().for_each(|row| row.warnings.extend(nodes.builder().prefix_warning()));
         let url_problem = cluster.url_problem().await;
-        let assessment =
-            state.deployment(&nodes.node).map(|it| Deployment { url_problem, ..it }.assess());
+        let if_empty = nodes.if_empty().await;
+        let deployment = state.deployment(&nodes.node);
+        let assessment = deployment.map(|it| Deployment { url_problem, if_empty, ..it }.assess());
         let known = match &state.pause {
             Some(pause) => Some(KnownLocks::read(pause).await),
             None => None,
@@ -179,7 +180,7 @@ impl State {
             missing: self.silent,
             url_problem: None,
             has_init: first_wait.is_some(),
-            if_empty: everlock::config::mistakes::not_initialised(urls),
+            if_empty: String::new(),
         })
     }
 

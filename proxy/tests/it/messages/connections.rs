@@ -28,8 +28,6 @@ async fn a_url_that_cannot_work_names_its_mistake() {
     let server = RedisServer::start();
     let (address, url) = (server.addr(), server.url());
     for (title, url) in [
-        ("no scheme", address.to_string()),
-        ("init without a unit", format!("{url}?init=30")),
         ("pause without init", format!("{url}?pause=5s")),
         ("an unknown parameter", format!("{url}?inti=30s")),
         ("no such database", format!("redis://{address}/99")),

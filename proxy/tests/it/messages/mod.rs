@@ -7,6 +7,8 @@ mod limits;
 mod names;
 mod set_ups;
 mod snapshot;
+mod unsupported;
+mod urls;
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use everlock::Redlock;
 use everlock_testkit::{ClusterMode, RedisCluster, RedisServer, Sentinels};
 
 use super::{Job, Message, everlock, lock_says, says, succeeds};
-use crate::support::{Proxy, init};
+use crate::support::{Proxy, init, words};
 
 /// The lines of `cluster status` below its table.
 pub(super) async fn assessment(title: &str, url: &str) -> Message {
@@ -128,4 +128,29 @@ async fn mistakes_with_sentinels_lead_to_the_whole_url() {
     job.excludes_on(&node.url()).await;
     succeeds(&format!("{} --node {one}", said.advice(0))).await;
     job.excludes_on(&format!("{one}?init=300s")).await;
+}
+
+#[tokio::test]
+async fn a_cache_that_has_evicted_its_marker_says_so() {
+    let server = RedisServer::builder().config("maxmemory-policy", "allkeys-lru").start();
+    let url = server.url();
+    let nodes = format!("{url} --allow-eviction");
+    lock_says("Empty: one server", &nodes).await;
+    succeeds(&format!("cluster init --max-lease 5s --node {nodes}")).await;
+    crate::recipes::evict(&server);
+    let said = lock_says("Empty: a cache that has evicted keys", &nodes).await;
+    assert!(said.0.contains("evicted") && !said.0.contains("init="), "{}", said.0);
+    let cause = said.0.lines().next().unwrap().trim_start_matches("everlock: ");
+    for command in ["cluster status", "serve --listen 127.0.0.1:0"] {
+        let (_, output) = everlock(&format!("{command} --node {nodes}"), &[]).await;
+        assert!(output.contains(cause), "{output}");
+    }
+
+    server.command(&[vec!["CONFIG", "SET"], words(said.advice(0))].concat());
+    succeeds(&format!("{} --max-lease 5s --node {url}", said.advice(1))).await;
+    let job = Job::on(&nodes).await;
+    job.excludes_on(&nodes).await;
+    drop(job);
+    crate::recipes::evict(&server);
+    succeeds(&format!("lock later --node {nodes} -- true")).await;
 }

@@ -75,6 +75,7 @@ const COMMANDS: &str = "give the user the keys and channels in docs/reference/re
     +pubsub|numsub +time +get +set +del +exists +pttl +pexpire +hget +hset +hdel +hgetall +zadd +zcard +zcount \
     +zrange +zrangebyscore +zrank +zrem +zremrangebyrank +zscore +zscan +scan +sadd +srem +srandmember (also \
     +select with a database number, and +cluster|slots in a Redis Cluster)";
+const CLOSED_AT_INFO: &str = "check that Redis runs, and that the address is not that of a proxy without INFO, such as twemproxy";
 pub(crate) const LOGIN: &str = "check the user and the password";
 const KEYS: &str = "permit the keys everlock~* and those of the locks, as with `~everlock~* ~Evermind*`. If nothing \
                     has ever locked there, a ?prefix= in the URL that the user may access is enough";
@@ -106,6 +107,10 @@ pub(crate) fn of_command(command: &str, error: &RedisError) -> Fault {
     let fault = of_connect(error);
     match error.code() {
         Some(_) => Fault::unsent(fault.kind, format!("{command}: {}", fault.detail)),
+        // Without RESP3, this is the first command that such a proxy does not know.
+        None if command == "INFO" && error.is_connection_dropped() => {
+            Fault::unsent(fault.kind, format!("{}; {CLOSED_AT_INFO}", fault.detail))
+        }
         None => fault,
     }
 }

@@ -22,6 +22,7 @@ use super::handshake::Handshakes;
 use super::link::Link;
 use super::listener::Listener;
 use super::login::{Login, auth};
+use super::probe::Probe;
 use crate::config::{Credentials, NodeTls, crypto_provider};
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors;
@@ -43,6 +44,7 @@ pub(crate) struct Dialer {
     /// Whether RESP2 was asked for, or a server has refused RESP3.
     is_resp2: Arc<AtomicBool>,
     is_cluster: bool,
+    probe: Probe,
 }
 
 impl Dialer {
@@ -67,6 +69,7 @@ impl Dialer {
             db: access.db,
             is_resp2: Arc::new(AtomicBool::new(access.is_resp2)),
             is_cluster: false,
+            probe: Probe::default(),
         })
     }
 
@@ -119,6 +122,10 @@ impl Dialer {
             Err(error) if lacks_resp3(&error, credentials.is_some()) => {
                 self.is_resp2.store(true, Ordering::Relaxed);
                 Ok(None)
+            }
+            Err(error) if error.is_connection_dropped() && !error.is_connection_refusal() => {
+                let refusal = Box::pin(self.probe.refusal(|| self.socket(address))).await;
+                Err(refusal.unwrap_or_else(|| self.explained("HELLO", &error, credentials)))
             }
             Err(error) => Err(self.explained("HELLO", &error, credentials)),
         }

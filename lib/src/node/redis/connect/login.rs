@@ -54,7 +54,7 @@ impl Login {
     pub(crate) async fn credentials(&self) -> Result<Option<Credentials>, Fault> {
         match self {
             Self::Fixed(credentials) => Ok(credentials.clone()),
-            Self::Provided(provided) => provided.credentials().await.map(Some),
+            Self::Provided(provided) => provided.credentials().await,
         }
     }
 
@@ -71,12 +71,15 @@ impl Login {
 }
 
 impl Provided {
-    async fn credentials(&self) -> Result<Credentials, Fault> {
+    /// An empty user counts as none. So does an empty password without a user.
+    async fn credentials(&self) -> Result<Option<Credentials>, Fault> {
         let call = self.call.lock().get_or_insert_with(|| self.begin()).clone();
         let provided = call.await;
         self.call.lock().take_if(|call| call.peek().is_some());
         let provided = provided.map_err(|why| Fault::unsent(FaultKind::NotAuthenticated, why))?;
-        Ok(Credentials { user: provided.user.or_else(|| self.user.clone()), ..provided })
+        let user = provided.user.filter(|user| !user.is_empty()).or_else(|| self.user.clone());
+        let is_login = user.is_some() || !provided.password.is_empty();
+        Ok(is_login.then_some(Credentials { user, password: provided.password }))
     }
 
     fn begin(&self) -> Call {
@@ -107,7 +110,7 @@ impl Renewal {
     pub(crate) async fn run(mut self) {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
-            let Ok(present) = self.provided.credentials().await else { continue };
+            let Ok(Some(present)) = self.provided.credentials().await else { continue };
             let is_used = self.used.lock().as_ref() == Some(&present);
             if !is_used && auth(&present).exec_async(&mut self.redis).await.is_ok() {
                 *self.used.lock() = Some(present);

@@ -145,6 +145,11 @@ impl Checker {
         if let Some(problem) = lacking {
             return Ok(Err(problem));
         }
+        if !self.has_commands
+            && let Some(problem) = Box::pin(connection.lacking_texts(facts)).await?
+        {
+            return Ok(Err(problem));
+        }
         let found = match found {
             // The node has another format. The connection stays open for an upgrade.
             Err(Fault { kind: FaultKind::Unsuitable, detail, .. }) => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use redis::ConnectionInfo;
 
 use super::tls;
+use crate::config::mistakes::with_units;
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::members::marker::MIN_MAX_LEASE;
 use crate::core::members::settings::LONGEST_MAX_LEASE;
@@ -35,10 +36,22 @@ pub(super) const OF_SENTINEL: [&str; 3] =
     ["sentinel_username", "sentinel_password", "sentinel_tls"];
 /// The parameters of other clients that choose neither the server nor the database, the login or the encryption. They
 /// are in lower case and without underscores.
-const IGNORED: &str = "clientname commandtimeout connectionname connecttimeout decoderesponses dialtimeout \
-     encoding family healthcheckinterval keepalive lazyconnect maxconnections maxidleconns maxretries \
-     maxretriesperrequest minidleconns poolsize pooltimeout readtimeout retryontimeout \
-     socketconnecttimeout socketkeepalive sockettimeout timeout writetimeout";
+const IGNORED: [&str; 4] = [
+    // Timeouts.
+    "blockingtimeout commandtimeout connectiontimeout connecttimeout dialtimeout disconnecttimeout idletimeout \
+     readtimeout readwritetimeout responsetimeout socketconnecttimeout sockettimeout sotimeout synctimeout timeout \
+     visibilitytimeout writetimeout",
+    // Pools.
+    "connmaxidletime connmaxlifetime idlecheckfrequency maxactive maxactiveconns maxconnage maxconnections maxidle \
+     maxidleconns maxtotal maxwaitmillis minidle minidleconns persistent persistentid poolfifo poolsize pooltimeout",
+    // Retries.
+    "dialerretries dialerretrytimeout maxredirects maxretries maxretriesperrequest maxretrybackoff minretrybackoff \
+     reconnectattempts retryinterval retryonerror retryontimeout",
+    // Sockets, names and encodings.
+    "clientname connectionname decoderesponses enableofflinequeue enablereadycheck encoding encodingerrors family \
+     healthcheckinterval keepalive lazy lazyconnect libname libraryname libraryversion libversion nodelay \
+     readbuffersize socketkeepalive socketreadsize tcpkeepalive tcpnodelay writebuffersize",
+];
 
 /// The values of everlock's parameters. `extra` are those that only this kind of URL has.
 pub(super) fn read(
@@ -78,7 +91,7 @@ pub(super) fn read(
 
 fn is_ignored(name: &str) -> bool {
     let name = name.replace('_', "").to_ascii_lowercase();
-    IGNORED.split(' ').any(|ignored| ignored == name)
+    IGNORED.iter().flat_map(|names| names.split(' ')).any(|ignored| ignored == name)
 }
 
 /// Applies `db`, `username` and `password`. `has_database` says whether the path has one.
@@ -113,16 +126,48 @@ pub(super) fn inside(prefix: &str) -> Option<PrefixMistake> {
     })
 }
 
+/// The query of a socket's URL without the values that a template has left empty. The redis crate would send them.
+pub(super) fn without_empty_login(query: &str) -> String {
+    let is_given = |pair: &&str| !["db=", "user=", "pass="].contains(pair);
+    query.split('&').filter(is_given).collect::<Vec<_>>().join("&")
+}
+
 /// Reads `init` and `pause`.
-pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, &'static str> {
+pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, String> {
     let init = match all.get("init").map(String::as_str) {
         None => None,
         Some("test") => Some(Init::Test),
-        Some(value) => Some(Init::MaxLease(time(value).ok_or(INIT)?)),
+        Some(value) => Some(Init::MaxLease(time(value).ok_or_else(|| {
+            without_unit("init", value, |_| true, "").unwrap_or_else(|| INIT.to_owned())
+        })?)),
     };
-    let Some(pause) = all.get("pause") else { return Ok(init) };
-    let Some(Init::MaxLease(max_lease)) = init else { return Err(PAUSE_ALONE) };
-    time(pause).and_then(|pause| Init::with_pause(max_lease, pause)).map(Some).ok_or(PAUSE)
+    let Some(value) = all.get("pause") else { return Ok(init) };
+    let Some(Init::MaxLease(max_lease)) = init else { return Err(PAUSE_ALONE.to_owned()) };
+    let with_pause = |pause| Init::with_pause(max_lease, pause);
+    time(value).and_then(with_pause).map(Some).ok_or_else(|| {
+        let fits = |pause| with_pause(pause).is_some();
+        without_unit("pause", value, fits, ", as in ?init=30s&pause=5s")
+            .unwrap_or_else(|| PAUSE.to_owned())
+    })
+}
+
+/// The problem of an invalid time that lacks only its unit. It offers the units with which the time `fits`.
+fn without_unit(
+    name: &str,
+    value: &str,
+    fits: impl Fn(Duration) -> bool,
+    example: &str,
+) -> Option<String> {
+    let forms = Some(with_units(value)).filter(|forms| !forms.is_empty())?;
+    let forms = forms.iter().filter(|(form, _)| time(form).is_some_and(&fits));
+    let forms: Vec<_> = forms.map(|(form, _)| format!("{name}={form}")).collect();
+    let remedy = if forms.is_empty() {
+        let (_, bounds) = (if name == "init" { INIT } else { PAUSE }).split_once(": ")?;
+        bounds.to_owned()
+    } else {
+        format!("write {}{example}", forms.join(" or "))
+    };
+    Some(format!("the URL's {name} lacks a unit: {remedy}"))
 }
 
 /// A time that the marker can store: whole milliseconds, within the bounds of a maximum lease.

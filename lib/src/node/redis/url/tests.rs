@@ -27,6 +27,10 @@ fn a_password_is_never_part_of_an_address() {
             "sentinel://:12Xsecret@a",
             "redis+sentinel://a/name?sentinel_password=12Xsecret",
             "redis+cluster://user:12Xsecret@a,b",
+            "unix://:12Xsecret@/run/redis.sock",
+            "user:12Xsecret@host",
+            "host:6380,password=12Xsecret,ssl=True",
+            "redis://host,password=12Xsecret,ssl=True",
         ] {
             let url = url.replace('X', character);
             let shown = address(&url).unwrap_or_else(|problem| problem);
@@ -83,7 +87,7 @@ fn what_would_be_ignored_is_refused() {
     ] {
         assert!(address(url).unwrap_err().ends_with(PARAMETERS), "{url}");
     }
-    for url in ["", "host", "host:6379", "http://host", "redis://", "redis://:a"] {
+    for url in ["", "http://host", "redis://", "redis://:a"] {
         assert_eq!(address(url), Err(NOT_A_URL.to_owned()), "{url}");
     }
 }
@@ -126,7 +130,12 @@ fn each_mistake_has_its_own_error() {
         ("redis+cluster://a?prefix={x}", PREFIX),
         ("redis+cluster://a?sentinel_password=x", &format!("sentinel_password: {PARAMETERS}")),
         ("redis://a?ssl=true", &format!("ssl: {PARAMETERS}")),
-        ("redis://a?family=0?init=30s", &format!("family: {PARAMETERS}")),
+        ("redis://a?family=0?init=30s", forms::SECOND_QUERY),
+        ("redis://a?family=0?inti=30s", &format!("family: {PARAMETERS}")),
+        ("redis://:a&b@a:1&init=30s", forms::NO_QUERY),
+        ("rediss://a#insecure?init=30s", forms::AFTER_FRAGMENT),
+        ("rediss://a?db=1#insecure&init=30s&prefix=a", forms::AFTER_FRAGMENT),
+        ("rediss+sentinel://a,b/m#insecure?init=30s", forms::AFTER_FRAGMENT),
         ("redis://user:12?secret=x@a", PARAMETERS),
         ("unix:///r.sock?pass=a&secret=x", PARAMETERS),
         ("sentinel://a:26379/0;sentinel://b:26379/0", OF_CELERY),
@@ -138,7 +147,9 @@ fn each_mistake_has_its_own_error() {
         ("rediss://a?ssl_cert_reqs=CERT_NONE", tls::UNCHECKED),
         ("rediss://a?ssl_check_hostname=False", tls::UNCHECKED),
         ("rediss://a?ssl_cert_reqs=required#insecure", tls::CHECKED),
-        ("redis://a?init=30", parameters::INIT),
+        ("redis://a?init=30", "the URL's init lacks a unit: write init=30s"),
+        ("redis://a?init=300", "the URL's init lacks a unit: write init=300s or init=300ms"),
+        ("redis://a?init=9999999999", &parameters::INIT.replace("can't be used", "lacks a unit")),
         ("redis://a?init=0s", parameters::INIT),
         ("redis://a?init=1M", parameters::INIT),
         ("redis://a?init=test&init=30s", parameters::INIT_TWICE),
@@ -158,4 +169,58 @@ fn the_timeouts_and_pool_sizes_of_other_clients_are_ignored() {
         parse("redis://a/2?family=0&socket_timeout=5&init=1m30s&connectTimeout=9&pool_size=3");
     assert_eq!(target.id().as_str(), "a:6379/2");
     assert_eq!(target.init.unwrap().to_string(), "init=90s");
+}
+
+#[test]
+fn the_pools_of_go_redis_jedis_and_celery_are_ignored_but_not_what_chooses_a_server() {
+    for query in [
+        "pool_size=100&idle_timeout=180s&max_conn_age=1h&conn_max_idle_time=5m&pool_fifo=true",
+        "maxTotal=8&minIdle=1&soTimeout=2000",
+        "visibility_timeout=3600&retry_on_error=x&socket_read_size=1",
+    ] {
+        assert_eq!(address(&format!("redis://a?{query}")).as_deref(), Ok("a:6379"), "{query}");
+    }
+    for name in ["addr", "read_only", "skip_verify", "keyPrefix", "node_timeout"] {
+        assert_eq!(address(&format!("redis://a?{name}=1")), Err(format!("{name}: {PARAMETERS}")));
+    }
+}
+
+#[test]
+fn an_empty_login_is_none() {
+    for url in ["redis://:@a", "redis://a?username=&password=", "unix:///r.sock?db=&user=&pass="] {
+        assert_eq!(parse(url).access.credentials(), None, "{url}");
+    }
+    let login = parse("unix:///r.sock?user=&pass=a%26b").access.credentials();
+    assert_eq!(login, Some(Credentials::password("a&b")));
+    let redis = deadpool_redis::RedisConnectionInfo {
+        username: Some(String::new()),
+        password: Some(String::new()),
+        ..Default::default()
+    };
+    let connection = deadpool_redis::ConnectionInfo { redis, ..Default::default() };
+    let config = deadpool_redis::Config::from_connection_info(connection);
+    assert_eq!(Target::of_config(&config).unwrap().access.credentials(), None);
+}
+
+#[test]
+fn the_forms_of_other_clients_are_shown_as_urls() {
+    for (text, form) in [
+        ("host", "redis://HOST:PORT,"),
+        ("me:p@host:6379", "redis://USER:PASSWORD@HOST:PORT,"),
+        ("/run/r.sock", "redis+unix:///PATH"),
+        ("redis+socket:///run/r.sock", "redis+unix:///PATH"),
+        ("unix://:p@/run/r.sock", "redis+unix:///PATH?password=PASSWORD,"),
+        ("a:6380,password=p/q=,ssl=True", "rediss://:PASSWORD@HOST:PORT,"),
+        ("a, User=me, Password=p, defaultDatabase=2", "redis://USER:PASSWORD@HOST:PORT/DB,"),
+        ("a,b,serviceName=m,ssl=false", "redis+sentinel://HOST:PORT,…/NAME,"),
+    ] {
+        let problem = address(text).unwrap_err();
+        assert!(problem.contains(&format!(": write {form}")), "{text}: {problem}");
+    }
+    // These are URLs, whose password, prefix or path only looks like an option.
+    for url in
+        ["redis://:a,ssl=b@host", "redis://a?prefix=a,ssl=b", "unix:/a,ssl=b", "unix:///a,b=c"]
+    {
+        assert!(address(url).is_ok(), "{url}");
+    }
 }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use everlock::config::mistakes::url_with;
+
 use super::{Assessment, Deployment, SHORT_DISCOVERY, Server};
-use crate::config::{shown, url_with};
+use crate::config::shown;
 
 /// DNS caches and load balancers may lead clients to an old primary for this long.
 const STALE_ADDRESS: Duration = Duration::from_mins(2);

@@ -39,8 +39,8 @@ impl Target {
             Some(TlsMode::Insecure) => Encryption::Insecure,
         };
         let login = primary.redis_connection_info.unwrap_or_default();
-        let (user, password, db) = (login.username, login.password, login.db);
-        let access = Access { encryption, user, password, db, ..Access::default() };
+        let access = Access { encryption, db: login.db, ..Access::default() }
+            .with_login(login.username.as_deref(), login.password.as_deref());
         Ok(Self::new(servers, access, prefix))
     }
 
