@@ -10,4 +10,5 @@ pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod login;
+mod probe;
 mod resolver;

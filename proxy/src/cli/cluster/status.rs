@@ -44,8 +44,9 @@ impl StatusArgs {
             row.warnings.extend(builder.ignored_setting().map(str::to_owned));
         }
         let url_problem = cluster.url_problem().await;
-        let assessment =
-            state.deployment(&nodes.node).map(|it| Deployment { url_problem, ..it }.assess());
+        let if_empty = nodes.if_empty().await;
+        let deployment = state.deployment(&nodes.node);
+        let assessment = deployment.map(|it| Deployment { url_problem, if_empty, ..it }.assess());
         let known = match &state.pause {
             Some(pause) => Some(KnownLocks::read(pause).await),
             None => None,
@@ -187,7 +188,7 @@ impl State {
             missing: self.silent,
             url_problem: None,
             has_init: first_wait.is_some(),
-            if_empty: everlock::config::mistakes::not_initialised(urls),
+            if_empty: String::new(),
         })
     }
 

@@ -9,6 +9,8 @@ mod limits;
 mod names;
 mod set_ups;
 mod snapshot;
+mod unsupported;
+mod urls;
 
 use std::time::Duration;
 
