@@ -27,6 +27,7 @@ pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 #[doc(hidden)]
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
+pub(crate) use self::tls::files as tls_files;
 pub(crate) use self::tls::provider::crypto_provider;
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::OwnerId;

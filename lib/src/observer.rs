@@ -226,6 +226,13 @@ pub enum Event<'a> {
         /// How long the lock was held.
         held: Duration,
     },
+    /// A renewal of certificates has gone wrong. Either a file can't be used, so that its last good content stays in
+    /// use, or the certificate of a server is not accepted any more. A client reports a problem once while it lasts.
+    #[non_exhaustive]
+    CertificateProblem {
+        /// The problem and its remedy, for the log.
+        notice: &'a str,
+    },
 }
 
 impl Event<'_> {

@@ -18,7 +18,7 @@
 //!
 //! | level | content |
 //! |---|---|
-//! | warn | a lock is lost or revoked; a node is down, guarded, or initialised by its URL; a rebuild or a clean-up has failed; the clocks disagree |
+//! | warn | a lock is lost or revoked; a node is down, guarded, or initialised by its URL; a rebuild or a clean-up has failed; the clocks disagree; a renewal of certificates has gone wrong |
 //! | info | a node is up, or was rebuilt |
 //! | debug | an acquire waits or ends; a release; an extension |
 //! | trace | each round of requests; a span `command` for each command to a node |
@@ -142,6 +142,7 @@ fn write_node(event: &Event<'_>, is_news: bool, is_alone: bool) {
         Event::Initialised { node, notice } | Event::UnsafeSetting { node, notice } => {
             warn!(target: TARGET, %node, "{notice}");
         }
+        Event::CertificateProblem { notice } => warn!(target: TARGET, "{notice}"),
         Event::NodeDown { node, fault } if is_news => {
             warn!(target: TARGET, %node, fault = %fault.explained(), "node is down");
         }

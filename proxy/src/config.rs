@@ -29,6 +29,7 @@ pub(crate) use self::certificate::Pem;
 pub use self::certificate::ServerTls;
 pub use self::limits::Limits;
 pub use self::listen::Listen;
+pub(crate) use self::nodes::CertificateWarnings;
 pub use self::nodes::{ClientSettings, NodeAccess};
 pub(crate) use self::parse::{
     is_blank, is_word, number, prefix as global_prefix, toml_problem, with_switch_value,

@@ -252,6 +252,7 @@ impl Observer for Events {
             Event::Initialised { node, notice, .. } | Event::UnsafeSetting { node, notice, .. } => {
                 tracing::warn!(%node, "{notice}");
             }
+            Event::CertificateProblem { notice, .. } => tracing::warn!("{notice}"),
             // The other nodes may still grant the lock.
             Event::Answered { node, vote: Vote::NotALock, .. } if is_due(&self.not_a_lock) => {
                 tracing::warn!(%node, "the key of a lock contains something else");

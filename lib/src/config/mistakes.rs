@@ -57,6 +57,17 @@ const REMEDIES: [(&str, &str); 4] = [
     ("certificate not valid yet", "correct the clock of this machine, or of the one that made it"),
 ];
 
+/// The errors of rustls for a certificate of an unknown authority. A renewed authority often keeps its name, and then
+/// only the signature or its algorithm is wrong.
+const OF_AUTHORITY: [&str; 3] =
+    ["UnknownIssuer", "BadSignature", "UnsupportedSignatureAlgorithmForPublicKey"];
+
+/// The name of the error of rustls in this text, if it means that the server's authority is not trusted.
+pub fn unknown_authority(error: &str) -> Option<&'static str> {
+    let (_, cause) = error.split_once("invalid peer certificate: ")?;
+    OF_AUTHORITY.into_iter().find(|name| cause.starts_with(name))
+}
+
 /// The remedy for this error of rustls, if the server's certificate would be refused with any authority.
 pub fn certificate_remedy(error: &str) -> Option<String> {
     let matches = |(part, _): &(&str, &str)| error.contains(part);

@@ -28,7 +28,39 @@ pub fn strict_pem(bytes: &[u8]) -> Vec<u8> {
     lines.flat_map(|line| [line, "\n"]).collect::<String>().into_bytes()
 }
 
+/// The problem of a file for which [`is_cut_off`] holds.
+pub const CUT_OFF: &str = "ends within a certificate or a key";
+
+/// Whether a PEM file was written only in part. The parser overlooks a cut in the first line of a section.
+///
+/// A cut between two sections can't be told from a file that has fewer of them.
+pub fn is_cut_off(bytes: &[u8]) -> bool {
+    let pem = strict_pem(bytes);
+    let pem = String::from_utf8_lossy(&pem);
+    let count = |start: &str| {
+        pem.lines().filter(|line| line.starts_with(start) && line.ends_with("-----")).count()
+    };
+    let is_open = |last: &str| last.starts_with("-----BEGIN") || "-----BEGIN".starts_with(last);
+    count("-----BEGIN ") > count("-----END ") || pem.lines().next_back().is_some_and(is_open)
+}
+
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     let (pairs, []) = bytes.as_chunks() else { return None };
     char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cut_within_a_section_is_noticed() {
+        let section = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----";
+        let bundle = format!("{section}\n{section}\n");
+        let between = [0, section.len(), section.len() + 1, bundle.len() - 1, bundle.len()];
+        for end in 0..=bundle.len() {
+            assert_eq!(is_cut_off(&bundle.as_bytes()[..end]), !between.contains(&end), "{end}");
+        }
+        assert!(!is_cut_off(format!("# first\r\n{bundle}# the end").as_bytes()));
+    }
 }

@@ -1,8 +1,10 @@
 //! Certificates for nodes with TLS. They are checked before the client connects.
 
+pub(crate) mod files;
 mod hosts;
 pub(crate) mod provider;
 
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -12,6 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
+use self::files::{Files, absolute};
 use self::hosts::ForHosts;
 use super::text::strict_pem;
 use crate::error::ConfigError;
@@ -32,11 +35,20 @@ fn default_certificates() -> impl Iterator<Item = CertificateDer<'static>> {
 ///
 /// By default, Mozilla's public authorities are trusted, and those of the system. The variables `SSL_CERT_FILE` and
 /// `SSL_CERT_DIR` replace the system's. A URL that ends with `#insecure` accepts any certificate.
+///
+/// The certificates that you give here never change. To renew them while the client runs, name their files in the
+/// [URLs](crate::RedlockBuilder::node_urls) instead, as in `rediss://host?ssl_ca_certs=/etc/redis/ca.crt`. Those files are
+/// read again for each new connection. If one can't be used, its last good content stays in use, and the observer gets
+/// [`Event::CertificateProblem`](crate::observer::Event::CertificateProblem).
 #[derive(Clone, Default, derive_more::Debug)]
 #[debug("NodeTls")]
 pub struct NodeTls {
     pub(crate) ca: Option<Vec<u8>>,
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+    /// The file that `ca` came from.
+    pub(crate) ca_path: Option<PathBuf>,
+    /// The files that `identity` came from.
+    identity_paths: Option<[PathBuf; 2]>,
 }
 
 impl NodeTls {
@@ -44,6 +56,7 @@ impl NodeTls {
     #[must_use]
     pub fn ca(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.ca = Some(strict_pem(&pem.into()));
+        self.ca_path = None;
         self
     }
 
@@ -51,7 +64,29 @@ impl NodeTls {
     #[must_use]
     pub fn identity(mut self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         self.identity = Some((strict_pem(&certificate.into()), strict_pem(&key.into())));
+        self.identity_paths = None;
         self
+    }
+
+    /// Like [`ca`](Self::ca) for the content of a file, which is read again for each new connection. This is for the
+    /// proxy and Python, and not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ca_of_file(self, path: &Path, pem: &[u8]) -> Self {
+        Self { ca_path: Some(absolute(path)), ..self.ca(pem) }
+    }
+
+    /// The same for [`identity`](Self::identity). This is not part of the stable interface either.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identity_of_files(self, paths: [&Path; 2], certificate: &[u8], key: &[u8]) -> Self {
+        Self { identity_paths: Some(paths.map(absolute)), ..self.identity(certificate, key) }
+    }
+
+    /// The files that are read again.
+    pub(crate) fn files(&self) -> Vec<Files> {
+        let ca = self.ca_path.clone().map(Files::Authorities);
+        ca.into_iter().chain(self.identity_paths.clone().map(Files::Identity)).collect()
     }
 
     /// The trusted authorities in PEM format, for the redis crate. It refuses all of them if it can't parse one.

@@ -33,6 +33,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 
 pub(crate) use self::client_context::ClientContext;
 use self::codec::keys::Keys;
+pub(crate) use self::connect::certificates::ClientCertificates;
 use self::connect::connection::Connection;
 use self::connect::connector::{Connector, LookUp};
 pub(crate) use self::connect::link::{Connect, from_function};

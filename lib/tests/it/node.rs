@@ -11,6 +11,7 @@ pub(crate) mod managed_servers;
 pub(crate) mod pools;
 pub(crate) mod prefix;
 pub(crate) mod redis_cluster;
+mod renewed_certificates;
 pub(crate) mod rotation;
 pub(crate) mod sentinel;
 mod sentinel_majority;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use everlock::config::mistakes::certificate_remedy;
-use everlock::config::text::strict_pem;
+use everlock::config::text::{CUT_OFF, is_cut_off, strict_pem};
 use rustls::Error::InvalidCertificate;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject as _;
@@ -140,6 +140,17 @@ impl Pem {
         // connection. Early data stays off, because it can be replayed.
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Arc::new(config))
+    }
+
+    /// Fails if a file that differs from the one in use was written only in part.
+    pub(crate) fn check_complete(&self, used: &Self) -> Result<(), Wrong> {
+        let files = [
+            (CERTIFICATE, Some(&self.certificate), Some(&used.certificate)),
+            (CLIENT_CA, self.client_ca.as_ref(), used.client_ca.as_ref()),
+        ];
+        let mut changed = files.into_iter().filter(|(_, new, old)| new != old);
+        let cut = changed.find(|(_, new, _)| new.is_some_and(|pem| is_cut_off(pem)));
+        cut.map_or(Ok(()), |(flag, ..)| Err((flag, format!("it {CUT_OFF}"))))
     }
 
     /// The last second of the server's certificate, counted from the epoch.

@@ -1,11 +1,14 @@
 //! The settings of the Redis nodes, which all commands that connect to them have.
 
+use std::io::Write as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use everlock::config::mistakes::QUOTES;
 use everlock::config::{MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
+use everlock::observer::{Event, Observer};
 use everlock::protocol::MAX_DRIFT_FACTOR;
 use everlock::{ConfigError, NodeTls, Redlock, RedlockBuilder};
 
@@ -30,10 +33,11 @@ pub struct NodeAccess {
     #[arg(long, env = "EVERLOCK_NODE_PASSWORD_FILE", value_name = "FILE")]
     node_password_file: Option<PathBuf>,
     /// Trust these authorities (PEM) for nodes at rediss:// URLs, instead of the system's and the
-    /// public ones
+    /// public ones. Changes apply without a restart
     #[arg(long, env = "EVERLOCK_NODE_CA", value_name = "FILE")]
     node_ca: Option<PathBuf>,
-    /// Client certificate (PEM) for nodes at rediss:// URLs. Needs --node-key
+    /// Client certificate (PEM) for nodes at rediss:// URLs. Needs --node-key. Changes of both apply
+    /// without a restart
     #[arg(long, env = "EVERLOCK_NODE_CERT", value_name = "FILE")]
     node_cert: Option<PathBuf>,
     /// Private key of --node-cert (PEM)
@@ -42,7 +46,7 @@ pub struct NodeAccess {
     /// Ignore evictions, which can grant a lock twice. For a single server with allkeys-*, ?init= is safe
     #[arg(long, env = "EVERLOCK_ALLOW_EVICTION")]
     pub allow_eviction: bool,
-    /// The content of the files.
+    /// The content of the files at the start. A client reads them again for each new connection.
     #[arg(skip)]
     pub(crate) tls: NodeTls,
 }
@@ -81,7 +85,7 @@ impl NodeAccess {
 
     /// The same for the `cluster` commands, which have no `--node-timeout`.
     pub(crate) fn for_operator(&self) -> RedlockBuilder {
-        self.builder().node_timeout(OPERATOR_TIMEOUT)
+        self.builder().node_timeout(OPERATOR_TIMEOUT).observer(Arc::new(CertificateWarnings))
     }
 
     /// Like [`NodeAccess::load`] for a command. The error contains all problems.
@@ -142,12 +146,12 @@ impl NodeAccess {
         let [ca, certificate, key] = paths
             .map(|(flag, path)| read_file(files, path.as_ref()).map_err(|problem| (flag, problem)));
         let mut tls = NodeTls::default();
-        if let Some(ca) = ca? {
-            tls = tls.ca(ca);
+        if let Some((path, ca)) = self.node_ca.as_deref().zip(ca?) {
+            tls = tls.ca_of_file(path, &ca);
         }
-        match (certificate?, key?) {
-            (Some(certificate), Some(key)) => {
-                tls = tls.identity(certificate, key);
+        match (self.node_cert.as_deref().zip(certificate?), self.node_key.as_deref().zip(key?)) {
+            (Some((path, certificate)), Some((key_path, key))) => {
+                tls = tls.identity_of_files([path, key_path], &certificate, &key);
             }
             (Some(_), None) => return Err(("node-cert", "needs --node-key".to_owned())),
             (None, Some(_)) => return Err(("node-key", "needs --node-cert".to_owned())),
@@ -157,6 +161,17 @@ impl NodeAccess {
         // Without URLs, only problems of the certificates are reported.
         let problems = Redlock::builder().node_tls(tls).node_problems();
         problems.first().map_or(Ok(()), |problem| Err((*first, problem.to_string())))
+    }
+}
+
+/// Prints the problems of a renewal of certificates while a command runs.
+pub(crate) struct CertificateWarnings;
+
+impl Observer for CertificateWarnings {
+    fn event(&self, event: &Event<'_>) {
+        if let Event::CertificateProblem { notice, .. } = event {
+            let _ = writeln!(std::io::stderr(), "everlock: warning: {notice}");
+        }
     }
 }
 

@@ -2,11 +2,12 @@
 //!
 //! Invariant: it contains no address of a node.
 
+use everlock::config::mistakes::unknown_authority;
 use everlock::{Fault, FaultKind, Report, Vote};
 use hyper::header::RETRY_AFTER;
 
 use crate::millis::millis_up;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, OF_UNKNOWN_AUTHORITY, Problem};
 
 const NO_QUORUM: &str = "no quorum of nodes can grant locks";
 const BECAUSE: &str = "because Redis is new or may have lost data. Try again after the pause";
@@ -47,6 +48,7 @@ fn advice(fault: &Fault) -> Option<String> {
     match fault.kind {
         FaultKind::OutOfMemory => Some(format!("Redis lacks memory: {}", fault.detail)),
         FaultKind::FailedOver => Some(fault.detail.to_string()),
+        _ if unknown_authority(&fault.detail).is_some() => Some(OF_UNKNOWN_AUTHORITY.to_owned()),
         _ => fault.look_up_advice(),
     }
 }

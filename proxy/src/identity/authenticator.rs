@@ -115,9 +115,7 @@ impl Authenticator {
         });
         let valid = valid.ok_or_else(unauthenticated)?;
         if !is_fresh {
-            let message =
-                "no quorum of nodes responds: the proxy does not know which API keys were deleted";
-            return Err(Problem::new(Code::AuthUnavailable, message));
+            return Err(revocations.unreadable());
         }
         let licence = match (&keys.licensing, &valid.licence) {
             (Some(Licensing { licences, .. }), Some(claim)) => {

@@ -171,6 +171,13 @@ impl Revocations {
         is_fresh()
     }
 
+    /// The error of a request if [`Revocations::catch_up`] has failed.
+    pub(super) fn unreadable(&self) -> Problem {
+        let general =
+            "no quorum of nodes responds: the proxy does not know which API keys were deleted";
+        Problem::new(Code::AuthUnavailable, self.store.certificate_problem().unwrap_or(general))
+    }
+
     /// Whether proxies with this secret and prefix use these nodes. Fails if no majority responds.
     pub(crate) async fn has_readers(&self, secret: usize) -> Result<bool, Problem> {
         let script = HAS_READERS.key(&self.sets[secret].readers);

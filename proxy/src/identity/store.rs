@@ -13,19 +13,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use everlock::config::mistakes::unknown_authority;
 use everlock::majority;
 use everlock::node::redis::DataNode;
 use redis::aio::MultiplexedConnection;
-use redis::{FromRedisValue, InfoDict, RedisResult};
+use redis::{FromRedisValue, InfoDict, RedisError, RedisResult};
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use super::script::Call;
+use crate::problem::OF_UNKNOWN_AUTHORITY;
 
 /// The time to connect to a node and to get its response: three node timeouts, within these bounds.
 const CALL_TIME: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// How long to wait for the other nodes after a majority has responded.
 const GRACE: Duration = Duration::from_millis(250);
+const OF_HANDSHAKE: &str = "Redis failed the TLS handshake with the proxy: `everlock cluster status` with the \
+                            proxy's certificates shows an operator the details";
 
 /// The node did not respond in time, or no majority did. The command may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +56,8 @@ pub(super) struct Node {
     connection: Mutex<Option<(u64, MultiplexedConnection)>>,
     /// Whether the last call failed.
     is_down: AtomicBool,
+    /// The message for clients if the last attempt to connect has failed because of a certificate.
+    certificate_problem: parking_lot::Mutex<Option<&'static str>>,
     /// Notified when the node has got the deleted API keys again. It may lack other data, too.
     pub(super) was_incomplete: Notify,
 }
@@ -64,6 +70,7 @@ impl Store {
                 data,
                 connection: Mutex::default(),
                 is_down: AtomicBool::new(false),
+                certificate_problem: parking_lot::Mutex::default(),
                 was_incomplete: Notify::new(),
             })
         };
@@ -72,6 +79,11 @@ impl Store {
 
     pub(super) fn nodes(&self) -> &[Arc<Node>] {
         &self.nodes
+    }
+
+    /// The message for clients if a node can't be used because of its certificate, or of the proxy's.
+    pub(super) fn certificate_problem(&self) -> Option<&'static str> {
+        self.nodes.iter().find_map(|node| *node.certificate_problem.lock())
     }
 
     /// Numbers that change when the lock client notices that a node may have lost data. This sends no command.
@@ -212,12 +224,22 @@ impl Node {
         if let Some((_, open)) = connection.as_ref().filter(|(then, _)| *then == sessions) {
             return Ok((open.clone(), false));
         }
-        let mut opened = self.data.connect().await?;
+        let opened = self.data.connect().await;
+        *self.certificate_problem.lock() = opened.as_ref().err().and_then(certificate_problem);
+        let mut opened = opened?;
         // A server that hangs still accepts connections.
         redis::cmd("PING").exec_async(&mut opened).await?;
         *connection = Some((sessions, opened.clone()));
         Ok((opened, true))
     }
+}
+
+/// The message for clients if this error of a new connection is about a certificate.
+fn certificate_problem(error: &RedisError) -> Option<&'static str> {
+    let error = error.to_string();
+    let is_of_handshake = ["peer certificate", "fatal alert"].iter().any(|it| error.contains(it));
+    let of_authority = unknown_authority(&error).map(|_| OF_UNKNOWN_AUTHORITY);
+    of_authority.or_else(|| is_of_handshake.then_some(OF_HANDSHAKE))
 }
 
 /// A text that changes whenever the server may have lost data, by a restart or a failover. `None` for a replica.

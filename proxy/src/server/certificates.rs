@@ -37,6 +37,7 @@ pub(super) fn watch_files(tls: ServerTls) -> std::io::Result<Certificates> {
 async fn reload(tls: ServerTls, sender: watch::Sender<Arc<ServerConfig>>, mut hangup: Signal) {
     let files = Arc::new(tls.files);
     let mut expiry = Expiry::of(&tls.pem);
+    let mut used = tls.pem.clone();
     // The content at the last read, and the content that was last used or refused.
     let (mut last, mut handled) = (Ok(tls.pem.clone()), Ok(tls.pem));
     loop {
@@ -56,8 +57,15 @@ async fn reload(tls: ServerTls, sender: watch::Sender<Arc<ServerConfig>>, mut ha
         if !is_forced && (!is_settled || content == handled) {
             continue;
         }
-        match content.as_ref().map_err(Clone::clone).and_then(|pem| expiry.replace(pem)) {
-            Ok(config) => {
+        let loaded = content.clone().and_then(|pem| {
+            let config = pem.load()?;
+            pem.check_complete(&used)?;
+            expiry.replace(&pem)?;
+            Ok((config, pem))
+        });
+        match loaded {
+            Ok((config, pem)) => {
+                used = pem;
                 tracing::info!("the certificate was reloaded");
                 sender.send_replace(config);
             }
@@ -102,13 +110,13 @@ impl Expiry {
         }
     }
 
-    /// Loads new files. An expired certificate does not replace one that is valid for longer.
-    fn replace(&mut self, pem: &Pem) -> Result<Arc<ServerConfig>, (&'static str, String)> {
-        let (config, new) = (pem.load()?, Self::of(pem));
+    /// Changes to new files. An expired certificate does not replace one that is valid for longer.
+    fn replace(&mut self, pem: &Pem) -> Result<(), (&'static str, String)> {
+        let new = Self::of(pem);
         if new.at < self.at && days_until(new.at) < 0 {
             return Err(("tls-cert", "it has expired".to_owned()));
         }
         *self = new;
-        Ok(config)
+        Ok(())
     }
 }

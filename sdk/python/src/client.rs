@@ -36,9 +36,13 @@ pub(crate) struct Fields {
     node_timeout: Option<f64>,
     patience: Option<f64>,
     password_file: Option<PathBuf>,
-    ca: Option<Vec<u8>>,
-    certificate: Option<(Vec<u8>, Vec<u8>)>,
+    ca: Option<File>,
+    /// With its key.
+    certificate: Option<(File, File)>,
 }
+
+/// A path, and its content when the client was created. That stays in use if the file is deleted.
+type File = (PathBuf, Vec<u8>);
 
 impl Fields {
     fn builder(&self) -> RedlockBuilder {
@@ -56,9 +60,12 @@ impl Fields {
         if let Some(seconds) = self.patience {
             builder = builder.patience(duration(seconds));
         }
-        let mut tls = self.ca.iter().cloned().fold(NodeTls::default(), NodeTls::ca);
-        if let Some((certificate, key)) = self.certificate.clone() {
-            tls = tls.identity(certificate, key);
+        let mut tls = NodeTls::default();
+        if let Some((path, ca)) = &self.ca {
+            tls = tls.ca_of_file(path, ca);
+        }
+        if let Some(((path, certificate), (key_path, key))) = &self.certificate {
+            tls = tls.identity_of_files([path, key_path].map(PathBuf::as_path), certificate, key);
         }
         builder.node_tls(tls).in_own_runtime()
     }

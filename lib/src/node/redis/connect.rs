@@ -1,5 +1,6 @@
 //! Opens a connection to a server, logs in, and receives what the server publishes.
 
+pub(crate) mod certificates;
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod dialer;

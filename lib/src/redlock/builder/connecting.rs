@@ -29,7 +29,7 @@ use crate::entropy::check_process;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
-use crate::node::redis::{HashSlots, Located, RedisNode};
+use crate::node::redis::{ClientCertificates, HashSlots, Located, RedisNode};
 use crate::redlock::background::alarms::Alarms;
 use crate::redlock::background::cleanup::Cleanup;
 use crate::redlock::background::copies::Copies;
@@ -245,7 +245,8 @@ impl RedlockBuilder {
     /// The groups of a Redis Cluster, if that is the only source.
     fn slot_groups(&self, opener: &Opener) -> Result<Option<SlotGroups>, ConfigError> {
         let [Source::Target(target)] = &self.sources[..] else { return Ok(None) };
-        let Located::Cluster { seeds, dialer, prefix } = self.locate(target, 0)? else {
+        let tls = ClientCertificates::new(&self.node_tls, opener.observer.clone());
+        let Located::Cluster { seeds, dialer, prefix } = self.locate(target, 0, &tls)? else {
             return Ok(None);
         };
         let slots = HashSlots::new(seeds, dialer, prefix, &self.clock, self.node_timeout);
@@ -254,9 +255,10 @@ impl RedlockBuilder {
 
     /// Creates one node for each source.
     fn open(&self, opener: &Opener) -> Result<Group, ConfigError> {
+        let tls = ClientCertificates::new(&self.node_tls, opener.observer.clone());
         let group = opener.open(self.sources.len(), |index, context| {
             Ok(match &self.sources[index] {
-                Source::Target(target) => match self.locate(target, index)? {
+                Source::Target(target) => match self.locate(target, index, &tls)? {
                     Located::Node(endpoint) => Arc::new(RedisNode::new(endpoint, index, context)),
                     Located::Cluster { .. } => {
                         return Err(ConfigError::BadUrl { index: index + 1, problem: not_alone() });

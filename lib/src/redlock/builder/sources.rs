@@ -14,7 +14,9 @@ use crate::core::names::NodeId;
 use crate::core::vote::majority;
 use crate::error::ConfigError;
 use crate::node::Node;
-use crate::node::redis::{Asker, Connect, Endpoint, Located, Target, from_function};
+use crate::node::redis::{
+    Asker, ClientCertificates, Connect, Endpoint, Located, Target, from_function,
+};
 
 /// Gives each node a simulated way to its server.
 pub(super) type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
@@ -67,7 +69,7 @@ impl RedlockBuilder {
     /// | `failover=fenced` | See [`fenced_failover`](Self::fenced_failover). |
     /// | `protocol=resp2` | RESP3 is not tried. Without it, the client changes to RESP2 if a server refuses RESP3. |
     /// | `db=`, `username=`, `password=` | The same as the path and the login. |
-    /// | `ssl_ca_certs=`, `ssl_certfile=`, `ssl_keyfile=` | The paths of PEM files, in place of [`NodeTls`](crate::NodeTls). |
+    /// | `ssl_ca_certs=`, `ssl_certfile=`, `ssl_keyfile=` | The paths of PEM files, in place of [`NodeTls`](crate::NodeTls). They are read again for each new connection. |
     /// | `sentinel_username=`, `sentinel_password=` | The login for the Sentinels. They never get that of the primary. |
     /// | `sentinel_tls=true` or `false` | Whether the Sentinels have TLS, if they differ from the primary. |
     pub fn node_urls<U: Into<String>>(mut self, urls: impl IntoIterator<Item = U>) -> Self {
@@ -307,14 +309,14 @@ impl RedlockBuilder {
         &self,
         target: &Result<Target, String>,
         index: usize,
+        tls: &ClientCertificates,
     ) -> Result<Located, ConfigError> {
         let has_sentinels =
             |it: &&Source| matches!(it, Source::Target(Ok(it)) if it.has_sentinels());
         let under_sentinel = self.sources.iter().filter(has_sentinels).count();
         let relies_on_sentinels = under_sentinel >= majority(self.sources.len());
         let asker = Asker { relies_on_sentinels, node_timeout: self.node_timeout };
-        let locate =
-            |target: Target| target.locate(&self.node_tls, self.credentials.as_ref(), asker);
+        let locate = |target: Target| target.locate(tls, self.credentials.as_ref(), asker);
         let mut located = target.clone().and_then(locate);
         if let (Ok(Located::Node(endpoint)), Some(network)) = (&mut located, &self.network) {
             endpoint.connect = network(endpoint.id.clone());

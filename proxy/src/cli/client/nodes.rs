@@ -16,6 +16,7 @@ use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, Options, Result};
 use crate::api::{AcquireRequest, AcquireResponse, receipt};
 use crate::cli::MAX_WAIT;
 use crate::cli::output::print_stderr;
+use crate::config::CertificateWarnings;
 use crate::millis::millis;
 
 /// How long to wait for the other nodes after a quorum has responded. A node that does not respond must
@@ -24,11 +25,12 @@ const FINISH_WITHIN: Duration = Duration::from_millis(200);
 /// The longest time by which a rebuild delays the exit.
 pub(super) const REBUILD_WITHIN: Duration = Duration::from_secs(3);
 
-/// Reports that this command has initialised a server, or has settings that are not safe.
+/// Reports that this command has initialised a server, has settings that are not safe, or can't use a certificate.
 pub(super) struct Notices;
 
 impl Observer for Notices {
     fn event(&self, event: &Event<'_>) {
+        CertificateWarnings.event(event);
         if let Event::Initialised { node, notice, .. } | Event::UnsafeSetting { node, notice, .. } =
             event
         {

@@ -19,7 +19,7 @@ use super::known_locks::KnownLocks;
 use super::status::State;
 use super::{WaitArg, Waiting, failure, notes, shortened};
 use crate::cli::output::{Failure, JsonArg, Result, is_json, print_stderr};
-use crate::config::{NodeAccess, duration, shown};
+use crate::config::{CertificateWarnings, NodeAccess, duration, shown};
 use crate::identity::{Store, restore};
 use crate::millis::millis;
 
@@ -199,7 +199,7 @@ impl Observer for Rebuilds {
                     print_stderr(&line);
                 }
             }
-            _ => {}
+            _ => CertificateWarnings.event(event),
         }
     }
 }

@@ -136,7 +136,9 @@ async fn invalid_files_are_logged_and_not_used() {
     let (certificate, key, ca) = (files.certificate(), files.key(), files.ca());
     let mut proxy = Proxy::dev(&tls_flags(&files), &[]).await;
     let client = TlsClient::new(&[&ca]);
-    let spoil: [(&dyn Fn(), &str); 4] = [
+    let cut_chain = std::fs::read_to_string(&certificate).unwrap() + "-----BEG";
+    let spoil: [(&dyn Fn(), &str); 5] = [
+        (&|| std::fs::write(&certificate, &cut_chain).unwrap(), "--tls-cert: it ends within"),
         (&|| put(&others.key(), &key), "--tls-key: is not the key"),
         (&|| std::fs::write(&key, "").unwrap(), "--tls-key: it contains no private key"),
         (

@@ -7,6 +7,7 @@ mod moving;
 mod node_acl;
 mod passwords;
 mod redis_cluster;
+mod renewed_certificates;
 mod round_trips;
 mod runbooks;
 mod self_signed;

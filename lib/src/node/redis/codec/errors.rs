@@ -47,7 +47,8 @@ const KINDS: [(&str, FaultKind); 22] = [
 ];
 
 /// Parts of error messages, and what the operator can do.
-const REMEDIES: [(&str, &str); 16] = [
+const REMEDIES: [(&str, &str); 17] = [
+    (NOT_IN_FILE, "add the certificate of its authority to that file, which needs no restart"),
     (NO_TLS, "give its port for TLS, or write redis for rediss if it has none"),
     ("-CROSSSLOT ", "the server has shards: use its address with redis+cluster://"),
     ("No such master with that name", "end the URL with the name that SENTINEL MASTERS shows"),
@@ -68,6 +69,7 @@ const REMEDIES: [(&str, &str); 16] = [
     ),
     ("max number of clients reached", "raise its maxclients"),
 ];
+pub(crate) const NOT_IN_FILE: &str = "its authority is not in the file";
 pub(crate) const NO_TLS: &str = "the server answers without TLS";
 /// A server names only the first command that it refuses, so this has all of them.
 const COMMANDS: &str = "give the user the keys and channels in docs/reference/redis.md, and all of +evalsha \

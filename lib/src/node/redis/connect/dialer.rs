@@ -17,15 +17,16 @@ use redis::{
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use super::certificates::ClientCertificates;
 use super::feed::{Feed, Heard};
 use super::handshake::Handshakes;
 use super::link::Link;
 use super::listener::Listener;
 use super::login::{Login, auth};
-use crate::config::{Credentials, NodeTls, crypto_provider};
+use crate::config::Credentials;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors;
-use crate::node::redis::url::{Access, Address, Encryption};
+use crate::node::redis::url::{Access, Address};
 
 /// The writes that a connection to a Redis Cluster can queue. It is enough for the sessions of all slots together, since
 /// a write that has to wait could be overtaken. The memory is only allocated when it is needed.
@@ -49,20 +50,12 @@ impl Dialer {
     /// A server at an IP address may also have a certificate for one of these `hosts`.
     pub(crate) fn new(
         access: &Access,
-        tls: &NodeTls,
+        tls: &ClientCertificates,
         hosts: &[&str],
         login: Login,
     ) -> Result<Self, String> {
-        let settings = match access.encryption {
-            Encryption::None => None,
-            encryption => {
-                let tls = access.files.added_to(tls)?;
-                Some(tls.settings(crypto_provider()?, encryption == Encryption::Insecure, hosts))
-            }
-        };
-        let settings = settings.transpose().map_err(|error| format!("TLS: {error}"))?;
         Ok(Self {
-            tls: settings.map(Handshakes::new),
+            tls: Handshakes::new(access, tls, hosts)?,
             login,
             db: access.db,
             is_resp2: Arc::new(AtomicBool::new(access.is_resp2)),

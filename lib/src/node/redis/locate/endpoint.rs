@@ -6,8 +6,9 @@ use futures_util::future::FutureExt;
 
 use super::moves::Moves;
 use super::sentinel::{Asker, Sentinels};
-use crate::config::{NodeTls, Provider};
+use crate::config::Provider;
 use crate::core::names::NodeId;
+use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::Route;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::link::Connect;
@@ -71,7 +72,7 @@ impl Target {
     /// Does not connect yet.
     pub(crate) fn locate(
         self,
-        tls: &NodeTls,
+        tls: &ClientCertificates,
         provider: Option<&Provider>,
         asker: Asker,
     ) -> Result<Located, String> {

@@ -18,10 +18,11 @@ use tokio::time::{sleep, timeout};
 use self::coverage::Coverage;
 use self::view::{View, Views};
 use super::moves::Moves;
-use crate::config::{Credentials, NodeTls};
+use crate::config::Credentials;
 use crate::core::members::look_up_faults::of_sentinels;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::redis::codec::errors;
+use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::feed::Heard;
@@ -69,7 +70,7 @@ impl Sentinels {
     pub(crate) fn new(
         sentinels: Vec<(Address, Access)>,
         name: String,
-        tls: &NodeTls,
+        tls: &ClientCertificates,
         asker: Asker,
     ) -> Result<Self, String> {
         let sentinel = |(address, access): (Address, Access)| {

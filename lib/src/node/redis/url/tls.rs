@@ -3,6 +3,7 @@
 //! Invariant: none of them turns a check off, or is ignored if it asks for one.
 
 use std::collections::HashMap;
+use std::path::Path;
 
 use redis::{Client, ConnectionAddr, ConnectionInfo};
 
@@ -61,17 +62,17 @@ impl TlsFiles {
         };
         let mut tls = common.clone();
         if let Some(path) = &self.ca {
-            tls = tls.ca(read("ssl_ca_certs", path)?);
-            if common.ca.is_some() && common.ca != tls.ca {
+            tls = tls.ca_of_file(Path::new(path), &read("ssl_ca_certs", path)?);
+            // The same file may have been renewed since it was read for the other settings.
+            if common.ca.is_some() && common.ca != tls.ca && common.ca_path != tls.ca_path {
                 return Err(TWO_AUTHORITIES.to_owned());
             }
         }
         if let Some(path) = &self.certificate {
             // One file may have both.
-            tls = tls.identity(
-                read("ssl_certfile", path)?,
-                read("ssl_keyfile", self.key.as_ref().unwrap_or(path))?,
-            );
+            let key_path = self.key.as_ref().unwrap_or(path);
+            let (certificate, key) = (read("ssl_certfile", path)?, read("ssl_keyfile", key_path)?);
+            tls = tls.identity_of_files([path, key_path].map(Path::new), &certificate, &key);
         }
         if self.ca.is_some() || self.certificate.is_some() {
             tls.check().map_err(|error| error.to_string())?;

@@ -1,0 +1,116 @@
+//! The certificates of one client, which follow their files.
+//!
+//! The files are read before each handshake. The nodes and Sentinels of a client share what was read, so a broken file
+//! causes one warning.
+//!
+//! Invariant: only usable files replace the certificates. If the file system hangs, it blocks one thread of the
+//! blocking pool, and delays only the first connections, by at most [`READ_WITHIN`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::config::NodeTls;
+use crate::config::tls_files::{Content, Files};
+use crate::observer::{Event, Observer};
+
+/// A slower read takes effect for a later connection.
+const READ_WITHIN: Duration = Duration::from_millis(500);
+
+/// The certificates of all URLs of a client.
+pub(crate) struct ClientCertificates {
+    /// Those of the builder. A URL may add its own.
+    pub(super) common: NodeTls,
+    observer: Option<Arc<dyn Observer>>,
+    followed: Mutex<Vec<Arc<Certificates>>>,
+}
+
+impl ClientCertificates {
+    pub(crate) fn new(common: &NodeTls, observer: Option<Arc<dyn Observer>>) -> Self {
+        Self { common: common.clone(), observer, followed: Mutex::default() }
+    }
+
+    /// Begins with the content that `tls` has, unless another URL has the same files.
+    pub(super) fn follow(&self, tls: NodeTls) -> Arc<Certificates> {
+        let (files, mut followed) = (tls.files(), self.followed.lock());
+        if let Some(same) = followed.iter().find(|it| it.files == files) {
+            return Arc::clone(same);
+        }
+        let new = Arc::new(Certificates {
+            seen: Arc::new(vec![Seen::default(); files.len()].into()),
+            files,
+            is_overdue: AtomicBool::new(false),
+            used: Mutex::new(Arc::new(tls)),
+            observer: self.observer.clone(),
+        });
+        followed.push(Arc::clone(&new));
+        new
+    }
+}
+
+/// The certificates of the URLs that have the same files.
+pub(super) struct Certificates {
+    files: Vec<Files>,
+    /// One for each of `files`. It is locked during a read.
+    seen: Arc<tokio::sync::Mutex<Vec<Seen>>>,
+    /// Whether the last connection has stopped waiting for a read.
+    is_overdue: AtomicBool,
+    used: Mutex<Arc<NodeTls>>,
+    observer: Option<Arc<dyn Observer>>,
+}
+
+/// The result of the last read.
+#[derive(Clone, Default)]
+struct Seen {
+    content: Option<Arc<Content>>,
+    warning: Option<String>,
+}
+
+impl Certificates {
+    /// The last good certificates. The pointer changes only with their content.
+    pub(super) fn used(&self) -> Arc<NodeTls> {
+        Arc::clone(&self.used.lock())
+    }
+
+    /// Reads the files again.
+    pub(super) async fn refresh(self: &Arc<Self>) {
+        let hangs = self.is_overdue.load(Ordering::Relaxed) && self.seen.try_lock().is_err();
+        if self.files.is_empty() || hangs {
+            return;
+        }
+        let read = async {
+            let (this, mut seen) = (Arc::clone(self), Arc::clone(&self.seen).lock_owned().await);
+            // The task keeps the lock if the connection stops waiting.
+            let task = tokio::spawn(async move {
+                for (files, seen) in this.files.iter().zip(seen.iter_mut()) {
+                    this.read(files, seen).await;
+                }
+            });
+            task.await
+        };
+        let is_overdue = tokio::time::timeout(READ_WITHIN, read).await.is_err();
+        self.is_overdue.store(is_overdue, Ordering::Relaxed);
+    }
+
+    async fn read(&self, files: &Files, seen: &mut Seen) {
+        let (own, known) = (files.clone(), seen.content.clone());
+        let read = tokio::task::spawn_blocking(move || own.read_if_changed(known.as_deref()));
+        let Ok(Some(content)) = read.await else { return };
+        let renewed = files.renewed(&self.used(), &content);
+        seen.content = Some(Arc::new(content));
+        let earlier = std::mem::replace(&mut seen.warning, renewed.as_ref().err().cloned());
+        match renewed {
+            Ok(Some(renewed)) => *self.used.lock() = Arc::new(renewed),
+            Err(warning) if earlier.as_ref() != Some(&warning) => self.warn(&warning),
+            _ => {}
+        }
+    }
+
+    pub(super) fn warn(&self, notice: &str) {
+        if let Some(observer) = &self.observer {
+            observer.event(&Event::CertificateProblem { notice });
+        }
+    }
+}
