@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Callable, Iterable
 
 from . import _native, _reports
@@ -11,7 +10,6 @@ from ._arguments import (
     File,
     Seconds,
     check_callback,
-    content,
     count,
     flag,
     limit,
@@ -29,6 +27,7 @@ from ._once import Once
 from ._prefix import prefix_of
 from ._process import Connection
 from ._reports import Holder, ListedLock, Status
+from ._settings import Settings
 from ._waiting import block, suspend
 
 # Other commas belong to a password, or to the hosts of one URL.
@@ -43,6 +42,8 @@ class Client:
     """Locks on one Redis server, or on a quorum of independent ones.
 
     It connects at its first use in each process. Threads, tasks and the children of a fork may share it.
+
+    It is pickled by its arguments, so `multiprocessing` can pass it on. A client in memory refuses that.
 
     For tests, the URL `memory://` needs no Redis. All clients with that URL in one process share their locks.
 
@@ -90,15 +91,18 @@ class Client:
             node_timeout=seconds("node_timeout", node_timeout),
             patience=seconds("patience", patience),
             password_file=None if password_file is None else path("password_file", password_file),
-            ca=None if ca_file is None else content("ca_file", ca_file),
-            certificate=(content("cert_file", cert_file), content("key_file", key_file)) if has_certificate else None,
+            ca_file=None if ca_file is None else path("ca_file", ca_file),
+            cert_file=path("cert_file", cert_file) if has_certificate else None,
+            key_file=path("key_file", key_file) if has_certificate else None,
         )
         if self._is_in_memory:
             self._connection = _in_memory.setdefault((global_prefix, identity), self._connection)
 
-    def _configure(self, **fields: object) -> None:
-        self._is_in_memory = fields.get("urls") is None
-        self._connection = Connection(_native.Settings(defaultdict(lambda: None, fields)))
+    def _configure(self, **arguments: object) -> None:
+        settings = Settings(arguments)
+        settings.checked()
+        self._is_in_memory = arguments.get("urls") is None
+        self._connection = Connection(settings)
 
     @classmethod
     def memory(cls) -> Client:

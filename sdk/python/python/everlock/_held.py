@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
+from typing import NoReturn
 
 from . import _arguments, _native, _process, _shutdown
 from ._arguments import Seconds
@@ -152,6 +153,19 @@ class Held(_native.HeldBase):
         # The work was protected to its end.
         message = "%s: the release has failed, and is repeated in the background. The lock ends within %d s: %s"
         _process.log.warning(message, names, math.ceil(self._hold.lasts), error)
+
+    # `copy.copy` would otherwise call `__reduce__`.
+    def __copy__(self) -> Held:
+        other = type(self).__new__(type(self))
+        for name in Held.__slots__:
+            setattr(other, name, getattr(self, name))
+        return other
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "an everlock.Held can't be pickled or deep-copied, since only its own process renews and releases it: "
+            "pass its token, or pass the Client and acquire the lock in the other process"
+        )
 
     def __repr__(self) -> str:
         return f"<everlock.Held {self.tokens} valid={self._hold.remaining() > 0}>"

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Coroutine
 from contextlib import AbstractAsyncContextManager
 from types import FrameType
-from typing import Any
+from typing import Any, NoReturn
 
 from . import _arguments, _native, _process
 from ._arguments import Seconds
@@ -127,6 +127,18 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         if wait > threading.TIMEOUT_MAX:
             raise OverflowError("timeout is too large: use -1 for no limit")
         return wait
+
+    # `copy.copy` would otherwise call `__reduce__`.
+    def __copy__(self) -> Lock:
+        other = type(self).__new__(type(self))
+        vars(other).update(vars(self))
+        return other
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "an everlock.Lock can't be pickled or deep-copied, since its acquisitions belong to one process: "
+            "pass the Client and the name, and make the lock in the other process"
+        )
 
     def __repr__(self) -> str:
         state = "locked" if self._open.is_locked() else "unlocked"

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from . import _native
+from ._settings import Settings
 
 log = logging.getLogger("everlock")
 
@@ -26,7 +27,7 @@ _EXIT_SLICE = 0.01
 class Process:
     def __init__(self) -> None:
         self.runtime = _native.Runtime()
-        self.clients: dict[_native.Settings, _native.Client] = {}
+        self.clients: dict[Settings, _native.Client] = {}
         self.idle_bells: list[_native.Bell] = []
         # Only a release ends a lock. The garbage collector can't know whether the work goes on.
         self.holds: set[_native.Hold] = set()
@@ -58,7 +59,7 @@ def current() -> Process:
 class Connection:
     """The native client of each process that uses these settings."""
 
-    def __init__(self, settings: _native.Settings) -> None:
+    def __init__(self, settings: Settings) -> None:
         self._settings = settings
 
     # Not `weakref.finalize`: if a daemon thread makes one during the exit, Python skips those of the application.
@@ -66,16 +67,21 @@ class Connection:
         if not is_finalizing():
             _disconnect(self._settings)
 
+    # By default, a copy would exist before its settings, and `__del__` would fail if they refuse to be copied.
+    def __reduce__(self) -> tuple[type[Connection], tuple[Settings]]:
+        return Connection, (self._settings,)
+
     def client(self) -> _native.Client:
         process, settings = current(), self._settings
-        clients = process.clients
-        return clients.get(settings) or clients.setdefault(settings, _native.Client(process.runtime, settings))
+        return process.clients.get(settings) or process.clients.setdefault(
+            settings, _native.Client(process.runtime, settings.checked())
+        )
 
     def close(self) -> _native.Call[object] | None:
         return _disconnect(self._settings)
 
 
-def _disconnect(settings: _native.Settings) -> _native.Call[object] | None:
+def _disconnect(settings: Settings) -> _native.Call[object] | None:
     if (process := _processes.get(os.getpid())) and (client := process.clients.pop(settings, None)):
         process.finish_in_background(call := client.drain())
         return call
