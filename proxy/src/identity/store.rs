@@ -14,19 +14,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use everlock::config::mistakes::unknown_authority;
 use everlock::majority;
 use everlock::node::redis::DataNode;
 use redis::aio::MultiplexedConnection;
-use redis::{FromRedisValue, InfoDict, RedisResult};
+use redis::{FromRedisValue, InfoDict, RedisError, RedisResult};
 use tokio::sync::{Mutex, Notify, OnceCell, mpsc, watch};
 use tokio::time::timeout;
 
 use super::script::Call;
+use crate::problem::OF_UNKNOWN_AUTHORITY;
 
 /// The time to connect to a node and to get its response: three node timeouts, within these bounds.
 const CALL_TIME: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// How long to wait for the other nodes after a majority has responded.
 const GRACE: Duration = Duration::from_millis(250);
+const OF_HANDSHAKE: &str = "Redis failed the TLS handshake with the proxy: `everlock cluster status` with the \
+                            proxy's certificates shows an operator the details";
 
 /// The node did not respond in time, or no majority did. The command may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +59,8 @@ pub(super) struct Node {
     first_attempt: OnceCell<bool>,
     /// Whether the last call failed.
     is_down: AtomicBool,
+    /// The message for clients if the last attempt to connect has failed because of a certificate.
+    certificate_problem: parking_lot::Mutex<Option<&'static str>>,
     /// Notified when the node has got the deleted API keys again. It may lack other data, too.
     pub(super) was_incomplete: Notify,
 }
@@ -68,6 +74,7 @@ impl Store {
                 connection: Arc::default(),
                 first_attempt: OnceCell::new(),
                 is_down: AtomicBool::new(false),
+                certificate_problem: parking_lot::Mutex::default(),
                 was_incomplete: Notify::new(),
             })
         };
@@ -76,6 +83,11 @@ impl Store {
 
     pub(super) fn nodes(&self) -> &[Arc<Node>] {
         &self.nodes
+    }
+
+    /// The message for clients if a node can't be used because of its certificate, or of the proxy's.
+    pub(super) fn certificate_problem(&self) -> Option<&'static str> {
+        self.nodes.iter().find_map(|node| *node.certificate_problem.lock())
     }
 
     /// Numbers that change when the lock client notices that a node may have lost data. This sends no command.
@@ -233,8 +245,18 @@ impl Node {
             Ok((opened, true))
         }));
         let timed_out = || Err(io::Error::from(io::ErrorKind::TimedOut).into());
-        attempt.await.ok().flatten().unwrap_or_else(timed_out)
+        let opened = attempt.await.ok().flatten().unwrap_or_else(timed_out);
+        *self.certificate_problem.lock() = opened.as_ref().err().and_then(certificate_problem);
+        opened
     }
+}
+
+/// The message for clients if this error of a new connection is about a certificate.
+fn certificate_problem(error: &RedisError) -> Option<&'static str> {
+    let error = error.to_string();
+    let is_of_handshake = ["peer certificate", "fatal alert"].iter().any(|it| error.contains(it));
+    let of_authority = unknown_authority(&error).map(|_| OF_UNKNOWN_AUTHORITY);
+    of_authority.or_else(|| is_of_handshake.then_some(OF_HANDSHAKE))
 }
 
 /// A text that changes whenever the server may have lost data, by a restart or a failover. `None` for a replica.
