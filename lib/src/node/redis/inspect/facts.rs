@@ -42,8 +42,8 @@ impl Connection {
         let value =
             |pair| from_redis_value::<HashMap<String, String>>(pair).ok()?.into_values().next();
         let settings: Option<Vec<_>> = settings.map(value).collect();
-        // A server also starts if it has refused commands of its append-only file. With `user default off`, Redis 7.0
-        // and Valkey 9.0 refuse those of transactions and scripts. Only this counter shows that.
+        // A server also starts if it has refused commands of its append-only file. With `user default off`, Redis 7
+        // and Valkey 9 refuse those of transactions and scripts. Only this counter shows that.
         let has_loaded_all = info.number("unexpected_error_replies") == 0;
         let durable =
             settings.map(|settings| settings == ["yes", "always", "no"] && has_loaded_all);
