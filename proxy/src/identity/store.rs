@@ -196,7 +196,7 @@ impl Node {
         }
         // A command makes only one call, so the first calls wait for slow DNS.
         let connect = async || self.connect().await.is_ok();
-        if !self.first_attempt.initialized() && !self.first_attempt.get_or_init(connect).await {
+        if !self.first_attempt.initialized() && !*self.first_attempt.get_or_init(connect).await {
             return Err(self.fail());
         }
         let called = timeout(self.call_time(), async {
