@@ -15,7 +15,7 @@ use crate::core::op::Op;
 use crate::core::quorum::replies::{Details, Replies};
 use crate::core::quorum::vote_count::VoteCount;
 use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote};
-use crate::node::{Node, Purpose, ReplyReceiver, ReplySender, Sealed};
+use crate::node::{Admission, Node, Purpose, ReplyReceiver, ReplySender, Sealed};
 use crate::observer::Trace;
 
 /// Keeps the replies to one command.
@@ -186,10 +186,23 @@ pub(super) fn report<'a>(
     votes: impl IntoIterator<Item = Option<&'a Vote>>,
 ) -> Report {
     let named = nodes.iter().zip(votes);
-    Report {
-        nodes: named
-            .map(|(node, vote)| (node.id().clone(), vote.map(|it| advised(&**node, it))))
-            .collect(),
+    let named = named.map(|(node, vote)| (node.id().clone(), vote.map(|it| advised(&**node, it))));
+    let mut report = Report { nodes: named.collect() };
+    name_unreachable(nodes, &mut report);
+    report
+}
+
+/// A healthy node refuses a request because too many others are down. That may decide the request before all of those have
+/// replied, but the error must name them.
+fn name_unreachable(nodes: &[Arc<dyn Node>], report: &mut Report) {
+    let blames_others = |vote: &Vote| matches!(vote, Vote::Failed(fault) if fault.kind == FaultKind::UnknownCluster);
+    if !report.nodes.iter().any(|(_, vote)| vote.as_ref().is_some_and(blames_others)) {
+        return;
+    }
+    for (node, (_, vote)) in nodes.iter().zip(&mut report.nodes) {
+        if let (None, Some(Admission::Unreachable(fault))) = (&vote, node.admission()) {
+            *vote = Some(Vote::Failed(fault));
+        }
     }
 }
 
