@@ -14,7 +14,7 @@ pub mod text;
 mod tls;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use derive_setters::Setters;
@@ -26,18 +26,17 @@ pub(crate) use self::namespace::Namespace;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 #[doc(hidden)]
 pub use self::place::QueuePlace;
+use self::process_note::MAX_NOTE_BYTES;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::files as tls_files;
 pub(crate) use self::tls::provider::crypto_provider;
 use crate::core::members::init::{Init, PrefixMistake};
-use crate::core::names::OwnerId;
-use crate::core::quorum::adoption::Adoption;
-use crate::core::shared::{Access, MOST_PERMITS};
+use crate::core::names::{OwnerId, bounded};
+use crate::core::shared::MOST_PERMITS;
 pub use crate::core::stored::minimum::MAX_MIN_HOLD;
 use crate::core::validity::Drift;
 use crate::core::waiting::outage_retry::Outlasts;
-use crate::core::waiting::schedule::SHORTEST_DELAY;
-use crate::error::ConfigError;
+use crate::error::Error;
 
 /// The default lease: long enough for most critical sections, short enough to recover from a crash.
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
@@ -120,9 +119,9 @@ pub struct AcquireOptions {
     /// With permits, `shared` or `exclusive`, and on nodes of format 2, the limit is the cluster's maximum lease.
     /// After an earlier release, the lock then stays until its lease ends, if that is later.
     pub(crate) min_hold: Duration,
-    /// The minimum hold that the nodes keep.
+    /// Whether the nodes keep the minimum hold also without a guard.
     #[setters(skip)]
-    pub(crate) kept_by_nodes: Duration,
+    pub(crate) is_kept_by_nodes: bool,
     /// Whether to wait in strict order: first in, first out, across all processes.
     ///
     /// Each waiter has a ticket on the nodes, which it renews once a second. If a waiter dies, those
@@ -176,37 +175,14 @@ pub struct AcquireOptions {
     /// The number of the step that the conversion follows.
     #[setters(skip)]
     pub(crate) follows: Option<u64>,
-    /// The id of an earlier request whose lock this one replaces, unless another request has adopted it.
-    #[setters(skip)]
-    pub(crate) renews: Option<u64>,
-    /// Whether the request has another of its locks already.
-    #[setters(skip)]
-    pub(crate) holds_part: bool,
-    /// When it adopts the values of other requests of its owner.
-    #[setters(skip)]
-    pub(crate) adoption: Adoption,
-    /// The entry to ask for, once the nodes are known to have format 3.
-    #[setters(skip)]
-    pub(crate) access: Option<Access>,
     /// Counts the attempts while they are made, for callers that may drop the future.
     #[setters(rename = "count_attempts")]
     pub(crate) counter: Option<AttemptCounter>,
     #[setters(skip)]
-    pub(crate) outlasts: Outlasts,
-    #[setters(skip)]
-    pub(crate) is_of_handle: bool,
-    /// Whether the caller has asked for one attempt. The parts of its request may have other plans.
-    #[setters(skip)]
-    pub(crate) is_single_try: bool,
+    pub(crate) caller: Caller,
     /// The waiter's place from an earlier request, or for a later one.
     #[setters(skip)]
     pub(crate) place: Option<QueuePlace>,
-    /// The caller's retries, if the request waits without a limit on them.
-    #[setters(skip)]
-    pub(crate) reported_retries: Option<u32>,
-    /// Whether the request has waited for any of its locks. `None` until it begins.
-    #[setters(skip)]
-    pub(crate) has_waited: Option<Arc<AtomicBool>>,
 }
 
 impl Default for AcquireOptions {
@@ -220,10 +196,9 @@ impl Default for AcquireOptions {
             min_validity: Duration::ZERO,
             owner: None,
             note: None,
-            is_of_handle: false,
             max_hold: None,
             min_hold: Duration::ZERO,
-            kept_by_nodes: Duration::ZERO,
+            is_kept_by_nodes: false,
             fifo: false,
             permits: None,
             take: 1,
@@ -231,16 +206,9 @@ impl Default for AcquireOptions {
             upgradable: false,
             conversion: None,
             follows: None,
-            renews: None,
-            holds_part: false,
-            adoption: Adoption::IfNeeded,
-            access: None,
             counter: None,
-            outlasts: Outlasts::Outages,
-            is_single_try: false,
+            caller: Caller::Application,
             place: None,
-            reported_retries: None,
-            has_waited: None,
         }
     }
 }
@@ -269,37 +237,14 @@ impl AcquireOptions {
     #[doc(hidden)]
     #[must_use]
     pub fn repeated_by_caller(self) -> Self {
-        Self { outlasts: Outlasts::Nothing, ..self }
+        Self { caller: Caller::Repeater, ..self }
     }
 
     /// Lets the request outlast a full queue and a broken connection. This is not part of the stable interface.
     #[doc(hidden)]
     #[must_use]
     pub fn like_handle(self) -> Self {
-        Self { outlasts: Outlasts::Everything, is_of_handle: true, ..self }
-    }
-
-    /// The lease to request.
-    pub(crate) fn lease_time(&self) -> Duration {
-        self.lease.unwrap_or(DEFAULT_LEASE)
-    }
-
-    /// The default options for another lock of the same request.
-    pub(crate) fn of_part(&self) -> Self {
-        Self {
-            has_waited: self.has_waited.clone(),
-            holds_part: true,
-            outlasts: self.outlasts,
-            ..Self::default()
-        }
-    }
-
-    /// Waits for the lock for this time, with any number of retries.
-    pub(crate) fn only_wait(mut self, wait: Duration) -> Self {
-        let retries = self.most_retries();
-        self.reported_retries.get_or_insert(retries);
-        self.retries = None;
-        self.wait(wait)
+        Self { caller: Caller::Handle, ..self }
     }
 
     /// Gives the lock a minimum hold without a guard, if the nodes keep these. This is not part of the stable
@@ -307,55 +252,36 @@ impl AcquireOptions {
     #[doc(hidden)]
     #[must_use]
     pub fn kept_by_nodes(self, minimum: Duration) -> Self {
-        Self { min_hold: minimum, kept_by_nodes: minimum, ..self }
+        Self { min_hold: minimum, is_kept_by_nodes: true, ..self }
     }
 
-    /// The highest number of retries after the first attempt.
-    pub(crate) const fn most_retries(&self) -> u32 {
-        match (self.retries, self.wait) {
-            (_, Some(Duration::ZERO)) => 0,
-            (Some(retries), _) => retries,
-            (None, Some(_)) => u32::MAX,
-            (None, None) => DEFAULT_RETRIES,
+    /// Sets the note of a handle. This is for the Python package, and not part of the stable interface.
+    #[doc(hidden)]
+    pub fn with_note(self, note: &str) -> Result<Self, Error> {
+        bounded("note", note, MAX_NOTE_BYTES)?;
+        Ok(Self { note: Some(note.into()), ..self })
+    }
+}
+
+/// Who makes a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// An application, through a low-level method.
+    Application,
+    /// A handle, in Rust or in Python. Its guard gets the note of the process by default.
+    Handle,
+    /// The proxy or a lease, which goes on after an outage by itself.
+    Repeater,
+}
+
+impl Caller {
+    /// What its requests wait for besides a busy lock.
+    pub(crate) const fn outlasts(self) -> Outlasts {
+        match self {
+            Self::Application => Outlasts::Outages,
+            Self::Handle => Outlasts::Everything,
+            Self::Repeater => Outlasts::Nothing,
         }
-    }
-
-    /// The longest time for all attempts.
-    pub(crate) fn longest_wait(&self) -> Duration {
-        match (self.retries, self.wait) {
-            (None, Some(wait)) => wait,
-            (_, wait) => {
-                let retries = (self.delay + self.jitter).saturating_mul(self.most_retries());
-                wait.map_or(retries, |wait| wait.min(retries))
-            }
-        }
-    }
-
-    /// Checks the bounds for a cluster with this maximum lease, which also limits the default lease.
-    pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Self, ConfigError> {
-        let lease = *self.lease.get_or_insert(DEFAULT_LEASE.min(max_lease));
-        ConfigError::check("min_hold", self.min_hold, Duration::ZERO..=MAX_MIN_HOLD)?;
-        ConfigError::check_lease("lease", lease, MIN_LEASE..=max_lease)?;
-        ConfigError::check("delay", self.delay, Duration::ZERO..=MAX_DELAY)?;
-        self.delay = self.delay.max(SHORTEST_DELAY);
-        ConfigError::check("jitter", self.jitter, Duration::ZERO..=MAX_DELAY)?;
-        ConfigError::check_number("retries", self.retries.unwrap_or(0), 0..=MAX_RETRIES)?;
-        self.is_single_try = self.most_retries() == 0;
-        self.check_kind()?;
-        self.check_min_validity(lease)?;
-        Ok(self)
-    }
-
-    fn check_min_validity(&self, lease: Duration) -> Result<(), ConfigError> {
-        let bounds = if self.min_validity >= lease {
-            format!("less than the lease of {} ms", lease.as_millis())
-        } else if !self.min_validity.is_zero() && (self.exclusive || self.permits.is_some()) {
-            "0 ms with permits, shared or exclusive".to_owned()
-        } else {
-            return Ok(());
-        };
-        let value = format!("{} ms", self.min_validity.as_millis());
-        Err(ConfigError::out_of_bounds("min_validity", &value, bounds))
     }
 }
 

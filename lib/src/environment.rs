@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 use crate::background::Background;
 use crate::clock::Clock;
+use crate::config::Settings;
 use crate::config::process_note::ProcessNote;
-use crate::config::{AcquireOptions, Settings};
 use crate::core::members::settings::ClusterSettings;
 use crate::core::members::short_pause::short_wait;
 use crate::core::names::OwnerId;
@@ -56,22 +56,11 @@ impl Environment {
         (wait > 0).then(|| Duration::from_micros(wait))
     }
 
-    /// The options of a guard, with the note that names this process if it gets one.
-    pub(crate) fn with_process_note(&self, mut options: AcquireOptions) -> AcquireOptions {
-        if let Some(note) = &self.process_note {
-            note.add_to(&mut options);
-        }
-        options
-    }
-
-    /// The owner id of these options, or a new one.
-    pub(crate) fn owner_id(&self, options: &AcquireOptions) -> OwnerId {
-        let new = || {
-            let id = entropy::owner_id(&*self.entropy, self.clock.wall());
-            let Some(note) = &options.note else { return id };
-            id.with_note(note).expect("the length of the note was checked")
-        };
-        options.owner.clone().unwrap_or_else(new)
+    /// A new owner id with this note, whose length has been checked.
+    pub(crate) fn new_owner_id(&self, note: Option<&str>) -> OwnerId {
+        let id = entropy::owner_id(&*self.entropy, self.clock.wall());
+        let Some(note) = note else { return id };
+        id.with_note(note).expect("the length of the note was checked")
     }
 
     /// Begins to trace an operation.

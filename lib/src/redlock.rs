@@ -15,6 +15,7 @@ mod quorum;
 mod request;
 mod runtime;
 mod shared;
+pub(crate) mod spec;
 mod waiting;
 
 use std::ops::Deref;
@@ -186,6 +187,11 @@ impl Redlock {
 
     pub(crate) fn entropy(&self) -> &Arc<dyn Entropy> {
         &self.inner.entropy
+    }
+
+    /// The longest lease that this client accepts, also while it does not know the cluster's.
+    pub(crate) fn lease_limit(&self) -> Duration {
+        self.inner.max_lease()
     }
 
     /// Checks the name of a lock.

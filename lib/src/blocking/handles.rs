@@ -5,16 +5,17 @@ use super::guard::{
     BlockingGuard, MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard,
     SemaphorePermit,
 };
+use crate::core::want::Want;
 use crate::error::Error;
 use crate::redlock::Held;
-use crate::sync::handle::{Access, Handle, setters};
+use crate::sync::handle::{Handle, setters};
 
-fn lock(handle: &Handle, access: Access) -> Result<BlockingGuard, Error> {
-    block_on(handle.lock(access))?.map(BlockingGuard::new)
+fn lock(handle: &Handle, want: Want) -> Result<BlockingGuard, Error> {
+    block_on(handle.lock(want))?.map(BlockingGuard::new)
 }
 
-fn try_lock(handle: &Handle, access: Access) -> Result<Option<BlockingGuard>, Error> {
-    Ok(block_on(handle.try_lock(access))??.map(BlockingGuard::new))
+fn try_lock(handle: &Handle, want: Want) -> Result<Option<BlockingGuard>, Error> {
+    Ok(block_on(handle.try_lock(want))??.map(BlockingGuard::new))
 }
 
 /// A lock with one holder at a time, like [`crate::sync::Mutex`].
@@ -39,19 +40,19 @@ impl Mutex {
 
     /// Blocks until the lock is acquired.
     pub fn lock(&self) -> Result<MutexGuard, Error> {
-        lock(&self.handle, Access::Lock).map(MutexGuard)
+        lock(&self.handle, Want::Whole).map(MutexGuard)
     }
 
     /// Acquires the lock if it is free. `None` if it is not.
     ///
     /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
-        Ok(try_lock(&self.handle, Access::Lock)?.map(MutexGuard))
+        Ok(try_lock(&self.handle, Want::Whole)?.map(MutexGuard))
     }
 
     /// Runs `work` under the lock. A loss is an error, as for [`crate::sync::Mutex::with_lock`].
     pub fn with_lock<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
-        lock(&self.handle, Access::Lock)?.run(work)
+        lock(&self.handle, Want::Whole)?.run(work)
     }
 }
 
@@ -79,41 +80,41 @@ impl RwLock {
 
     /// Blocks until the lock is acquired for reading.
     pub fn read(&self) -> Result<RwLockReadGuard, Error> {
-        lock(&self.handle, Access::Read).map(RwLockReadGuard)
+        lock(&self.handle, Want::Read).map(RwLockReadGuard)
     }
 
     /// Blocks until the lock is acquired for writing.
     pub fn write(&self) -> Result<RwLockWriteGuard, Error> {
-        lock(&self.handle, Access::Write).map(RwLockWriteGuard)
+        lock(&self.handle, Want::Writer).map(RwLockWriteGuard)
     }
 
     /// Blocks until the lock is acquired for reading, with the right to become the writer.
     pub fn upgradable_read(&self) -> Result<RwLockUpgradableReadGuard, Error> {
-        lock(&self.handle, Access::UpgradableRead).map(RwLockUpgradableReadGuard)
+        lock(&self.handle, Want::UpgradableRead).map(RwLockUpgradableReadGuard)
     }
 
     /// Acquires the lock for reading. `None` if a writer holds it or waits for it.
     ///
     /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_read(&self) -> Result<Option<RwLockReadGuard>, Error> {
-        Ok(try_lock(&self.handle, Access::Read)?.map(RwLockReadGuard))
+        Ok(try_lock(&self.handle, Want::Read)?.map(RwLockReadGuard))
     }
 
     /// Acquires the lock for writing. `None` if it is not free.
     ///
     /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
-        Ok(try_lock(&self.handle, Access::Write)?.map(RwLockWriteGuard))
+        Ok(try_lock(&self.handle, Want::Writer)?.map(RwLockWriteGuard))
     }
 
     /// Runs `work` as a reader. A loss is an error, as for [`crate::sync::Mutex::with_lock`].
     pub fn with_read<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
-        lock(&self.handle, Access::Read)?.run(work)
+        lock(&self.handle, Want::Read)?.run(work)
     }
 
     /// Runs `work` as the writer, like [`with_read`](Self::with_read).
     pub fn with_write<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
-        lock(&self.handle, Access::Write)?.run(work)
+        lock(&self.handle, Want::Writer)?.run(work)
     }
 }
 
@@ -140,34 +141,34 @@ impl Semaphore {
 
     /// Blocks until a permit is acquired.
     pub fn acquire(&self) -> Result<SemaphorePermit, Error> {
-        lock(&self.handle, self.access(1)).map(SemaphorePermit)
+        lock(&self.handle, self.want(1)).map(SemaphorePermit)
     }
 
     /// Acquires a permit if one is free. `None` if none is.
     ///
     /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
-        Ok(try_lock(&self.handle, self.access(1))?.map(SemaphorePermit))
+        Ok(try_lock(&self.handle, self.want(1))?.map(SemaphorePermit))
     }
 
     /// Blocks until `count` permits are acquired, all at once.
     pub fn acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
-        lock(&self.handle, self.access(count)).map(SemaphorePermit)
+        lock(&self.handle, self.want(count)).map(SemaphorePermit)
     }
 
     /// Acquires `count` permits if so many are free. `None` if they are not.
     ///
     /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
-        Ok(try_lock(&self.handle, self.access(count))?.map(SemaphorePermit))
+        Ok(try_lock(&self.handle, self.want(count))?.map(SemaphorePermit))
     }
 
     /// Runs `work` with a permit. A loss is an error, as for [`crate::sync::Mutex::with_lock`].
     pub fn with_permit<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
-        lock(&self.handle, self.access(1))?.run(work)
+        lock(&self.handle, self.want(1))?.run(work)
     }
 
-    const fn access(&self, count: u32) -> Access {
-        Access::Permits { count, total: self.permits }
+    const fn want(&self, count: u32) -> Want {
+        Want::permits(count, self.permits)
     }
 }

@@ -1,16 +1,12 @@
-//! The options for readers, writers and permits, and their valid combinations.
+//! The options for readers, writers and permits. `redlock/spec/options.rs` has their valid combinations.
 
 use super::{AcquireOptions, MAX_PERMITS};
 use crate::core::holding::step::Step;
-use crate::core::shared::{Access, MOST_OLD_PERMITS};
-use crate::error::ConfigError;
 
 /// A change of a lock that the owner holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Conversion {
     Upgrade,
-    /// An upgrade after which the reader's guard releases its entry.
-    UpgradeOfGuard,
     Downgrade,
 }
 
@@ -52,50 +48,5 @@ impl AcquireOptions {
     #[must_use]
     pub fn after(self, step: &Step) -> Self {
         Self { follows: Some(step.only_number()), ..self }
-    }
-
-    /// The entry that the options ask for; `None` for the whole lock. They must have been checked.
-    pub(crate) fn requested_access(&self) -> Option<Access> {
-        let short = |number: u32| u16::try_from(number).unwrap_or_default();
-        match (self.permits, self.take) {
-            (None, _) => self.conversion.map(|_| Access::Upgrade),
-            (Some(_), _) if self.upgradable => Some(Access::UpgradableRead),
-            (Some(MAX_PERMITS), 1) => Some(Access::Read),
-            (Some(total), count) => {
-                Some(Access::Permits { count: short(count), total: short(total) })
-            }
-        }
-    }
-
-    /// The number of permits in format 2; `None` if the options need format 3.
-    pub(crate) fn old_permits(&self) -> Option<u32> {
-        match self.requested_access().filter(|_| self.conversion.is_none())? {
-            Access::Read => Some(MOST_OLD_PERMITS.into()),
-            Access::Permits { count: 1, total: total @ ..=MOST_OLD_PERMITS } => Some(total.into()),
-            _ => None,
-        }
-    }
-
-    pub(super) fn check_kind(&self) -> Result<(), ConfigError> {
-        let total = self.permits.unwrap_or(1);
-        ConfigError::check_number("permits", total, 1..=MAX_PERMITS)?;
-        let is_reader = total == MAX_PERMITS && self.take == 1;
-        let is_downgrade = self.conversion == Some(Conversion::Downgrade);
-        let conversion = if is_downgrade { "downgrade" } else { "upgrade" };
-        let (field, bounds) = if self.conversion.is_some() && self.owner.is_none() {
-            (conversion, "false without the owner id of the lock that is held")
-        } else if self.conversion.is_some() && (self.fifo || self.upgradable) {
-            (conversion, "false with fifo or upgradable")
-        } else if self.exclusive && self.permits.is_some() {
-            (self.conversion.map_or("exclusive", |_| conversion), "false with permits or shared")
-        } else if (self.upgradable || is_downgrade) && !is_reader {
-            (self.conversion.map_or("upgradable", |_| conversion), "false with permits or take")
-        } else if (1..=total).contains(&self.take) {
-            return Ok(());
-        } else {
-            let bounds = format!("1 to {total}, the number of permits");
-            return Err(ConfigError::out_of_bounds("take", &self.take, bounds));
-        };
-        Err(ConfigError::out_of_bounds(field, &true, bounds))
     }
 }

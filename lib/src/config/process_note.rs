@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::AcquireOptions;
+use super::Caller;
 use crate::core::names::MAX_OWNER_BYTES;
 
 /// The rest of an owner id after a UUID and the separator.
@@ -24,11 +24,9 @@ impl ProcessNote {
         })
     }
 
-    /// Gives it to the options of a guard, unless the caller has chosen a note or an owner.
-    pub(crate) fn add_to(&self, options: &mut AcquireOptions) {
-        if options.owner.is_none() && (self.is_for_all_guards || options.is_of_handle) {
-            options.note.get_or_insert_with(|| Arc::clone(&self.text));
-        }
+    /// The note for a guard of this caller, if that has chosen neither a note nor an owner.
+    pub(crate) fn for_guard_of(&self, caller: Caller) -> Option<Arc<str>> {
+        (self.is_for_all_guards || caller == Caller::Handle).then(|| Arc::clone(&self.text))
     }
 }
 

@@ -26,3 +26,4 @@ pub(crate) mod token;
 pub(crate) mod validity;
 pub(crate) mod vote;
 pub(crate) mod waiting;
+pub(crate) mod want;

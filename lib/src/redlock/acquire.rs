@@ -15,10 +15,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::attempt::Acquired;
 use super::request::{Names, Request};
+use super::spec::Spec;
 use super::{Grant, Inner, Redlock, Tentative};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, AttemptCounter};
 use crate::core::names::Resource;
+use crate::core::want::Want;
 use crate::error::Error;
 use crate::observer::{AcquireOutcome, Event};
 
@@ -40,24 +42,22 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = resource.try_into().map_err(Into::into)?;
-        // In one statement, the future of each waiter would keep room for another copy of the options.
-        let acquiring = self.acquire_name(name, options.checked(self.inner.max_lease())?, false);
+        // In one statement, the future of each waiter would keep room for another copy of the request.
+        let acquiring = self.acquire_name(name, Spec::of(options, self.lease_limit())?);
         acquiring.await
     }
 
-    /// Acquires the lock, for a section of `with_lock` if `is_section` is true. The options must have been checked.
     pub(super) async fn acquire_name(
         &self,
         name: Resource,
-        mut options: AcquireOptions,
-        is_section: bool,
+        mut spec: Spec,
     ) -> Result<Grant, Error> {
         let key = self.inner.namespace.key(&name)?;
-        let reported = Reported::begin(&self.inner, &mut options);
-        let result = if options.permits.is_some() || options.exclusive {
-            Box::pin(self.acquire_shared((name, key), options)).await.map(Tentative::take)
+        let reported = Reported::begin(&self.inner, &mut spec);
+        let result = if spec.want == Want::Whole {
+            self.acquire_key((name, key), spec).await.map(Acquired::take)
         } else {
-            self.acquire_key((name, key), options, is_section).await.map(Acquired::take)
+            Box::pin(self.acquire_shared((name, key), spec)).await.map(Tentative::take)
         };
         reported.end(result)
     }
@@ -70,24 +70,30 @@ impl Redlock {
         name: Resource,
         options: AcquireOptions,
     ) -> Result<Tentative, Error> {
-        let mut options = options.checked(self.inner.max_lease())?;
+        self.acquire_name_tentatively(name, Spec::of(options, self.lease_limit())?).await
+    }
+
+    pub(super) async fn acquire_name_tentatively(
+        &self,
+        name: Resource,
+        mut spec: Spec,
+    ) -> Result<Tentative, Error> {
         let key = self.inner.namespace.key(&name)?;
-        let reported = Reported::begin(&self.inner, &mut options);
-        reported.end(if options.permits.is_some() || options.exclusive {
-            self.acquire_shared((name, key), options).await
+        let reported = Reported::begin(&self.inner, &mut spec);
+        reported.end(if spec.want == Want::Whole {
+            self.acquire_key((name, key), spec).await.map(Tentative::from)
         } else {
-            self.acquire_key((name, key), options, false).await.map(Tentative::from)
+            self.acquire_shared((name, key), spec).await
         })
     }
 
-    /// Acquires a lock by its name and its key on the nodes. The options must have been checked.
+    /// Acquires a lock by its name and its key on the nodes.
     pub(super) fn acquire_key(
         &self,
         names: Names,
-        options: AcquireOptions,
-        is_section: bool,
+        spec: Spec,
     ) -> impl Future<Output = Result<Acquired, Error>> {
-        Request::new(self.group(&names.1), names, options, is_section).run()
+        Request::new(self.group(&names.1), names, spec).run()
     }
 
     /// Makes one attempt to acquire the lock, like [`Redlock::acquire`] without retries.
@@ -111,12 +117,12 @@ pub(super) struct Reported<'a> {
 }
 
 impl<'a> Reported<'a> {
-    pub(super) fn begin(inner: &'a Inner, options: &mut AcquireOptions) -> Self {
+    pub(super) fn begin(inner: &'a Inner, spec: &mut Spec) -> Self {
         Self {
             inner,
             started: inner.clock.now(),
-            attempts: options.counter.get_or_insert_default().clone(),
-            has_waited: Arc::clone(options.has_waited.insert(Arc::default())),
+            attempts: spec.counter.get_or_insert_default().clone(),
+            has_waited: Arc::clone(&spec.has_waited),
             outcome: AcquireOutcome::Cancelled,
         }
     }

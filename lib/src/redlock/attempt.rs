@@ -54,10 +54,10 @@ impl Request {
             pass.took = round.took.or(pass.took);
 
             // 4. The validity is the lease, less the time since step 1 and a margin for clock drift.
-            let valid_until = drift.valid_until(round.started, self.options.lease_time());
+            let valid_until = drift.valid_until(round.started, self.spec.lease);
             let now = clock.now();
-            self.inner.rest_if_slow(self.options.access, round.started, now);
-            let is_in_time = valid_until > now + self.options.min_validity;
+            self.inner.rest_if_slow(self.spec.want.access(), round.started, now);
+            let is_in_time = valid_until > now + self.spec.min_validity;
             let reason = match majority {
                 Ok(Won { token, .. }) if is_in_time && rounds.are_unbroken(now) => {
                     return Some(self.acquired(Won { token, valid_until }, &round));
@@ -104,7 +104,7 @@ impl Request {
 
     fn count_attempt(&self) {
         self.progress.lock().schedule.begin(self.inner.clock.now());
-        if let Some(counter) = &self.options.counter {
+        if let Some(counter) = &self.spec.counter {
             counter.raise(self.attempts());
         }
     }
@@ -112,7 +112,7 @@ impl Request {
     /// Ends an attempt whose last `round` has failed.
     fn fail(&self, reason: Failure, round: &mut Round, mut pass: Pass) {
         self.record_failure(reason, Some(round));
-        if reason == Failure::Unavailable && self.options.conversion.is_none() {
+        if reason == Failure::Unavailable && !self.spec.want.is_conversion() {
             let failure = self.progress.lock().last_failure.clone();
             pass.record_outage(failure, self.inner.settings.patience);
             // After a timeout, the round may still be in the nodes' queues.

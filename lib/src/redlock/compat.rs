@@ -7,8 +7,9 @@ mod permits;
 use self::permits::Permits;
 use super::attempt::Acquired;
 use super::request::Names;
+use super::spec::Spec;
 use super::{Grant, Inner, LockRef, Redlock, Tentative};
-use crate::config::{AcquireOptions, MIN_LEASE};
+use crate::config::MIN_LEASE;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{ANY_TIME, NewLease, Op};
 use crate::core::shared::MOST_OLD_PERMITS;
@@ -24,17 +25,16 @@ impl Redlock {
     pub(super) async fn acquire_exclusive(
         &self,
         names: Names,
-        options: AcquireOptions,
+        spec: Spec,
     ) -> Result<Tentative, Error> {
         let (group, permits) =
             (self.group(&names.1), self.old_permits(&names, MOST_OLD_PERMITS.into()));
-        let deadline = group.clock.now() + options.longest_wait();
+        let deadline = group.clock.now() + spec.wait.longest();
         if group.knows_format_3() {
             // Both requests share a round trip. If the second one is dropped, it is undone.
             let lacks_old =
                 async { group.lacks_old_permits(&names.1).await.then_some(()).ok_or(()) };
-            let acquiring =
-                async { Ok(self.acquire_key(names.clone(), options.clone(), false).await) };
+            let acquiring = async { Ok(self.acquire_key(names.clone(), spec.clone()).await) };
             if let Ok(((), acquired)) = tokio::try_join!(biased; lacks_old, acquiring) {
                 let acquired = Some(acquired?).filter(Acquired::is_valid);
                 if let Some(acquired) = acquired {
@@ -42,8 +42,8 @@ impl Redlock {
                 }
             }
         }
-        let options = options.only_wait(group.remaining(deadline));
-        permits.acquire(&options).await?.ok_or_else(Error::lost_early)
+        let spec = spec.within(group.remaining(deadline));
+        permits.acquire(&spec).await?.ok_or_else(Error::lost_early)
     }
 
     pub(super) async fn find_old_permit(

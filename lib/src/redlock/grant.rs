@@ -150,11 +150,11 @@ impl Grant {
     /// The grant for the next section of this process, with a token of its own. Clones of the old grant are
     /// no longer valid. `None` if the section must ask the nodes; [`TokenRange::next`] explains `asked`.
     pub(super) fn passed_on(&self, request: &Request, asked: u64) -> Option<Self> {
-        let (lease, left) = (request.options.lease_time(), self.remaining());
+        let (lease, left) = (request.spec.lease, self.remaining());
         let token = self.next_tokens?.next(self.token, asked, lease, left)?;
         // The nodes keep showing the note of the first section.
-        let has_same_note = note(self.owner.as_str()) == request.options.note.as_deref();
-        if left <= request.options.min_validity || !has_same_note {
+        let has_same_note = note(self.owner.as_str()) == request.spec.note.as_deref();
+        if left <= request.spec.min_validity || !has_same_note {
             return None;
         }
         let (validity, attempts) = (self.validity.pass_on(), request.attempts());

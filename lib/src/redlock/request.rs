@@ -15,17 +15,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::spec::{Minimum, Role, Spec};
 use super::{Inner, quorum};
 use crate::clock::Moment;
-use crate::config::AcquireOptions;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::quorum::vote_count::{Failure, VoteCount};
-use crate::core::shared::Access;
 use crate::core::stored::minimum::whole_millis;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::core::waiting::progress::{FailedAttempt, Progress};
-use crate::core::waiting::schedule::{Plan, Schedule};
-use crate::core::waiting::wait_queue::Demand;
+use crate::core::waiting::schedule::Schedule;
 use crate::error::Error;
 use crate::observer::{Event, Trace};
 
@@ -42,14 +40,12 @@ pub(super) struct Request {
     /// Its key on the nodes.
     pub(super) key: Resource,
     pub(super) owner: OwnerId,
-    pub(super) options: AcquireOptions,
+    pub(super) spec: Spec,
     pub(super) began: Moment,
     /// A random number.
     pub(super) id: u64,
     /// The sequence number of its last round, if a node's highest token has put that ahead of the clock.
     pub(super) last_number: AtomicU64,
-    /// Whether the lock is for a section of `with_lock`, which can pass it on without the nodes.
-    pub(super) is_section: bool,
     /// Traces the commands to the nodes, also those that the queue's task sends.
     pub(super) trace: Option<Arc<dyn Trace>>,
     pub(super) progress: Mutex<Progress>,
@@ -77,43 +73,26 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn new(
-        inner: &Arc<Inner>,
-        (name, key): Names,
-        mut options: AcquireOptions,
-        is_section: bool,
-    ) -> Arc<Self> {
-        options.has_waited.get_or_insert_default();
+    pub(super) fn new(inner: &Arc<Inner>, (name, key): Names, spec: Spec) -> Arc<Self> {
         let now = inner.clock.now();
         inner.rests.lock().note_request(now);
-        let plan = Plan {
-            retries: options.most_retries(),
-            delay: options.delay,
-            jitter: options.jitter,
-            deadline: options.wait.map(|wait| now + wait),
-        };
         Arc::new(Self {
             inner: Arc::clone(inner),
             name,
             key,
             began: now,
-            owner: inner.owner_id(&options),
-            id: options.renews.unwrap_or_else(|| inner.entropy.bits()),
+            owner: spec.owner_id(inner),
+            id: spec.renews().unwrap_or_else(|| inner.entropy.bits()),
             last_number: AtomicU64::new(0),
-            // Sections share one owner id, and each ends when its work does.
-            is_section: is_section
-                && options.owner.is_none()
-                && !options.fifo
-                && options.min_hold.is_zero(),
             trace: inner.follow(),
             progress: Mutex::new(Progress {
-                schedule: Schedule::new(plan, now),
+                schedule: Schedule::new(spec.wait.plan(now), now),
                 last_failure: FailedAttempt {
                     since: now,
                     ..FailedAttempt::behind_others(None, Moment::default())
                 },
                 patience: inner.settings.patience,
-                blocks_others: options.holds_part || options.conversion.is_some(),
+                blocks_others: spec.holds_something(),
             }),
             is_revoked: AtomicBool::new(false),
             has_missed_turn: AtomicBool::new(false),
@@ -125,31 +104,34 @@ impl Request {
             counts_old_permits: AtomicBool::new(false),
             had_other_permits: AtomicBool::new(false),
             conversions: AtomicU32::new(0),
-            options,
+            spec,
         })
     }
 
     /// The minimum hold that the nodes keep.
     pub(super) fn min_hold(&self) -> Duration {
-        whole_millis(self.options.kept_by_nodes)
+        match self.spec.minimum {
+            Minimum::OnNodes(time) => whole_millis(time),
+            Minimum::None | Minimum::ByLease(_) => Duration::ZERO,
+        }
     }
 
     /// Reports that the caller waits. Only the first call of an acquire has an effect.
     pub(super) fn report_waiting(&self) {
-        if self.options.has_waited.as_ref().is_some_and(|it| !it.swap(true, Ordering::Relaxed)) {
+        if !self.spec.has_waited.swap(true, Ordering::Relaxed) {
             self.inner.event(&Event::Waiting);
         }
     }
 
     pub(super) fn has_waited(&self) -> bool {
-        self.options.has_waited.as_ref().is_some_and(|it| it.load(Ordering::Relaxed))
+        self.spec.has_waited.load(Ordering::Relaxed)
     }
 
     /// The number of attempts to report: at most 1 + the caller's retries.
     pub(super) fn attempts(&self) -> u32 {
         let made = self.progress.lock().schedule.attempts();
-        let retries = self.options.reported_retries.unwrap_or(u32::MAX);
-        made.max(self.has_looked.load(Ordering::Relaxed).into()).min(retries.saturating_add(1))
+        let most = self.spec.wait.most_reported_attempts();
+        made.max(self.has_looked.load(Ordering::Relaxed).into()).min(most)
     }
 
     /// When the last attempt is due.
@@ -162,16 +144,9 @@ impl Request {
         self.progress.lock().next_attempt().filter(|_| !self.is_revoked.load(Ordering::Relaxed))
     }
 
-    /// How much of the lock the request needs.
-    pub(super) fn demand(&self) -> Demand {
-        match self.options.access {
-            None | Some(Access::Upgrade) => Demand::Exclusive,
-            Some(Access::Read) => Demand::Shared,
-            Some(Access::UpgradableRead) => Demand::Upgradable,
-            Some(Access::Permits { count, total }) => {
-                Demand::Permits { count: count.into(), total: total.into() }
-            }
-        }
+    /// Whether the lock is for a section of `with_lock`, which can pass it on without the nodes.
+    pub(super) fn is_section(&self) -> bool {
+        self.spec.role == Role::Section
     }
 
     /// The length of the queue, if the last attempt has found it full.
@@ -205,17 +180,17 @@ impl Request {
             }
             _ if self.is_revoked.load(Ordering::Relaxed) => Error::Revoked { report },
             Failure::Contended { free_in, .. } => {
-                if let Some(place) = &self.options.place {
+                if let Some(place) = &self.spec.place {
                     place.time_out();
                     // A request for several locks tries each once, and then waits.
-                    let goes_on = self.tries_once() && !self.options.is_single_try;
+                    let goes_on = self.tries_once() && !self.spec.wait.is_single_try();
                     self.leaves_reservation.store(place.continues() || goes_on, Ordering::Relaxed);
                 }
                 let age = inner.clock.now().saturating_since(at);
                 let retry_after = free_in.map(|left| left.saturating_sub(age));
                 Error::Contended { attempts, retry_after, report }
             }
-            Failure::NotALock if self.options.conversion.is_some() => Error::NotHeld { report },
+            Failure::NotALock if self.spec.want.is_conversion() => Error::NotHeld { report },
             Failure::NotALock => Error::NotALock { attempts, report },
             Failure::AskAgain { .. } | Failure::Unavailable | Failure::Late => {
                 Error::Unavailable { attempts, report }

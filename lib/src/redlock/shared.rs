@@ -11,40 +11,43 @@ use std::time::Duration;
 
 use super::background::cleanup::RETRY_FOR;
 use super::request::Names;
+use super::spec::Spec;
 use super::{Grant, Inner, LockRef, Redlock, Tentative};
-use crate::config::{AcquireOptions, Conversion};
 use crate::core::op::{ANY_TIME, NewLease};
 use crate::core::shared::Access;
+use crate::core::want::Want;
 use crate::error::Error;
 
 impl Redlock {
-    /// Acquires a lock with any of the options for readers, writers and permits.
+    /// Acquires a lock for a reader, a writer, permits or a conversion.
     pub(super) async fn acquire_shared(
         &self,
         names: Names,
-        mut options: AcquireOptions,
+        mut spec: Spec,
     ) -> Result<Tentative, Error> {
-        let Some(access) = options.requested_access() else {
-            return self.acquire_exclusive(names, options).await;
-        };
+        if spec.want == Want::Writer {
+            return self.acquire_exclusive(names, spec).await;
+        }
         let group = self.group(&names.1);
         if !group.knows_format_3() {
-            let deadline = group.clock.now() + options.longest_wait();
-            match options.old_permits() {
+            let deadline = group.clock.now() + spec.wait.longest();
+            match spec.want.old_permits() {
                 Some(count) => {
-                    if let Some(grant) = self.old_permits(&names, count).acquire(&options).await? {
+                    if let Some(grant) = self.old_permits(&names, count).acquire(&spec).await? {
                         return Ok(grant);
                     }
                     group.note_format_3();
-                    options = options.only_wait(group.remaining(deadline));
+                    spec.wait = spec.wait.only_within(group.remaining(deadline));
                 }
                 None => group.require_format_3().await?,
             }
         }
-        let (key, conversion, follows) = (names.1.clone(), options.conversion, options.follows);
-        let owner = options.owner.clone().filter(|_| conversion == Some(Conversion::Downgrade));
-        options.access = Some(access);
-        let acquired = match (self.acquire_key(names, options, false).await, owner.zip(follows)) {
+        let (key, want) = (names.1.clone(), spec.want);
+        let downgrade = match want {
+            Want::Downgrade { follows } => spec.owner.clone().zip(follows),
+            _ => None,
+        };
+        let acquired = match (self.acquire_key(names, spec).await, downgrade) {
             (Err(error @ Error::NotHeld { .. }), Some((owner, step))) => {
                 return Err(group
                     .error_of_downgrade(&LockRef::by_key(key, owner), step, error)
@@ -57,13 +60,13 @@ impl Redlock {
             if has_old_permits {
                 group.release_old_permits(grant);
             }
-            match conversion {
-                Some(Conversion::Upgrade) => group.replace_reader(grant),
-                Some(Conversion::Downgrade) => {
+            match want {
+                Want::Upgrade { replaces_reader: true, .. } => group.replace_reader(grant),
+                Want::Downgrade { follows } => {
                     let up_to = follows.map_or(grant.number, |step| step.min(grant.number));
                     group.release_exclusive(&grant.whole(), Some(up_to));
                 }
-                Some(Conversion::UpgradeOfGuard) | None => {}
+                _ => {}
             }
         }))
     }

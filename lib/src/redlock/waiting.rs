@@ -72,8 +72,8 @@ impl Waiting {
         let Some(queue) = self.queue(&request.key) else { return (Duration::ZERO, false) };
         let (state, now) = (queue.state.lock(), request.inner.clock.now());
         // Tickets have their own order. But a lone waiter with `fifo` would always overtake those without one.
-        let backs_off = !request.options.fifo || state.has_rivals(now) && !state.has_waiters();
-        let until = if backs_off { state.backs_off_until(request.demand()) } else { now };
+        let backs_off = !request.spec.fifo || state.has_rivals(now) && !state.has_waiters();
+        let until = if backs_off { state.backs_off_until(request.spec.want) } else { now };
         (until.saturating_since(now), state.gives_way(now) && request.may_give_way())
     }
 
@@ -82,7 +82,7 @@ impl Waiting {
         if let Some(queue) = self.queue(&request.key) {
             acquired.inspect(|lock| queue.note_holder(lock));
             queue.handle(Event::TriedAlone {
-                demand: request.demand(),
+                want: request.spec.want,
                 acquired: acquired.is_some(),
             });
         }
@@ -155,10 +155,11 @@ pub(super) async fn wait(
     let mut place = Place::join(request, ticket);
     let inner = &request.inner;
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
-    let longest = request.options.jitter + inner.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
+    let longest =
+        request.spec.wait.jitter + inner.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
     // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
     let quiet = inner.settings.node_timeout.min(RENEW_EVERY / 2);
-    let is_ending = || request.options.place.is_some() && inner.remaining(request.end()) <= quiet;
+    let is_ending = || request.spec.place.is_some() && inner.remaining(request.end()) <= quiet;
     let (mut overdue, mut reservation) = (None, None);
     loop {
         let left = inner.remaining(request.end());

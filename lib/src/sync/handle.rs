@@ -1,11 +1,14 @@
 //! The common part of all handles, also the blocking ones: their settings, and how they acquire and release.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::AcquireOptions;
+use crate::config::Caller;
 use crate::config::process_note::MAX_NOTE_BYTES;
 use crate::core::names::{Resource, bounded};
+use crate::core::want::Want;
 use crate::error::Error;
+use crate::redlock::spec::{Minimum, Spec, Wait, checked_lease, checked_want};
 use crate::redlock::{Guard, Held, Redlock};
 
 #[derive(Clone, derive_more::Debug)]
@@ -16,26 +19,18 @@ pub(crate) struct Handle {
     name: Result<Resource, Error>,
     /// The names of the locks that are acquired together with it.
     also: Vec<Result<Resource, Error>>,
-    pub(crate) options: AcquireOptions,
+    pub(crate) settings: Settings,
 }
 
-/// The kind of hold that a request asks for.
-#[derive(Clone, Copy)]
-pub(crate) enum Access {
-    Lock,
-    Read,
-    UpgradableRead,
-    Write,
-    Permits { count: u32, total: u32 },
-}
-
-impl AcquireOptions {
-    /// Sets the note of a handle. This is for the Python package, and not part of the stable interface.
-    #[doc(hidden)]
-    pub fn with_note(self, note: &str) -> Result<Self, Error> {
-        bounded("note", note, MAX_NOTE_BYTES)?;
-        Ok(Self { note: Some(note.into()), ..self })
-    }
+/// What the setters of a handle have stored. Each request checks it.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) lease: Option<Duration>,
+    pub(crate) max_wait: Duration,
+    pub(crate) min_hold: Duration,
+    pub(crate) max_hold: Option<Duration>,
+    pub(crate) fifo: bool,
+    pub(crate) note: Option<Arc<str>>,
 }
 
 impl Handle {
@@ -47,7 +42,14 @@ impl Handle {
             redlock: redlock.clone(),
             name: name.try_into().map_err(Into::into),
             also: Vec::new(),
-            options: AcquireOptions::new().wait(Duration::MAX).like_handle(),
+            settings: Settings {
+                lease: None,
+                max_wait: Duration::MAX,
+                min_hold: Duration::ZERO,
+                max_hold: None,
+                fifo: false,
+                note: None,
+            },
         }
     }
 
@@ -58,19 +60,12 @@ impl Handle {
         self.also.push(name.try_into().map_err(Into::into));
     }
 
-    pub(crate) async fn lock(&self, access: Access) -> Result<Guard, Error> {
-        if self.also.is_empty() {
-            return self.redlock.lock_name(self.name.clone()?, self.options(access)?, false).await;
-        }
-        let names = std::iter::once(&self.name).chain(&self.also).cloned();
-        let names: Vec<_> = names.collect::<Result<_, _>>()?;
-        Box::pin(self.redlock.lock_all(names, self.options(access)?)).await
+    pub(crate) fn lock(&self, want: Want) -> impl Future<Output = Result<Guard, Error>> {
+        self.lock_within(want, self.settings.max_wait)
     }
 
-    pub(crate) async fn try_lock(&self, access: Access) -> Result<Option<Guard>, Error> {
-        let mut once = self.clone();
-        once.options.wait = Some(Duration::ZERO);
-        match once.lock(access).await {
+    pub(crate) async fn try_lock(&self, want: Want) -> Result<Option<Guard>, Error> {
+        match self.lock_within(want, Duration::ZERO).await {
             Err(Error::Contended { .. } | Error::QueueFull { .. }) => Ok(None),
             result => result.map(Some),
         }
@@ -78,31 +73,48 @@ impl Handle {
 
     pub(crate) async fn run<T>(
         &self,
-        access: Access,
+        want: Want,
         work: impl AsyncFnOnce(Held) -> T,
     ) -> Result<T, Error> {
         if !self.also.is_empty() {
-            let guard = self.lock(access).await?;
+            let guard = self.lock(want).await?;
             let value = work(guard.held()).await;
             return unless_lost(value, &release(guard).await);
         }
-        let (name, options) = (self.name.clone()?, self.options(access)?);
-        let outcome = self.redlock.with_lock(name, options, work).await?;
+        let running = self.redlock.run_section(
+            self.name.clone()?,
+            self.spec(want, self.settings.max_wait)?,
+            work,
+        );
+        let outcome = running.await?;
         unless_lost(outcome.value, &ending(outcome.valid_to_the_end, outcome.release))
     }
 
-    /// The options of one request. They have no owner id, or requests would not exclude each other.
-    fn options(&self, access: Access) -> Result<AcquireOptions, Error> {
-        let options = self.options.clone();
-        if let Some(note) = &options.note {
+    async fn lock_within(&self, want: Want, max_wait: Duration) -> Result<Guard, Error> {
+        if self.also.is_empty() {
+            return self.redlock.lock_name(self.name.clone()?, self.spec(want, max_wait)?).await;
+        }
+        let names = std::iter::once(&self.name).chain(&self.also).cloned();
+        let names: Vec<_> = names.collect::<Result<_, _>>()?;
+        Box::pin(self.redlock.lock_names(names, self.spec(want, max_wait)?)).await
+    }
+
+    /// Describes one request. It has no owner id, or requests would not exclude each other.
+    fn spec(&self, want: Want, max_wait: Duration) -> Result<Spec, Error> {
+        let settings = &self.settings;
+        if let Some(note) = &settings.note {
             bounded("note", note, MAX_NOTE_BYTES)?;
         }
-        Ok(match access {
-            Access::Lock => options,
-            Access::Read => options.shared(),
-            Access::Write => options.exclusive(),
-            Access::UpgradableRead => options.upgradable(),
-            Access::Permits { count, total } => options.permits(total).take(count),
+        let minimum = Minimum::checked(settings.min_hold)?;
+        let lease = checked_lease(settings.lease, self.redlock.lease_limit())?;
+        Ok(Spec {
+            note: settings.note.clone(),
+            minimum,
+            max_hold: settings.max_hold,
+            wait: Wait::up_to(max_wait),
+            fifo: settings.fifo,
+            caller: Caller::Handle,
+            ..Spec::new(checked_want(want)?, lease)
         })
     }
 }
@@ -136,20 +148,20 @@ macro_rules! setters {
         /// From [`MIN_LEASE`](crate::config::MIN_LEASE) to the cluster's maximum lease; by default
         /// [`DEFAULT_LEASE`](crate::config::DEFAULT_LEASE), or the maximum if that is shorter.
         pub const fn lease(mut self, lease: std::time::Duration) -> Self {
-            self.handle.options.lease = Some(lease);
+            self.handle.settings.lease = Some(lease);
             self
         }
 
         /// How long a request or an upgrade waits before it fails with [`Error::Contended`](crate::Error::Contended).
         /// With zero, it makes one attempt. By default there is no limit.
         pub const fn max_wait(mut self, max_wait: std::time::Duration) -> Self {
-            self.handle.options.wait = Some(max_wait);
+            self.handle.settings.max_wait = max_wait;
             self
         }
 
         /// How long a guard renews the lock. Then its lease runs out, and it is lost. By default there is no limit.
         pub const fn max_hold(mut self, max_hold: std::time::Duration) -> Self {
-            self.handle.options.max_hold = Some(max_hold);
+            self.handle.settings.max_hold = Some(max_hold);
             self
         }
 
@@ -157,14 +169,14 @@ macro_rules! setters {
         /// [`AcquireOptions::min_hold`](crate::AcquireOptions::min_hold). With a method that tries once, a short job
         /// that several machines start at about the same time runs once.
         pub const fn min_hold(mut self, min_hold: std::time::Duration) -> Self {
-            self.handle.options.min_hold = min_hold;
+            self.handle.settings.min_hold = min_hold;
             self
         }
 
         /// Whether the waiters of all processes are served first in, first out: see
         /// [`AcquireOptions::fifo`](crate::AcquireOptions::fifo). By default, processes take turns.
         pub const fn fifo(mut self, fifo: bool) -> Self {
-            self.handle.options.fifo = fifo;
+            self.handle.settings.fifo = fifo;
             self
         }
 
@@ -172,7 +184,7 @@ macro_rules! setters {
         /// host and the purpose. At most 91 bytes. By default it [names this process](crate::RedlockBuilder::process_note).
         pub fn note(mut self, note: impl Into<String>) -> Self {
             let note = Some(note.into()).filter(|note| !note.is_empty());
-            self.handle.options.note = note.map(Into::into);
+            self.handle.settings.note = note.map(Into::into);
             self
         }
     };

@@ -1,8 +1,9 @@
 //! A lock with one holder at a time.
 
 use super::guard::MutexGuard;
-use super::handle::{Access, Handle, setters};
+use super::handle::{Handle, setters};
 use crate::core::names::Resource;
+use crate::core::want::Want;
 use crate::error::Error;
 use crate::redlock::{Held, Redlock};
 
@@ -47,7 +48,7 @@ impl Mutex {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
-        self.handle.lock(Access::Lock).await.map(MutexGuard)
+        self.handle.lock(Want::Whole).await.map(MutexGuard)
     }
 
     /// Acquires the lock if it is free. `None` if it is not.
@@ -75,7 +76,7 @@ impl Mutex {
     ///
     /// If the future is dropped, nothing stays held.
     pub async fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
-        Ok(self.handle.try_lock(Access::Lock).await?.map(MutexGuard))
+        Ok(self.handle.try_lock(Want::Whole).await?.map(MutexGuard))
     }
 
     /// Waits for the lock, runs `work`, and releases the lock.
@@ -102,6 +103,6 @@ impl Mutex {
     ///
     /// If the future is dropped, so is the work, and the lock is released in the background.
     pub async fn with_lock<T>(&self, work: impl AsyncFnOnce(Held) -> T) -> Result<T, Error> {
-        self.handle.run(Access::Lock, work).await
+        self.handle.run(Want::Whole, work).await
     }
 }

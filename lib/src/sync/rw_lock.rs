@@ -1,8 +1,9 @@
 //! A lock for many readers or one writer.
 
 use super::guard::{RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
-use super::handle::{Access, Handle, setters};
+use super::handle::{Handle, setters};
 use crate::core::names::Resource;
+use crate::core::want::Want;
 use crate::error::Error;
 use crate::redlock::{Held, Redlock};
 
@@ -63,7 +64,7 @@ impl RwLock {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn read(&self) -> Result<RwLockReadGuard, Error> {
-        self.handle.lock(Access::Read).await.map(RwLockReadGuard)
+        self.handle.lock(Want::Read).await.map(RwLockReadGuard)
     }
 
     /// Waits until the lock is acquired for writing.
@@ -84,7 +85,7 @@ impl RwLock {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn write(&self) -> Result<RwLockWriteGuard, Error> {
-        self.handle.lock(Access::Write).await.map(RwLockWriteGuard)
+        self.handle.lock(Want::Writer).await.map(RwLockWriteGuard)
     }
 
     /// Waits until the lock is acquired for reading, with the right to become the writer. Only one reader has that.
@@ -108,7 +109,7 @@ impl RwLock {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn upgradable_read(&self) -> Result<RwLockUpgradableReadGuard, Error> {
-        self.handle.lock(Access::UpgradableRead).await.map(RwLockUpgradableReadGuard)
+        self.handle.lock(Want::UpgradableRead).await.map(RwLockUpgradableReadGuard)
     }
 
     /// Acquires the lock for reading. `None` if a writer holds it or waits for it.
@@ -131,7 +132,7 @@ impl RwLock {
     ///
     /// If the future is dropped, nothing stays held.
     pub async fn try_read(&self) -> Result<Option<RwLockReadGuard>, Error> {
-        Ok(self.handle.try_lock(Access::Read).await?.map(RwLockReadGuard))
+        Ok(self.handle.try_lock(Want::Read).await?.map(RwLockReadGuard))
     }
 
     /// Acquires the lock for writing. `None` if it is not free. [`try_read`](Self::try_read) has an example.
@@ -142,7 +143,7 @@ impl RwLock {
     ///
     /// If the future is dropped, nothing stays held.
     pub async fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
-        Ok(self.handle.try_lock(Access::Write).await?.map(RwLockWriteGuard))
+        Ok(self.handle.try_lock(Want::Writer).await?.map(RwLockWriteGuard))
     }
 
     /// Runs `work` as a reader. A loss is an error, as for [`Mutex::with_lock`](super::Mutex::with_lock).
@@ -163,7 +164,7 @@ impl RwLock {
     ///
     /// If the future is dropped, so is the work, and the lock is released in the background.
     pub async fn with_read<T>(&self, work: impl AsyncFnOnce(Held) -> T) -> Result<T, Error> {
-        self.handle.run(Access::Read, work).await
+        self.handle.run(Want::Read, work).await
     }
 
     /// Runs `work` as the writer, like [`with_read`](Self::with_read).
@@ -172,6 +173,6 @@ impl RwLock {
     ///
     /// If the future is dropped, so is the work, and the lock is released in the background.
     pub async fn with_write<T>(&self, work: impl AsyncFnOnce(Held) -> T) -> Result<T, Error> {
-        self.handle.run(Access::Write, work).await
+        self.handle.run(Want::Writer, work).await
     }
 }

@@ -1,8 +1,9 @@
 //! A lock with a limited number of holders.
 
 use super::guard::SemaphorePermit;
-use super::handle::{Access, Handle, setters};
+use super::handle::{Handle, setters};
 use crate::core::names::Resource;
+use crate::core::want::Want;
 use crate::error::Error;
 use crate::redlock::{Held, Redlock};
 
@@ -56,7 +57,7 @@ impl Semaphore {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn acquire(&self) -> Result<SemaphorePermit, Error> {
-        self.handle.lock(self.access(1)).await.map(SemaphorePermit)
+        self.handle.lock(self.want(1)).await.map(SemaphorePermit)
     }
 
     /// Acquires a permit if one is free. `None` if none is.
@@ -79,7 +80,7 @@ impl Semaphore {
     ///
     /// If the future is dropped, nothing stays held.
     pub async fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
-        Ok(self.handle.try_lock(self.access(1)).await?.map(SemaphorePermit))
+        Ok(self.handle.try_lock(self.want(1)).await?.map(SemaphorePermit))
     }
 
     /// Waits until `count` permits are acquired, all at once. Later requests for fewer can't starve it.
@@ -100,7 +101,7 @@ impl Semaphore {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
-        self.handle.lock(self.access(count)).await.map(SemaphorePermit)
+        self.handle.lock(self.want(count)).await.map(SemaphorePermit)
     }
 
     /// Acquires `count` permits if so many are free. `None` if they are not.
@@ -111,7 +112,7 @@ impl Semaphore {
     ///
     /// If the future is dropped, nothing stays held.
     pub async fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
-        Ok(self.handle.try_lock(self.access(count)).await?.map(SemaphorePermit))
+        Ok(self.handle.try_lock(self.want(count)).await?.map(SemaphorePermit))
     }
 
     /// Runs `work` with a permit. A loss is an error, as for [`Mutex::with_lock`](super::Mutex::with_lock).
@@ -131,10 +132,10 @@ impl Semaphore {
     ///
     /// If the future is dropped, so is the work, and the lock is released in the background.
     pub async fn with_permit<T>(&self, work: impl AsyncFnOnce(Held) -> T) -> Result<T, Error> {
-        self.handle.run(self.access(1), work).await
+        self.handle.run(self.want(1), work).await
     }
 
-    const fn access(&self, count: u32) -> Access {
-        Access::Permits { count, total: self.permits }
+    const fn want(&self, count: u32) -> Want {
+        Want::permits(count, self.permits)
     }
 }

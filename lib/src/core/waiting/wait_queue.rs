@@ -24,7 +24,7 @@ mod waiters;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub(crate) use self::events::{Action, Actions, Deadline, Demand, Event, Exit, Position, Profile};
+pub(crate) use self::events::{Action, Actions, Deadline, Event, Exit, Position, Profile};
 use self::rivals::Entry;
 use self::waiters::{Phase, Waiter, Waiters};
 use super::fairness::Fairness;
@@ -34,6 +34,7 @@ use super::standing::Standing;
 use crate::core::node_state::ticket_queue::TICKET_LIFE;
 use crate::core::op::Op;
 use crate::core::time::Moment;
+use crate::core::want::Want;
 
 /// A caller must take its lock within this time. Even on a busy machine, a future that is polled needs far
 /// less.
@@ -47,7 +48,7 @@ const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) struct WaitQueue<W, L> {
     waiters: Waiters<W, L>,
     /// The attempts that are under way, also for waiters that have left.
-    attempts: BTreeMap<Position, Demand>,
+    attempts: BTreeMap<Position, Want>,
     /// The earliest reason for an attempt since the last one, such as a release.
     prompted_at: Option<Moment>,
     /// Whether the first waiter has skipped an attempt for the sake of other processes.
@@ -130,10 +131,10 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 self.fail(position, progress, ahead, now, out);
             }
             Event::Abandoned { position, progress } => self.abandon(position, progress, now, out),
-            Event::TriedAlone { demand, acquired } => {
+            Event::TriedAlone { want, acquired } => {
                 self.fairness.tried(acquired);
                 // A plain reader has passed the waiters of its process, so it must not use up their place.
-                if acquired && demand != Demand::Shared {
+                if acquired && !want.is_plain_reader() {
                     self.begin_turn(now);
                 }
             }

@@ -29,8 +29,8 @@ impl Request {
     fn obstacle(&self, error: &Error) -> Option<Obstacle> {
         match error {
             // A conversion must end within the validity of its lock.
-            _ if self.options.outlasts == Outlasts::Nothing
-                || self.options.conversion.is_some() =>
+            _ if self.spec.caller.outlasts() == Outlasts::Nothing
+                || self.spec.want.is_conversion() =>
             {
                 None
             }
@@ -44,9 +44,9 @@ impl Request {
 
     fn outage_retry(&self) -> OutageRetry {
         let settings = &self.inner.settings;
-        if self.options.is_single_try {
+        if self.spec.wait.is_single_try() {
             let patient_until = self.began + settings.given_patience.unwrap_or_default();
-            let reconnects = self.options.outlasts == Outlasts::Everything
+            let reconnects = self.spec.caller.outlasts() == Outlasts::Everything
                 || self.inner.rests.lock().precede(self.began)
                 || self.inner.background.has_outlived_runtime();
             return OutageRetry::of_single_try(
@@ -57,7 +57,7 @@ impl Request {
         OutageRetry::Wait {
             // With `?init=`, the default patience covers a pause.
             outlasts_pause: settings.given_patience.is_none() && settings.init.is_none(),
-            outlasts_full_queue: self.options.outlasts == Outlasts::Everything,
+            outlasts_full_queue: self.spec.caller.outlasts() == Outlasts::Everything,
             paused_until: Moment::default(),
         }
     }

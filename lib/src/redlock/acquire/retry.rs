@@ -19,17 +19,17 @@ use crate::redlock::waiting::wait;
 impl Request {
     /// Makes attempts until one acquires the lock, or the retry plan is over.
     pub(super) async fn retry(self: &Arc<Self>) -> Result<Acquired, Error> {
-        let (inner, options, waiting) = (&self.inner, &self.options, &self.inner.waiting);
+        let (inner, spec, waiting) = (&self.inner, &self.spec, &self.inner.waiting);
         if !inner.knows_time() {
             Box::pin(self.await_time()).await?;
         }
         let (left_to_others, mut gives_way) = waiting.before_request(self);
-        if options.most_retries() > 0 && !left_to_others.is_zero() {
+        if spec.wait.most_retries() > 0 && !left_to_others.is_zero() {
             self.report_waiting();
             sleep(left_to_others.min(inner.remaining(self.end()))).await;
         }
         // A request with a given owner id may hold the lock already, so it must ask the nodes first.
-        let may_join = options.owner.is_none() && !options.fifo && options.most_retries() > 0;
+        let may_join = spec.owner.is_none() && !spec.fifo && spec.wait.most_retries() > 0;
         let must_join = || may_join && waiting.has_waiters(&self.key);
         let (mut must_try, mut ticket, mut collisions) =
             (!(must_join() || may_join && gives_way), None, 0);
@@ -39,7 +39,7 @@ impl Request {
                 if let Some(look_ups) = inner.due_look_ups(None) {
                     look_ups.await;
                 }
-                let turn = inner.pace.turn(options.access).await;
+                let turn = inner.pace.turn(spec.want.access()).await;
                 let mut pass = match self.enter() {
                     Ok(pass) => pass,
                     Err(place) => match Box::pin(self.await_pass(place)).await {
@@ -55,7 +55,7 @@ impl Request {
                     must_try = false;
                     continue;
                 }
-                if options.fifo && ticket.is_none() {
+                if spec.fifo && ticket.is_none() {
                     ticket = Some(Ticket::new(self));
                 }
                 let (started, first) = (inner.clock.now(), First::New(ticket.as_ref()));
@@ -91,7 +91,7 @@ impl Request {
             if let Some(result) = wait(self, ticket.as_ref()).await {
                 return result;
             }
-            must_try = options.fifo || !waiting.has_waiters(&self.key);
+            must_try = spec.fifo || !waiting.has_waiters(&self.key);
         }
     }
 }

@@ -15,9 +15,11 @@ use crate::clock::Moment;
 use crate::config::{AcquireOptions, MAX_TOGETHER};
 use crate::core::names::Resource;
 use crate::core::quorum::adoption::Adoption;
+use crate::core::want::Want;
 use crate::entropy;
 use crate::error::{ConfigError, Error};
 use crate::redlock::attempt::Acquired;
+use crate::redlock::spec::{Role, Spec};
 use crate::redlock::{Grant, Guard, Redlock, Tentative};
 
 /// Two requests may take each other's locks at the same time. Then each backs off for a random time, up to this many
@@ -35,6 +37,18 @@ fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
     let mut grants = held.iter().map(|lock| lock.grant().clone());
     let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
     Some(Tentative::new(if others.is_empty() { first } else { first.of_all(&others, None) }, held))
+}
+
+/// The role of the request for one of the locks.
+const fn part(holds_other: bool, adoption: Adoption) -> Role {
+    Role::Part { holds_other, adoption, renews: None }
+}
+
+fn names_of<R>(resources: impl IntoIterator<Item = R>) -> Result<Vec<Resource>, Error>
+where
+    R: TryInto<Resource, Error: Into<Error>>,
+{
+    resources.into_iter().map(|name| name.try_into().map_err(Into::into)).collect()
 }
 
 impl Redlock {
@@ -68,14 +82,19 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let options = self.inner.with_process_note(options).checked(self.inner.max_lease())?;
-        let names = resources
-            .into_iter()
-            .map(|name| name.try_into().map_err(Into::into))
-            .collect::<Result<Vec<Resource>, Error>>()?;
-        let claim = self.inner.owners.claim(&names, &options);
-        let grant = self.acquire_all(names, self.for_guard(&options)?).await?;
-        self.guard(grant, options, claim)
+        let spec = Spec::of(options, self.lease_limit())?;
+        self.lock_names(names_of(resources)?, spec).await
+    }
+
+    pub(crate) async fn lock_names(
+        &self,
+        names: Vec<Resource>,
+        mut spec: Spec,
+    ) -> Result<Guard, Error> {
+        let claim = self.inner.owners.claim(&names, &spec);
+        let tenure = self.prepare_guard(&mut spec)?;
+        let grant = self.acquire_names(names, spec).await?.take();
+        self.guard(grant, tenure, claim)
     }
 
     /// Acquires several locks, all or none, without a guard. The grant extends and releases all of them.
@@ -107,10 +126,17 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let mut options = options.checked(self.inner.max_lease())?;
+        let spec = Spec::of(options, self.lease_limit())?;
+        self.acquire_names(names_of(resources)?, spec).await
+    }
+
+    async fn acquire_names(
+        &self,
+        names: Vec<Resource>,
+        mut spec: Spec,
+    ) -> Result<Tentative, Error> {
         let mut locks = Vec::new();
-        for resource in resources {
-            let name = resource.try_into().map_err(Into::into)?;
+        for name in names {
             let key = self.inner.namespace.key(&name)?;
             let names = (name, key);
             if !locks.contains(&names) {
@@ -118,25 +144,25 @@ impl Redlock {
             }
         }
         ConfigError::check_number("the number of locks", locks.len(), 1..=MAX_TOGETHER)?;
-        if options.fifo || options.exclusive || options.permits.is_some() {
+        if spec.fifo || spec.want != Want::Whole {
             let bounds = "1 with fifo, exclusive, shared or permits";
             return Err(
                 ConfigError::out_of_bounds("the number of locks", &locks.len(), bounds).into()
             );
         }
-        let reported = Reported::begin(&self.inner, &mut options);
-        reported.end(self.acquire_each(&locks, &options).await)
+        let reported = Reported::begin(&self.inner, &mut spec);
+        reported.end(self.acquire_each(&locks, &spec).await)
     }
 
     async fn acquire_each(
         &self,
         locks: &[(Resource, Resource)],
-        options: &AcquireOptions,
+        spec: &Spec,
     ) -> Result<Tentative, Error> {
         let clock = &self.inner.clock;
-        let deadline = clock.now() + options.longest_wait();
-        let owned = options.clone().owner(self.inner.owner_id(options));
-        let options = AcquireOptions { adoption: Adoption::Deferred, ..owned };
+        let deadline = clock.now() + spec.wait.longest();
+        let (owner, role) = (Some(spec.owner_id(&self.inner)), part(false, Adoption::Deferred));
+        let spec = Spec { owner, role, ..spec.clone() };
         // The lock that the request has waited for, by its index.
         let mut awaited: Option<(usize, Acquired)> = None;
         let mut waits_in_vain = 0;
@@ -147,7 +173,7 @@ impl Redlock {
                 held[index] = Some(lock);
             }
             let started = clock.now();
-            let Err((index, error)) = self.complete(locks, &mut held, &options).await else {
+            let Err((index, error)) = self.complete(locks, &mut held, &spec).await else {
                 if let Some(grant) = join(held) {
                     return Ok(grant);
                 }
@@ -171,12 +197,12 @@ impl Redlock {
             waits_in_vain += u32::from(has_waited);
             if waits_in_vain >= WAITS_IN_VAIN {
                 waits_in_vain = 0;
-                if let Some(grant) = self.acquire_in_order(locks, &options, deadline).await {
+                if let Some(grant) = self.acquire_in_order(locks, &spec, deadline).await {
                     return Ok(grant);
                 }
             }
-            let waiting = options.clone().only_wait(self.inner.remaining(deadline));
-            let lock = self.acquire_key(locks[index].clone(), waiting, false).await?;
+            let waiting = spec.within(self.inner.remaining(deadline));
+            let lock = self.acquire_key(locks[index].clone(), waiting).await?;
             awaited = Some((index, lock));
         }
     }
@@ -187,15 +213,15 @@ impl Redlock {
         &self,
         locks: &[(Resource, Resource)],
         held: &mut [Option<Acquired>],
-        options: &AcquireOptions,
+        spec: &Spec,
     ) -> Result<(), (usize, Error)> {
         for adoption in [Adoption::Deferred, Adoption::AtOnce] {
-            let holds_part = held.iter().any(Option::is_some);
-            let once = AcquireOptions { holds_part, adoption, ..options.clone().retries(0) };
+            let holds_other = held.iter().any(Option::is_some);
+            let once = Spec { role: part(holds_other, adoption), ..spec.once() };
             let tries = locks.iter().zip(&mut *held).map(async |(names, lock)| {
                 lock.take_if(|lock| adoption == Adoption::AtOnce && lock.is_adoptable());
                 if lock.is_none() {
-                    *lock = Some(self.acquire_key(names.clone(), once.clone(), false).await?);
+                    *lock = Some(self.acquire_key(names.clone(), once.clone()).await?);
                 }
                 Ok(())
             });
@@ -209,26 +235,23 @@ impl Redlock {
     async fn acquire_in_order(
         &self,
         locks: &[(Resource, Resource)],
-        options: &AcquireOptions,
+        spec: &Spec,
         mut deadline: Moment,
     ) -> Option<Tentative> {
         let mut held: Vec<_> = locks.iter().map(|_| None).collect();
         let mut order: Vec<_> = locks.iter().zip(&mut held).collect();
         order.sort_by(|((_, one), _), ((_, other), _)| one.cmp(other));
         for (index, (names, lock)) in order.into_iter().enumerate() {
-            let mut waiting = options.clone().only_wait(self.inner.remaining(deadline));
-            waiting.holds_part = index > 0;
-            *lock = Some(self.acquire_key(names.clone(), waiting, false).await.ok()?);
-            deadline =
-                deadline.min(self.inner.clock.now() + LONGEST_KEEP.min(options.lease_time() / 2));
+            let role = part(index > 0, Adoption::Deferred);
+            let waiting = Spec { role, ..spec.within(self.inner.remaining(deadline)) };
+            *lock = Some(self.acquire_key(names.clone(), waiting).await.ok()?);
+            deadline = deadline.min(self.inner.clock.now() + LONGEST_KEEP.min(spec.lease / 2));
         }
         // The first locks have used up a part of their lease. After an extension, no undo would delete them.
         let again = locks.iter().zip(&held).map(async |(names, lock)| {
             let renews = lock.as_ref()?.request();
-            let adoption = Adoption::IfNeeded;
-            let options =
-                AcquireOptions { renews, adoption, holds_part: true, ..options.clone().retries(0) };
-            self.acquire_key(names.clone(), options, false).await.ok()
+            let role = Role::Part { holds_other: true, adoption: Adoption::IfNeeded, renews };
+            self.acquire_key(names.clone(), Spec { role, ..spec.once() }).await.ok()
         });
         join(join_all(again).await)
     }

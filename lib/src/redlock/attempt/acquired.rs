@@ -23,7 +23,7 @@ impl Request {
     }
 
     pub(super) fn acquired(&self, won: Won, round: &Round) -> Acquired {
-        let lease = self.options.lease_time();
+        let lease = self.spec.lease;
         let undo = Arc::clone(&round.undo);
         let (replies, permits) = (round.votes.replies(), round.votes.replies().agreed_permits());
         let grant = Grant {
@@ -40,9 +40,11 @@ impl Request {
             permit: permits.and_then(|permits| permits.numbers.first().copied().map(u32::from)),
             parts: Arc::default(),
             tokens: Arc::default(),
-            next_tokens: self.is_section.then_some(TokenRange { proposed: round.proposed, lease }),
+            next_tokens: self
+                .is_section()
+                .then_some(TokenRange { proposed: round.proposed, lease }),
         };
-        let min_validity = self.options.min_validity;
+        let min_validity = self.spec.min_validity;
         Acquired {
             grant,
             min_validity,
@@ -81,7 +83,7 @@ impl Acquired {
         let source = Some(Source::Section(Arc::clone(&request.inner)));
         Self {
             grant,
-            min_validity: request.options.min_validity,
+            min_validity: request.spec.min_validity,
             has_format_3: false,
             has_old_permits: false,
             source,

@@ -147,12 +147,12 @@ impl Round {
         let turn = ticket.map(|ticket| ticket.propose(above));
         let proposed = next_event_index();
         let adopts =
-            kind.adopts() || request.options.adoption == Adoption::AtOnce || request.is_downgrade();
+            kind.adopts() || request.spec.adoption() == Adoption::AtOnce || request.is_downgrade();
         request.begin_round();
         let take = request.take(turn, kind.into_permits(), adopts);
         let (number, token) = request.propose(take.as_ref(), above, started);
         let share = take.as_ref().map(|take| Arc::new(PermitNumbers::any(take.access)));
-        let lease = request.options.lease_time();
+        let lease = request.spec.lease;
         let nodes = inner.nodes.len();
         let votes = VoteCount::new(Terms {
             nodes,
@@ -165,8 +165,7 @@ impl Round {
         });
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
         let round_id = Call::of_client(number, request.id);
-        let is_first =
-            turn.is_none() && request.attempts() == 0 && request.options.renews.is_none();
+        let is_first = turn.is_none() && request.attempts() == 0 && request.spec.renews().is_none();
         let (lock, owner) = (request.key.clone(), request.owner.clone());
         let op = if let Some(take) = take.map(Arc::new) {
             Op::AcquireShare { lock, owner, take, lease, round_id, token, turn }
@@ -191,7 +190,7 @@ impl Round {
         // neither. If the caller has chosen the owner id, N3 may need that release for the value of another request.
         let may_defer = is_first
             && !is_contended
-            && request.options.owner.is_none()
+            && request.spec.owner.is_none()
             && not_after >= started + LONGEST_DELAY * 2;
         let undo = Undo::new(request, round_id, started, share);
         let late = Arc::clone(&undo);
@@ -392,7 +391,7 @@ impl Round {
     fn send_undo(&self, is_cancelled: bool, pass: Option<&Arc<DetachedPass>>) {
         // Other clients may have seen the lock held, and must be woken. But if the request tries again, this
         // would wake itself. With a ticket, the nodes wake the next waiter when the request leaves the queue.
-        let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
+        let ends = is_cancelled || self.undo.request.spec.wait.most_retries() == 0;
         let publish = ends && self.ticket.is_none();
         for node in self.votes.to_undo() {
             // A rebuild may have replaced the value, another request of the owner may have pinned it, and a downgrade
@@ -400,7 +399,7 @@ impl Round {
             let request = &self.undo.request;
             let is_expected = match self.votes.replies().of(node).map(|reply| &reply.vote) {
                 Some(Vote::Guarded { .. }) => true,
-                Some(Vote::Granted) if request.options.owner.is_some() && !self.is_replaced => true,
+                Some(Vote::Granted) if request.spec.owner.is_some() && !self.is_replaced => true,
                 _ => request.is_downgrade(),
             };
             self.undo.give_up(node, is_expected, publish, pass.cloned());

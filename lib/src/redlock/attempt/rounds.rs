@@ -67,7 +67,7 @@ impl Rounds {
         let must_adopt = !round.adopts && adoption::is_needed(replies) == Some(true);
         if must_adopt {
             Box::pin(request.inner.pass_on_own_release(round.undo.hold(), replies)).await;
-            if request.options.adoption == Adoption::Deferred {
+            if request.spec.adoption() == Adoption::Deferred {
                 return Next::Adoptable;
             }
         }
@@ -79,7 +79,7 @@ impl Rounds {
             Failure::Contended { .. }
                 if has_low_ticket
                     && self.count < MAX_ROUNDS
-                    && request.options.most_retries() > 0 =>
+                    && request.spec.wait.most_retries() > 0 =>
             {
                 None
             }

@@ -44,7 +44,7 @@ impl Ticket {
     pub(crate) fn new(request: &Arc<Request>) -> Arc<Self> {
         let inner = &request.inner;
         let ticket = FencingToken::new(inner.number());
-        let earlier = request.options.place.as_ref().and_then(QueuePlace::turn);
+        let earlier = request.spec.place.as_ref().and_then(QueuePlace::turn);
         let new = || Turn { request: inner.entropy.bits(), ticket, accepted: false };
         Arc::new(Self {
             request: Arc::clone(request),
@@ -80,7 +80,7 @@ impl Ticket {
         let mut turn = self.turn.lock();
         if !turn.accepted && count.accepted() >= inner.quorum() {
             turn.accepted = true;
-            if let Some(place) = &self.request.options.place {
+            if let Some(place) = &self.request.spec.place {
                 place.accept(*turn);
             }
             let took = inner.clock.now().saturating_since(self.asked);
@@ -104,7 +104,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let (request, turn) = (&self.request, *self.turn.get_mut());
-        if request.options.place.as_ref().is_some_and(|place| place.keeps(turn)) {
+        if request.spec.place.as_ref().is_some_and(|place| place.keeps(turn)) {
             return;
         }
         for node in 0..request.inner.nodes.len() {

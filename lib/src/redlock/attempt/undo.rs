@@ -110,7 +110,7 @@ impl Undo {
 
     fn send(&self, node: usize, undone: Undone, publish: bool, pass: Option<Arc<DetachedPass>>) {
         let (request, op) = (&self.request, self.hold().undo(self.round_id, publish));
-        let retry_for = RETRY_FOR + request.options.lease_time().max(request.min_hold());
+        let retry_for = RETRY_FOR + request.spec.lease.max(request.min_hold());
         request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref(), pass);
     }
 }

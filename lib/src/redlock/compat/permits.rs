@@ -14,17 +14,21 @@
 mod lookup;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{select_ok, try_join_all};
 
 use crate::clock::Moment;
-use crate::config::{AcquireOptions, DEFAULT_LEASE, MAX_DELAY};
+use crate::config::{DEFAULT_LEASE, MAX_DELAY};
 use crate::core::names::{InvalidName, OwnerId, Resource};
 use crate::core::operator::lock_state::LockState;
+use crate::core::quorum::adoption::Adoption;
 use crate::core::shared::MOST_OLD_PERMITS;
+use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
 use crate::redlock::attempt::Acquired;
+use crate::redlock::spec::{Role, Spec, Wait};
 use crate::redlock::{Grant, LockRef, Redlock, Tentative};
 use crate::renewing::Renewal;
 
@@ -70,37 +74,35 @@ impl Permits<'_> {
         Ok(LockRef::by_key(key, OwnerId::new(self.count.to_string())?))
     }
 
-    async fn acquire_key(&self, key: Resource, options: AcquireOptions) -> Result<Acquired, Error> {
-        self.redlock.acquire_key((self.name.clone(), key), options, false).await
+    /// Acquires the gate, a permit or the number of permits. Each of them is a plain lock.
+    async fn acquire_key(&self, key: Resource, spec: Spec) -> Result<Acquired, Error> {
+        self.redlock.acquire_key((self.name.clone(), key), Spec { want: Want::Whole, ..spec }).await
     }
 
     /// Acquires a permit, or the lock for an exclusive owner. `None` if the nodes have format 3 by now, and a permit
     /// must be an entry.
-    pub(crate) async fn acquire(
-        &self,
-        options: &AcquireOptions,
-    ) -> Result<Option<Tentative>, Error> {
-        let inner = &self.redlock.inner;
-        let deadline = inner.clock.now() + options.longest_wait();
+    pub(crate) async fn acquire(&self, spec: &Spec) -> Result<Option<Tentative>, Error> {
+        let (inner, is_writer) = (&self.redlock.inner, spec.want == Want::Writer);
+        let deadline = inner.clock.now() + spec.wait.longest();
         loop {
-            let left = || options.clone().only_wait(inner.remaining(deadline));
-            if !options.exclusive && self.redlock.group(&self.key).knows_format_3() {
+            let left = || spec.within(inner.remaining(deadline));
+            if !is_writer && self.redlock.group(&self.key).knows_format_3() {
                 return Ok(None);
             }
             let (mut gate, grant) = match self.gate(&left()).await {
                 // Entries of format 3 keep the lock's key.
-                Err(error) if !options.exclusive && error.shows_shared_lock() => return Ok(None),
+                Err(error) if !is_writer && error.shows_shared_lock() => return Ok(None),
                 gate => gate?,
             };
             let grant = &grant;
             let acquiring = async {
-                if options.exclusive {
+                if is_writer {
                     self.wait_for_all(grant, &left()).await.map(|()| None)
                 } else {
-                    self.acquire_permit(grant, &left().fifo(false)).await
+                    self.acquire_permit(grant, &Spec { fifo: false, ..left() }).await
                 }
             };
-            let (lease, renewal) = (gate_lease(options), Renewal::new(grant.valid_until()));
+            let (lease, renewal) = (gate_lease(spec), Renewal::new(grant.valid_until()));
             let acquired = tokio::select! {
                 biased;
                 _ = self.redlock.until_lost(grant, lease, &renewal) => Err(Error::Lost),
@@ -111,32 +113,28 @@ impl Permits<'_> {
                 Err(Error::Lost | Error::Unavailable { .. })
                     if !inner.remaining(deadline).is_zero() => {}
                 Err(Error::Lost) => return Err(Error::lost_early()),
-                Ok(_) if options.exclusive => return Ok(gate.lock.take().map(Tentative::from)),
+                Ok(_) if is_writer => return Ok(gate.lock.take().map(Tentative::from)),
                 acquired => return acquired,
             }
         }
     }
 
-    async fn gate(&self, options: &AcquireOptions) -> Result<(Gate<'_>, Grant), Error> {
-        let wait = options.longest_wait().max(GATE_WAIT);
-        let mut at_gate = options.clone().lease(gate_lease(options)).only_wait(wait);
-        at_gate.owner = at_gate.owner.filter(|_| options.exclusive);
+    async fn gate(&self, spec: &Spec) -> Result<(Gate<'_>, Grant), Error> {
+        let wait = spec.wait.longest().max(GATE_WAIT);
+        let mut at_gate = Spec { lease: gate_lease(spec), ..spec.within(wait) };
+        at_gate.owner = at_gate.owner.filter(|_| spec.want == Want::Writer);
         let is_own = at_gate.owner.is_none();
         let lock = self.acquire_key(self.key.clone(), at_gate).await?;
         let grant = lock.grant().clone();
         Ok((Gate { redlock: self.redlock, lock: Some(lock), is_own }, grant))
     }
 
-    async fn acquire_permit(
-        &self,
-        gate: &Grant,
-        options: &AcquireOptions,
-    ) -> Result<Option<Tentative>, Error> {
-        let (number, acquired) = self.acquire_any(options).await?;
+    async fn acquire_permit(&self, gate: &Grant, spec: &Spec) -> Result<Option<Tentative>, Error> {
+        let (number, acquired) = self.acquire_any(spec).await?;
         if acquired.has_format_3 {
             return Ok(None);
         }
-        let Some(limit) = self.agree(options).await? else { return Ok(None) };
+        let Some(limit) = self.agree(spec).await? else { return Ok(None) };
         // If the gate is lost, an exclusive owner may have missed this permit.
         if !gate.is_valid() || !acquired.is_valid() {
             return Err(Error::Lost);
@@ -151,27 +149,27 @@ impl Permits<'_> {
     }
 
     /// Waits until no permit is held. Then the gate has its full lease.
-    async fn wait_for_all(&self, gate: &Grant, options: &AcquireOptions) -> Result<(), Error> {
-        let lease = gate_lease(options);
+    async fn wait_for_all(&self, gate: &Grant, spec: &Spec) -> Result<(), Error> {
+        let lease = gate_lease(spec);
         // An inspection would not do: nodes that have lost their data find every lock free.
         let pass = async |key, wait| {
-            let options = options.of_part().lease(lease).only_wait(wait);
+            let spec = beside_gate(spec, lease, wait);
             // Others can acquire it again only after the gate is released.
-            self.acquire_key(key, options).await.map(drop)
+            self.acquire_key(key, spec).await.map(drop)
         };
         // It is free if there are no permits.
         let total = pass(self.limit()?.resource, Duration::ZERO).await;
         let has_permits = is_contended(&total);
         if has_permits {
             let count = self.total().await.unwrap_or(MOST_OLD_PERMITS.into());
-            let wait = options.longest_wait();
+            let wait = spec.wait.longest();
             let all = (1..=count).map(async |number| pass(self.permit(number)?, wait).await);
             try_join_all(all.map(Box::pin)).await?;
         } else {
             total?;
         }
-        if has_permits || lease < options.lease_time() {
-            let extended = self.redlock.extend(gate, options.lease_time()).await;
+        if has_permits || lease < spec.lease {
+            let extended = self.redlock.extend(gate, spec.lease).await;
             extended.map_err(|error| match error {
                 Error::NotHeld { .. } | Error::HeldByAnother { .. } => Error::Lost,
                 error => error,
@@ -181,26 +179,25 @@ impl Permits<'_> {
     }
 
     /// Acquires any permit. If the owner may have one already, it gets the same one again.
-    async fn acquire_any(&self, options: &AcquireOptions) -> Result<(u32, Acquired), Error> {
-        let owner = &self.redlock.inner.owner_id(options);
-        let acquire = async |number, options: AcquireOptions| {
-            let options = options.owner(owner.clone());
-            Ok((number, self.acquire_key(self.permit(number)?, options).await?))
+    async fn acquire_any(&self, spec: &Spec) -> Result<(u32, Acquired), Error> {
+        let owner = &spec.owner_id(&self.redlock.inner);
+        let acquire = async |number, spec: Spec| {
+            let spec = Spec { owner: Some(owner.clone()), ..spec };
+            Ok((number, self.acquire_key(self.permit(number)?, spec).await?))
         };
-        let once = || options.clone().retries(0);
-        if options.owner.is_some()
+        if spec.owner.is_some()
             && let Some(own) = self.own(owner).await?
         {
-            return acquire(own, options.clone()).await;
+            return acquire(own, spec.clone()).await;
         }
-        let mut last = acquire(self.first(owner), once()).await;
+        let mut last = acquire(self.first(owner), spec.once()).await;
         if is_contended(&last) {
             let mut permits = self.inspect(1..=self.count).await?.into_iter();
             while is_contended(&last)
                 && let Some((number, votes)) = permits.next()
             {
                 if LockState::of(&votes) == LockState::Free {
-                    last = acquire(number, once()).await;
+                    last = acquire(number, spec.once()).await;
                 }
             }
         }
@@ -210,14 +207,14 @@ impl Permits<'_> {
         if let Some(error) = self.refusal().await {
             return Err(error);
         }
-        if options.most_retries() == 0 {
+        if spec.wait.most_retries() == 0 {
             return last;
         }
         // The first permit that becomes free ends the wait. The requests for the others are dropped, which undoes
         // them. Releases are noticed, so there need not be more attempts than for one lock.
-        let delay = options.delay.saturating_mul(self.count).min(MAX_DELAY);
-        let options = options.clone().delay(delay);
-        let all = (1..=self.count).map(|number| Box::pin(acquire(number, options.clone())));
+        let mut spec = spec.clone();
+        spec.wait.delay = spec.wait.delay.saturating_mul(self.count).min(MAX_DELAY);
+        let all = (1..=self.count).map(|number| Box::pin(acquire(number, spec.clone())));
         select_ok(all).await.map(|(acquired, _)| acquired)
     }
 
@@ -231,11 +228,11 @@ impl Permits<'_> {
 
     /// Makes sure that all clients use the same number of permits for the time of the lease. Returns the lock that
     /// says so, and the end of its validity. `None` if a node has format 3.
-    async fn agree(&self, options: &AcquireOptions) -> Result<Option<(LockRef, Moment)>, Error> {
-        let (limit, lease) = (self.limit()?, options.lease_time());
-        let options = options.of_part().owner(limit.owner.clone()).lease(lease);
-        let options = options.delay(Duration::from_millis(10)).only_wait(GATE_WAIT);
-        match self.acquire_key(limit.resource.clone(), options).await {
+    async fn agree(&self, spec: &Spec) -> Result<Option<(LockRef, Moment)>, Error> {
+        let (limit, mut spec) = (self.limit()?, beside_gate(spec, spec.lease, GATE_WAIT));
+        spec.owner = Some(limit.owner.clone());
+        spec.wait.delay = Duration::from_millis(10);
+        match self.acquire_key(limit.resource.clone(), spec).await {
             Ok(acquired) => {
                 Ok((!acquired.has_format_3).then(|| (limit, acquired.take().valid_until())))
             }
@@ -261,8 +258,19 @@ impl Permits<'_> {
 }
 
 /// The lease of the gate. If a client dies while it waits for permits, the others wait for this time.
-fn gate_lease(options: &AcquireOptions) -> Duration {
-    options.lease_time().min(DEFAULT_LEASE)
+fn gate_lease(spec: &Spec) -> Duration {
+    spec.lease.min(DEFAULT_LEASE)
+}
+
+/// A request for another key, which waits for this `time` while the caller of `spec` holds the gate.
+fn beside_gate(spec: &Spec, lease: Duration, time: Duration) -> Spec {
+    Spec {
+        wait: Wait::DEFAULT.only_within(time),
+        caller: spec.caller,
+        role: Role::Part { holds_other: true, adoption: Adoption::IfNeeded, renews: None },
+        has_waited: Arc::clone(&spec.has_waited),
+        ..Spec::new(Want::Whole, lease)
+    }
 }
 
 fn is_contended<T>(result: &Result<T, Error>) -> bool {

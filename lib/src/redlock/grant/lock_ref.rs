@@ -16,6 +16,7 @@ use crate::core::op::Hold;
 use crate::core::shared::{Access, PermitNumbers};
 use crate::core::stored::minimum::whole_millis;
 use crate::core::token::FencingToken;
+use crate::core::want::Want;
 
 /// The lock that an extension or a release is for: a grant, or the name of a lock and its owner id.
 #[derive(Clone, derive_more::Debug)]
@@ -35,8 +36,8 @@ pub struct LockRef {
     pub(crate) follows: Option<u64>,
     /// The grant's token, if it is known.
     pub(crate) token: Option<FencingToken>,
-    /// The number of permits, until the owner's permit is found.
-    pub(crate) permits: Option<u32>,
+    /// The read lock or the permit that the caller has named, until the owner's entry or permit is found.
+    pub(crate) permits: Option<Want>,
     /// Whether the observer has heard of the lock's loss, so that a release has no event.
     pub(crate) is_reported: bool,
 }
@@ -178,7 +179,7 @@ impl LockRef {
     /// [permits](crate::AcquireOptions::permits). On nodes of format 2, it takes one more round trip to find it.
     #[must_use]
     pub fn permits(self, permits: u32) -> Self {
-        Self { permits: Some(permits), ..self }
+        Self { permits: Some(Want::permits(1, permits)), ..self }
     }
 
     /// States when the validity from the acquire or the last extension ends, by the client's clock.

@@ -7,6 +7,7 @@ mod held;
 mod hold;
 pub(crate) mod owners;
 mod renewal;
+mod tenure;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -15,9 +16,11 @@ pub use self::convert::UpgradeError;
 pub use self::held::Held;
 use self::hold::Hold;
 use self::owners::Claim;
+use self::tenure::Tenure;
 use crate::config::AcquireOptions;
 use crate::core::names::Resource;
 use crate::error::Error;
+use crate::redlock::spec::Spec;
 use crate::redlock::{Grant, Redlock};
 
 /// A held lock that is renewed in the background until it is released or dropped.
@@ -122,35 +125,30 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = resource.try_into().map_err(Into::into)?;
-        self.lock_name(name, options, false).await
+        let locking = self.lock_name(name, Spec::of(options, self.lease_limit())?);
+        locking.await
     }
 
-    /// Acquires a lock and begins to renew it, for a section of `with_lock` if `is_section` is true.
-    pub(crate) async fn lock_name(
-        &self,
-        name: Resource,
-        options: AcquireOptions,
-        is_section: bool,
-    ) -> Result<Guard, Error> {
-        let options = self.inner.with_process_note(options).checked(self.inner.max_lease())?;
-        let claim = self.inner.owners.claim(std::slice::from_ref(&name), &options);
-        let grant = self.acquire_name(name, self.for_guard(&options)?, is_section).await?;
-        self.guard(grant, options, claim)
+    /// Acquires a lock and begins to renew it.
+    pub(crate) async fn lock_name(&self, name: Resource, mut spec: Spec) -> Result<Guard, Error> {
+        let claim = self.inner.owners.claim(std::slice::from_ref(&name), &spec);
+        let tenure = self.prepare_guard(&mut spec)?;
+        let grant = self.acquire_name(name, spec).await?;
+        self.guard(grant, tenure, claim)
     }
 
     /// Starts to renew a grant. Fails if another request for a guard may get the same lock with the same owner id.
     pub(crate) fn guard(
         &self,
         grant: Grant,
-        options: AcquireOptions,
+        tenure: Tenure,
         claim: Claim<'_>,
     ) -> Result<Guard, Error> {
-        let may_upgrade = options.upgradable;
-        let (hold, first) = Hold::begin(self, grant, options);
+        let (hold, first) = Hold::begin(self, grant, tenure);
         if !claim.grant(&hold, &first.grant) {
             hold.leave_to_successor();
             return Err(Error::Lost);
         }
-        Ok(Guard { hold, held: first, may_upgrade })
+        Ok(Guard { hold, held: first, may_upgrade: tenure.is_upgradable })
     }
 }

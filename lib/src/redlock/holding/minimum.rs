@@ -14,9 +14,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 pub(super) use self::revocation::RevocationCheck;
-use crate::config::AcquireOptions;
 use crate::core::holding::step::RELEASED;
+use crate::core::want::Want;
 use crate::error::ConfigError;
+use crate::redlock::spec::{Minimum, Spec};
 use crate::redlock::{Grant, LockRef, Redlock};
 
 /// Locks that are finished in the background if this is dropped.
@@ -74,21 +75,16 @@ impl Redlock {
         }
     }
 
-    /// The options to acquire the lock with for a guard. These must have been checked.
-    pub(crate) fn for_guard(
-        &self,
-        options: &AcquireOptions,
-    ) -> Result<AcquireOptions, ConfigError> {
-        let (minimum, options) = (options.min_hold, options.clone());
-        if minimum.is_zero()
-            || (options.permits.is_none() && !options.exclusive && self.keeps_minimums())
-        {
-            return Ok(options.kept_by_nodes(minimum));
+    /// Leaves the minimum hold of a guard's request to the nodes if they keep it, and otherwise to its first lease.
+    pub(super) fn secure_minimum(&self, spec: &mut Spec) -> Result<(), ConfigError> {
+        if spec.minimum == Minimum::None || (spec.want == Want::Whole && self.keeps_minimums()) {
+            spec.minimum = spec.minimum.on_nodes();
+            return Ok(());
         }
-        let field = "min_hold with permits or in format 2";
-        ConfigError::check_lease(field, minimum, Duration::ZERO..=self.inner.max_lease())?;
-        let lease = options.lease_time().max(minimum);
-        Ok(options.lease(lease))
+        let (field, time) = ("min_hold with permits or in format 2", spec.minimum.time());
+        ConfigError::check_lease(field, time, Duration::ZERO..=self.inner.max_lease())?;
+        spec.lease = spec.lease.max(time);
+        Ok(())
     }
 }
 

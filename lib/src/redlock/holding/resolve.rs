@@ -9,12 +9,13 @@
 //! | a permit or a read lock | the format that this client knows | the other format |
 //! | a read lock, to extend it | the reader's entry | the entry of an upgrade, if the owner has one |
 
-use crate::config::{AcquireOptions, MAX_PERMITS, MIN_LEASE};
 use crate::core::holding::step::{Sighting, UNKNOWN};
 use crate::core::shared::Access;
 use crate::core::vote::Vote;
+use crate::core::want::Want;
 use crate::error::Error;
 use crate::redlock::grant::lock_ref::Stated;
+use crate::redlock::spec::checked_want;
 use crate::redlock::{Inner, LockRef, Redlock};
 
 /// The request that a lock is resolved for.
@@ -49,10 +50,10 @@ impl Redlock {
         let mut held = held.with_key(&self.inner.namespace)?;
         let group = self.group(&held.resource);
         group.learn_time().await?;
-        if let Some(count) = held.permits {
-            let options = AcquireOptions::new().permits(count).checked(MIN_LEASE)?;
+        if let Some(want) = held.permits {
+            let want = checked_want(want)?;
             let stated = std::mem::take(&mut held.stated);
-            held = if let Some(count) = options.old_permits().filter(|_| !group.knows_format_3()) {
+            held = if let Some(count) = want.old_permits().filter(|_| !group.knows_format_3()) {
                 Box::pin(self.find_old_permit(held, count, purpose.is_release())).await?
             } else {
                 group.require_format_3().await?;
@@ -102,7 +103,7 @@ impl Redlock {
         let held = named.with_key(&self.inner.namespace)?;
         let key = &held.resource;
         let (group, writer) = (self.group(key), held.entry(Access::Upgrade));
-        let may_be_upgraded = held.permits == Some(MAX_PERMITS) && tried.share.is_some();
+        let may_be_upgraded = held.permits == Some(Want::Read) && tried.share.is_some();
         if !purpose.is_release()
             && may_be_upgraded
             && token.is_none()
@@ -137,7 +138,7 @@ impl Redlock {
     /// The error for a permit that was given by its name. Nodes only report that the owner has no entry. If others have
     /// permits, the error is that of a plain lock with another holder.
     async fn error_of_permit(&self, named: LockRef, error: Error) -> Error {
-        let is_semaphore = named.permits.is_some_and(|count| count < MAX_PERMITS);
+        let is_semaphore = matches!(named.permits, Some(Want::Permits { .. }));
         let held = named.with_key(&self.inner.namespace).ok().filter(|_| is_semaphore);
         let (Some(held), Error::NotHeld { report }) = (held, &error) else { return error };
         let holders = self.group(&held.resource).share_holders(&held.resource).await;

@@ -3,6 +3,7 @@
 use crate::config::AcquireOptions;
 use crate::core::names::Resource;
 use crate::error::Error;
+use crate::redlock::spec::Spec;
 use crate::redlock::{Held, Redlock};
 
 /// The result of [`Redlock::with_lock`].
@@ -79,7 +80,18 @@ impl Redlock {
         F: AsyncFnOnce(Held) -> T,
     {
         let resource = resource.try_into().map_err(Into::into)?;
-        let guard = self.lock_name(resource, options, true).await?;
+        let running = self.run_section(resource, Spec::of(options, self.lease_limit())?, work);
+        running.await
+    }
+
+    /// Acquires a lock, runs `work`, and releases the lock or passes it on to the next section.
+    pub(crate) async fn run_section<T>(
+        &self,
+        name: Resource,
+        spec: Spec,
+        work: impl AsyncFnOnce(Held) -> T,
+    ) -> Result<Outcome<T>, Error> {
+        let guard = self.lock_name(name, spec.for_section()).await?;
         let value = work(guard.held()).await;
         let valid_to_the_end = guard.is_valid();
         let release = guard.release().await;

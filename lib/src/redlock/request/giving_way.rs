@@ -10,26 +10,25 @@ use crate::core::quorum::replies::Replies;
 use crate::core::shared::PermitNumbers;
 use crate::core::vote::Vote;
 use crate::core::waiting::progress::FailedAttempt;
-use crate::core::waiting::wait_queue::Demand;
 use crate::entropy::roll;
 use crate::redlock::gate::Pass;
 
 impl Request {
     /// Whether it needs no first attempt. That takes the ticket for `fifo`, and finds the reservation of an earlier request.
     pub(in crate::redlock) fn may_give_way(&self) -> bool {
-        let options = &self.options;
-        options.most_retries() > 0
+        let spec = &self.spec;
+        spec.wait.most_retries() > 0
             && self.attempts() == 0
-            && !options.fifo
-            && self.demand() != Demand::Shared
+            && !spec.fifo
+            && !spec.want.is_plain_reader()
             && !self.progress.lock().blocks_others
-            && options.place.as_ref().is_none_or(|place| place.turn().is_none())
+            && spec.place.as_ref().is_none_or(|place| place.turn().is_none())
     }
 
     /// Whether a quorum shows that the given owner does not hold the lock. A holder that repeats its request must not wait.
     pub(in crate::redlock) async fn holds_nothing(&self, pass: &mut Pass) -> bool {
         let (inner, share) =
-            (&self.inner, self.options.access.map(PermitNumbers::any).map(Arc::new));
+            (&self.inner, self.spec.want.access().map(PermitNumbers::any).map(Arc::new));
         let hold = Hold {
             lock: &self.key,
             owner: &self.owner,
@@ -62,7 +61,7 @@ impl Request {
             ..FailedAttempt::behind_others(free_in, now)
         };
         self.has_looked.store(true, Ordering::Relaxed);
-        if let Some(counter) = &self.options.counter {
+        if let Some(counter) = &self.spec.counter {
             counter.raise(1);
         }
         true

@@ -17,20 +17,19 @@ const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 impl Request {
     /// The pass for an attempt, or else a place in the line.
     pub(in crate::redlock) fn enter(&self) -> Result<Pass, InLine> {
-        let (gate, options) = (&self.inner.attempts, &self.options);
+        let (gate, spec) = (&self.inner.attempts, &self.spec);
         if self.is_downgrade() {
             // Its holder would lose the lock by a refusal.
             return Ok(gate.force());
         }
-        let is_urgent = options.holds_part
-            || options.conversion.is_some()
-            || options.fifo
-                && options
+        let is_urgent = spec.holds_something()
+            || spec.fifo
+                && spec
                     .place
                     .as_ref()
                     .is_some_and(|it| it.turn().is_some() && self.attempts() == 0);
         let rank = if is_urgent { Rank::Urgent } else { Rank::Ordinary };
-        gate.enter(rank, options.fifo.then_some(&self.key))
+        gate.enter(rank, spec.fifo.then_some(&self.key))
     }
 
     /// Waits for the pass of an attempt. `None` if the request must [give up](Self::give_up).

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::Request;
 use crate::clock::Moment;
-use crate::config::Conversion;
 use crate::core::holding::step::UNKNOWN;
 use crate::core::op::Turn;
 use crate::core::quorum::replies::Replies;
@@ -17,6 +16,8 @@ use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::core::waiting::progress::FailedAttempt;
 use crate::core::waiting::schedule::collision_back_off;
+use crate::core::want::Want;
+use crate::redlock::spec::Minimum;
 
 /// How often a request without retries tries again after it has collided with other attempts. Readers and permits
 /// try more often, since many of them must succeed at once. So do jobs with a minimum hold, or all machines could
@@ -29,11 +30,14 @@ const UPGRADE_PRIORITIES: u64 = 1_000_000;
 impl Request {
     /// The request's place among the waiters: lower numbers go first.
     pub(in crate::redlock) fn priority(&self, turn: Option<Turn>) -> u64 {
-        let first = || match self.options.conversion {
-            Some(_) => self.id % UPGRADE_PRIORITIES,
-            None => self.inner.number(),
+        let first = || {
+            if self.spec.want.is_conversion() {
+                self.id % UPGRADE_PRIORITIES
+            } else {
+                self.inner.number()
+            }
         };
-        let kept = || match self.options.place.as_ref().filter(|_| !self.options.fifo) {
+        let kept = || match self.spec.place.as_ref().filter(|_| !self.spec.fifo) {
             Some(place) => place.priority_or(first(), self.id),
             None => first(),
         };
@@ -47,7 +51,7 @@ impl Request {
         taken: Option<Vec<u16>>,
         adopts: bool,
     ) -> Option<Take> {
-        let (access, is_downgrade) = (self.options.access?, self.is_downgrade());
+        let (access, is_downgrade) = (self.spec.want.access()?, self.is_downgrade());
         // Requests of the same owner should get the same permits. After a collision, others are better.
         let random = if is_downgrade || self.attempts() == 0 {
             BuildHasherDefault::<DefaultHasher>::default().hash_one(&self.owner)
@@ -63,10 +67,12 @@ impl Request {
         let is_low = access == Access::Read
             && (is_downgrade || !self.had_other_permits.load(Ordering::Relaxed));
         let low_start = is_low.then_some((start - 1) % MOST_OLD_PERMITS + 1);
-        // An upgrade ends nothing, so it needs no step.
-        let is_upgrade = access == Access::Upgrade;
-        let follows =
-            self.options.follows.filter(|step| is_downgrade || is_upgrade && *step != UNKNOWN);
+        let follows = match self.spec.want {
+            Want::Downgrade { follows } => follows,
+            // An upgrade ends nothing, so it needs no step.
+            Want::Upgrade { follows, .. } => follows.filter(|step| *step != UNKNOWN),
+            _ => None,
+        };
         Some(Take {
             access,
             start,
@@ -91,8 +97,7 @@ impl Request {
     ) -> (u64, FencingToken) {
         // The next plain request of this client then needs no second round, and a guard can release what its
         // conversion has left.
-        let moves_clock =
-            take.is_none() && self.attempts() == 0 || self.options.conversion.is_some();
+        let moves_clock = take.is_none() && self.attempts() == 0 || self.spec.want.is_conversion();
         let mut clock = self.inner.tokens.lock();
         let present = clock.number(now);
         // No two rounds of a request have the same sequence number.
@@ -124,7 +129,7 @@ impl Request {
             self.conversions.fetch_sub(1, Ordering::Relaxed);
         }
         for vote in replies.votes().flatten() {
-            match (vote, self.options.access, reason) {
+            match (vote, self.spec.want.access(), reason) {
                 (Vote::Exists, Some(_), _) => {
                     self.counts_old_permits.store(true, Ordering::Relaxed);
                 }
@@ -146,13 +151,13 @@ impl Request {
         }
     }
 
-    pub(in crate::redlock) fn is_downgrade(&self) -> bool {
-        self.options.conversion == Some(Conversion::Downgrade)
+    pub(in crate::redlock) const fn is_downgrade(&self) -> bool {
+        matches!(self.spec.want, Want::Downgrade { .. })
     }
 
     /// Whether the request must resolve collisions itself, since it has no retries.
     pub(in crate::redlock) const fn tries_once(&self) -> bool {
-        self.options.most_retries() == 0 && !self.options.fifo
+        self.spec.wait.most_retries() == 0 && !self.spec.fifo
     }
 
     /// How long to back off before the attempt that has `started` then is repeated. `None` unless it may have failed
@@ -162,7 +167,7 @@ impl Request {
         earlier: u32,
         started: Moment,
     ) -> Option<Duration> {
-        let persists = self.options.access.is_some() || !self.options.min_hold.is_zero();
+        let persists = self.spec.want.access().is_some() || self.spec.minimum != Minimum::None;
         let most = if persists { MAX_SHARED_COLLISIONS } else { MAX_COLLISIONS };
         let FailedAttempt { reason, votes, at, roll, .. } =
             self.progress.lock().last_failure.clone();
@@ -172,7 +177,7 @@ impl Request {
         let has_collided = match reason {
             Failure::Contended { .. } => votes.is_refused_by_quorum() != Some(true),
             Failure::Unavailable => {
-                self.options.access.is_some() && votes.replies().counted().any(is_behind)
+                self.spec.want.access().is_some() && votes.replies().counted().any(is_behind)
             }
             _ => false,
         };

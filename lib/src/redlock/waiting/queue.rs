@@ -123,8 +123,8 @@ impl WaitQueue {
                     *waiter.request.progress.lock() = progress;
                     let kind =
                         if is_alone { Kind::WithoutRival { above } } else { Kind::First { above } };
-                    let Request { inner, options, .. } = &*waiter.request;
-                    let start = if let Some(rest) = inner.pace.rest_before(options.access) {
+                    let Request { inner, spec, .. } = &*waiter.request;
+                    let start = if let Some(rest) = inner.pace.rest_before(spec.want.access()) {
                         Start::AfterRest(rest)
                     } else if inner.due_look_ups(None).is_some() {
                         Start::AfterLookUps
@@ -168,13 +168,13 @@ impl WaitQueue {
         request: &Arc<Request>,
         ticket: Option<&Arc<Ticket>>,
     ) -> Position {
-        let options = &request.options;
+        let spec = &request.spec;
         let profile = Profile {
-            demand: request.demand(),
+            want: spec.want,
             joined: next_event_index(),
             has_ticket: ticket.is_some(),
-            lease: options.lease_time(),
-            longest_delay: options.delay + options.jitter,
+            lease: spec.lease,
+            longest_delay: spec.wait.delay + spec.wait.jitter,
         };
         let turn = ticket.and_then(|ticket| ticket.accepted());
         let position = (request.priority(turn), request.id);
@@ -275,7 +275,7 @@ impl WaitQueue {
             return false;
         };
         let next = || grant.passed_on(request, asked);
-        let Some(grant) = request.is_section.then(next).flatten() else {
+        let Some(grant) = request.is_section().then(next).flatten() else {
             return false;
         };
         let (lock, roll) = (Acquired::passed_on(request, grant), roll(&*request.inner.entropy));

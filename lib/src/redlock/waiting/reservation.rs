@@ -33,7 +33,7 @@ impl Reservation {
         Some(Self {
             request: Arc::clone(request),
             limit,
-            turn: request.options.place.as_ref().and_then(QueuePlace::turn).unwrap_or(own),
+            turn: request.spec.place.as_ref().and_then(QueuePlace::turn).unwrap_or(own),
             due: Moment::default(),
         })
     }
@@ -62,14 +62,16 @@ pub(in crate::redlock) struct EarlierReservation<'a>(&'a Request, Turn);
 
 impl<'a> EarlierReservation<'a> {
     pub(in crate::redlock) fn of(request: &'a Request) -> Option<Self> {
-        let turn = request.options.place.as_ref()?.turn()?;
+        let turn = request.spec.place.as_ref()?.turn()?;
         request.inner.knows_format_3().then(|| Self(request, turn))
     }
 }
 
 impl Drop for EarlierReservation<'_> {
     fn drop(&mut self) {
-        if let Some(limit) = self.0.options.access.map_or(Some(0), |it| it.limit_for_others(true)) {
+        if let Some(limit) =
+            self.0.spec.want.access().map_or(Some(0), |it| it.limit_for_others(true))
+        {
             remove(self.0, self.1, limit);
         }
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::next_attempt::NextAttempt;
 use super::waiters::Phase;
 use super::{
-    Action, Actions, CLAIM_TIMEOUT, Demand, Position, Profile, RENEW_EVERY, SHORTEST_INTERVAL,
-    WaitQueue,
+    Action, Actions, CLAIM_TIMEOUT, Position, Profile, RENEW_EVERY, SHORTEST_INTERVAL, WaitQueue,
 };
 use crate::core::quorum::vote_count::Failure;
 use crate::core::time::Moment;
 use crate::core::waiting::progress::{FailedAttempt, Progress};
+use crate::core::want::Want;
 
 /// A queue without waiters is kept for this long, in case a request waits again. Until then, the process keeps its order.
 const LINGER: Duration = Duration::from_secs(5);
@@ -86,8 +86,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
     pub(super) fn next_to_try(&self) -> Option<(Position, Profile)> {
         let (position, waiter) =
             self.waiters.waiting().next().filter(|_| !self.has_missed_claim)?;
-        let demand = waiter.profile.demand;
-        let fits = self.attempts.values().next().is_none_or(|other| other.shares_with(demand));
+        let want = waiter.profile.want;
+        let fits = self.attempts.values().next().is_none_or(|other| other.shares_with(want));
         fits.then_some((position, waiter.profile))
     }
 
@@ -107,7 +107,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 // An attempt that is late would lengthen the retry plan.
                 progress.schedule.begin_turn();
             }
-            self.attempts.insert(position, profile.demand);
+            self.attempts.insert(position, profile.want);
             out.push(Action::Attempt { position, waiter: waiter.handle.clone(), progress });
         }
     }
@@ -121,22 +121,22 @@ impl<W: Clone, L> WaitQueue<W, L> {
         now: Moment,
         out: &mut Actions<W, L>,
     ) {
-        let demand = self.attempts.remove(&position).unwrap_or(Demand::Exclusive);
+        let want = self.attempts.remove(&position).unwrap_or(Want::Whole);
         self.fairness.tried(true);
         self.begin_turn(now);
         self.withheld = None;
-        if demand.shares_with(demand) {
+        if want.shares_with(want) {
             self.interval = SHORTEST_INTERVAL;
             self.grant(position, lock, roll, now, out);
-            self.try_beside(demand, free, now, out);
+            self.try_beside(want, free, now, out);
         } else {
             self.interval = RENEW_EVERY;
             self.prompted_at = None;
             self.entry.must_wait();
             self.grant(position, lock, roll, now, out);
-            let next = self.waiters.waiting().next().map(|(_, waiter)| waiter.profile.demand);
-            if demand == Demand::Upgradable && next != Some(demand) {
-                self.try_beside(demand, free, now, out);
+            let next = self.waiters.waiting().next().map(|(_, waiter)| waiter.profile.want);
+            if want == Want::UpgradableRead && next != Some(want) {
+                self.try_beside(want, free, now, out);
             }
         }
     }
@@ -144,7 +144,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// Begins attempts for all waiters that fit beside a reader or a permit that has won.
     fn try_beside(
         &mut self,
-        winner: Demand,
+        winner: Want,
         free: Option<u32>,
         now: Moment,
         out: &mut Actions<W, L>,
@@ -152,26 +152,26 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if self.waiters.waiting().next().is_none() {
             return;
         }
-        let is_permit = winner.permits() > 0;
+        let is_permit = winner.count() > 0;
         if is_permit && (now < self.backs_off_until || self.standing.gives_way(now)) {
             return self.try_by(Some(now));
         }
         // Attempts that are under way may take some of the free permits.
-        let asked = || self.attempts.values().map(|demand| demand.permits());
+        let asked = || self.attempts.values().map(|want| want.count());
         let unasked = |free: u32| asked().fold(free, u32::saturating_sub);
         // Without that number, the attempts double with each round trip, until they fail.
-        let guess = winner.permits().saturating_mul(2);
+        let guess = winner.count().saturating_mul(2);
         let mut room = free.filter(|_| is_permit).map_or(guess, unasked);
         while let Some((position, profile)) = self.next_to_try()
-            && winner.shares_with(profile.demand)
-            && let Some(rest) = room.checked_sub(profile.demand.permits())
+            && winner.shares_with(profile.want)
+            && let Some(rest) = room.checked_sub(profile.want.count())
         {
             room = rest;
             self.begin_attempt(position, profile, out);
         }
         let Some((_, next)) = self.waiters.waiting().next() else { return };
         // A writer must let the nodes know that it waits. More permits may be free than the guess says.
-        let is_other_kind = !winner.shares_with(next.profile.demand);
+        let is_other_kind = !winner.shares_with(next.profile.want);
         if is_other_kind || free.is_none() && self.attempts.is_empty() {
             self.try_by(Some(now));
         }

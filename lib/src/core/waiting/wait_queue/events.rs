@@ -11,54 +11,15 @@ use crate::core::time::Moment;
 use crate::core::waiting::list::Call;
 use crate::core::waiting::progress::Progress;
 use crate::core::waiting::standing::Update;
+use crate::core::want::Want;
 
 /// The order of waiters: the ticket, or the token clock when the waiter joined, and the request id.
 pub(crate) type Position = (u64, u64);
 
-/// How much of the lock a waiter needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Demand {
-    /// All of it: a plain lock, or a writer.
-    Exclusive,
-    /// It holds the lock together with any number of other readers.
-    Shared,
-    /// It holds the lock together with plain readers, but excludes its own kind. So it takes turns, as a writer does.
-    Upgradable,
-    /// `count` of the `total` permits of a semaphore.
-    Permits { count: u32, total: u32 },
-}
-
-impl Demand {
-    /// Whether the `other` one may try beside this one: both can hold the lock at the same time, if enough of it is free.
-    /// An upgradable reader joins nobody, since it would overtake those of other processes.
-    pub(super) const fn shares_with(self, other: Self) -> bool {
-        match (self, other) {
-            (Self::Shared | Self::Upgradable, Self::Shared) => true,
-            (Self::Permits { total, .. }, Self::Permits { total: other, .. }) => {
-                total > 1 && other > 1
-            }
-            _ => false,
-        }
-    }
-
-    /// The total of a semaphore, or 1.
-    pub(super) const fn total(self) -> u32 {
-        if let Self::Permits { total, .. } = self { total } else { 1 }
-    }
-
-    /// The number of permits.
-    pub(super) const fn permits(self) -> u32 {
-        match self {
-            Self::Permits { count, .. } => count,
-            Self::Exclusive | Self::Shared | Self::Upgradable => 0,
-        }
-    }
-}
-
 /// The facts of a waiter that don't change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Profile {
-    pub(crate) demand: Demand,
+    pub(crate) want: Want,
     /// When it joined, as an event index.
     pub(crate) joined: u64,
     /// Whether the nodes know its place among the waiters of all processes.
@@ -98,7 +59,7 @@ pub(crate) enum Event<W, L> {
     /// An attempt was dropped before its end, and undone.
     Abandoned { position: Position, progress: Progress },
     /// A request that is not in the queue has made an attempt.
-    TriedAlone { demand: Demand, acquired: bool },
+    TriedAlone { want: Want, acquired: bool },
     /// A section has passed its lock on to the waiter that [`next_section`](super::WaitQueue::next_section) named.
     PassedOn { position: Position, lock: L, roll: f64 },
     /// This process is about to send a release with this `number`. The actions are for the time after that.

@@ -2,7 +2,7 @@
 //!
 //! Other files only record reasons for an attempt, with [`WaitQueue::try_by`]. [`WaitQueue::next_attempt`] weighs them.
 
-use super::{Demand, Position, Profile, WaitQueue};
+use super::{Position, Profile, WaitQueue};
 use crate::core::time::Moment;
 
 pub(super) enum NextAttempt {
@@ -52,7 +52,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// Until when this waiter leaves the lock to other processes: by the waiting list, in a back-off, or for a holder's copy.
     pub(super) fn others_go_first_until(&self, profile: Profile, now: Moment) -> Moment {
         let by_list = self.standing.holds_back_until(now).filter(|_| self.follows_list(profile));
-        let backs_off = !profile.has_ticket && profile.demand != Demand::Shared;
+        let backs_off = !profile.has_ticket && !profile.want.is_plain_reader();
         by_list
             .max(backs_off.then_some(self.backs_off_until))
             .unwrap_or_default()

@@ -7,14 +7,15 @@
 //! Invariant: other processes learn of each release, unless an attempt of this process is sent right behind it and
 //! acquires all of the lock.
 
-use super::{Action, Actions, Demand, Position, Profile, WaitQueue};
+use super::{Action, Actions, Position, Profile, WaitQueue};
 use crate::core::op::Op;
 use crate::core::time::Moment;
+use crate::core::want::Want;
 
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Until when a new request must leave the lock to other processes. Plain readers take it from none.
-    pub(crate) fn backs_off_until(&self, demand: Demand) -> Moment {
-        if demand == Demand::Shared { Moment::default() } else { self.backs_off_until }
+    pub(crate) fn backs_off_until(&self, want: Want) -> Moment {
+        if want.is_plain_reader() { Moment::default() } else { self.backs_off_until }
     }
 
     /// Whether the attempt behind a release of this process has no known rival, so that a quorum of nodes will do.
@@ -26,12 +27,12 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// without a release.
     pub(crate) fn next_section(&self, now: Moment) -> Option<(Position, &W, u64)> {
         let (position, waiter) = self.waiters.waiting().next()?;
-        let Profile { demand, joined, .. } = waiter.profile;
+        let Profile { want, joined, .. } = waiter.profile;
         let may_keep = self.attempts.is_empty()
             && self.fairness.may_keep(now)
             && !self.standing.gives_way(now);
         let asked = joined.max(self.last_release);
-        (may_keep && demand == Demand::Exclusive).then_some((position, &waiter.handle, asked))
+        (may_keep && want.is_exclusive()).then_some((position, &waiter.handle, asked))
     }
 
     pub(super) fn release(
@@ -45,10 +46,10 @@ impl<W: Clone, L> WaitQueue<W, L> {
         let try_at = self.record_release(event_index, now);
         let first = self.waiters.first().and_then(|first| self.waiters.get(first));
         let first = first.map(|waiter| waiter.profile);
-        let demand = first.map_or(Demand::Exclusive, |first| first.demand);
+        let want = first.map_or(Want::Whole, |first| first.want);
         // With tickets, the nodes decide which process is next.
         let has_ticket = first.is_some_and(|first| first.has_ticket);
-        let takes_turns = !has_ticket && demand != Demand::Shared;
+        let takes_turns = !has_ticket && !want.is_plain_reader();
         let is_in_period = takes_turns && self.fairness.may_keep(now);
         if is_in_period {
             self.fairness.kept(now, true);
@@ -59,7 +60,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             self.standing.end_turn();
         }
         let (keeps, next) = (is_in_period && !self.standing.gives_way(now), self.next_to_try());
-        if keeps && next.is_some() && demand == Demand::Exclusive {
+        if keeps && next.is_some() && want.is_exclusive() {
             self.withheld = Some(release);
             out.push(Action::Withhold);
         } else {
@@ -69,8 +70,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
             self.standing.doubt_rivals(now);
             self.update_place(now);
         }
-        let not_before = |profile| match demand {
-            Demand::Exclusive if keeps => now,
+        let not_before = |profile| match want {
+            _ if keeps && want.is_exclusive() => now,
             // The holders of other permits go on releasing them during the back-off.
             _ if keeps => self.backs_off_until,
             _ => self.others_go_first_until(profile, now),
@@ -95,7 +96,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.standing.released(now);
         if is_certain && let Some((_, first)) = self.waiters.waiting().next() {
             self.backs_off_until = Moment::default();
-            if first.profile.demand == Demand::Exclusive {
+            if first.profile.want.is_exclusive() {
                 self.standing.end_turn();
             }
         }

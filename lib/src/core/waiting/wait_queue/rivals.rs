@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::{Action, Actions, Demand, Profile, WaitQueue};
+use super::{Action, Actions, Profile, WaitQueue};
 use crate::core::time::Moment;
 use crate::core::waiting::list::Call;
 use crate::core::waiting::progress::FailedAttempt;
@@ -65,7 +65,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// Whether this first waiter waits for the processes ahead. Plain readers take the lock from none of them.
     pub(super) fn follows_list(&self, first: Profile) -> bool {
         let hides_ticket = !first.has_ticket && self.waiters.any_has_ticket();
-        first.demand != Demand::Shared && !hides_ticket && !self.waiters.any_blocks_others()
+        !first.want.is_plain_reader() && !hides_ticket && !self.waiters.any_blocks_others()
     }
 
     /// Takes or leaves the place, and decides whether to listen to releases.
@@ -74,7 +74,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         // Others must not wait for a process that reaches no quorum, nor for the permits that a reservation leaves to them.
         let is_refused = self.last.as_ref().is_none_or(FailedAttempt::is_contended);
         let reserves =
-            |position, it: Profile| it.demand.permits() > 0 && self.waiters.blocks_others(position);
+            |position, it: Profile| it.want.count() > 0 && self.waiters.blocks_others(position);
         match first {
             Some((position, profile)) if is_refused && !reserves(position, profile) => {
                 let order = match self.entry {
@@ -82,7 +82,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
                     Entry::Refused => Order::Since(position.0),
                     Entry::Asking | Entry::Again => Order::Last,
                 };
-                self.standing.line_up(order, profile.demand.total(), now);
+                self.standing.line_up(order, profile.want.total(), now);
             }
             _ => self.standing.leave(),
         }

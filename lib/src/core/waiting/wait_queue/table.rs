@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Action, Deadline, Demand, Event, Exit, Profile, WaitQueue};
+use super::{Action, Deadline, Event, Exit, Profile, WaitQueue};
 use crate::core::names::Resource;
 use crate::core::op::Op;
 use crate::core::quorum::vote_count::Failure;
@@ -14,6 +14,7 @@ use crate::core::waiting::list::Call;
 use crate::core::waiting::progress::{FailedAttempt, Progress};
 use crate::core::waiting::schedule::{Plan, Schedule};
 use crate::core::waiting::standing::{Standing, Update};
+use crate::core::want::Want;
 
 /// The delay of each waiter.
 const DELAY: Duration = Duration::from_millis(200);
@@ -25,7 +26,7 @@ pub(super) const HELD: Failure = Failure::Contended { free_in: None, split: fals
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Input {
     /// A waiter joins after an attempt of its own has failed.
-    Join(u64, Demand),
+    Join(u64, Want),
     /// The same with a ticket, behind this many others on the nodes.
     JoinWithTicket(u64, u32),
     Poll(u64, Deadline),
@@ -84,10 +85,8 @@ impl Driver {
         self.event_index += 1;
         let (event_index, roll) = (self.event_index, 0.0);
         Some(match input {
-            Input::Join(id, demand) => self.joined(id, demand, None, now),
-            Input::JoinWithTicket(id, ahead) => {
-                self.joined(id, Demand::Exclusive, Some(ahead), now)
-            }
+            Input::Join(id, want) => self.joined(id, want, None, now),
+            Input::JoinWithTicket(id, ahead) => self.joined(id, Want::Whole, Some(ahead), now),
             Input::Poll(id, deadline) => Event::Polled { position: (id, 0), deadline },
             Input::Leave(id) => Event::Left { position: (id, 0) },
             Input::Tick => Event::Tick,
@@ -134,12 +133,12 @@ impl Driver {
         }
     }
 
-    fn joined(&self, id: u64, demand: Demand, ahead: Option<u32>, now: Moment) -> Event<u64, u64> {
+    fn joined(&self, id: u64, want: Want, ahead: Option<u32>, now: Moment) -> Event<u64, u64> {
         let deadline = Some(now + WAIT);
         let plan = Plan { retries: u32::MAX, delay: DELAY, jitter: Duration::ZERO, deadline };
         let (schedule, last_failure) = (Schedule::new(plan, now), self.failure(HELD, now));
         let profile = Profile {
-            demand,
+            want,
             joined: self.event_index,
             has_ticket: ahead.is_some(),
             lease: Duration::from_secs(10),

@@ -1,7 +1,6 @@
 //! The wait queue's behaviour, as tables: the time in milliseconds, an event, and the actions.
 
 use super::Deadline::{Ahead, Overdue, Reached};
-use super::Demand::{self, Exclusive, Shared, Upgradable};
 use super::table::Input::{
     Abandon, Call, Fail, Heard, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Release, Tick,
     Win, WinLeaving,
@@ -9,21 +8,22 @@ use super::table::Input::{
 use super::table::{HELD, Row, check, check_with};
 use crate::core::quorum::vote_count::Failure;
 use crate::core::waiting::standing::Standing;
+use crate::core::want::Want::{self, Read, UpgradableRead, Whole};
 
-const fn permits(count: u32) -> Demand {
-    Demand::Permits { count, total: 7 }
+const fn permits(count: u32) -> Want {
+    Want::Permits { count, total: 7 }
 }
 
 /// Checks rows that follow after these waiters have joined at the time zero.
 #[track_caller]
-fn with_waiters(demands: &[Demand], rows: &[Row]) {
-    let joins = (1..).zip(demands).map(|(id, demand)| (0, Join(id, *demand), "task"));
+fn with_waiters(wants: &[Want], rows: &[Row]) {
+    let joins = (1..).zip(wants).map(|(id, want)| (0, Join(id, *want), "task"));
     check(&joins.chain(rows.iter().copied()).collect::<Vec<_>>());
 }
 
 #[test]
 fn only_the_first_waiter_tries_while_others_hold_the_lock() {
-    for demand in [Exclusive, Shared, permits(1)] {
+    for want in [Whole, Read, permits(1)] {
         let rows = [
             (1, Tick, "sleep 200"),
             (200, Tick, "try 1, sleep 450"),
@@ -33,7 +33,7 @@ fn only_the_first_waiter_tries_while_others_hold_the_lock() {
             (210, Tick, "sleep 410"),
             (410, Tick, "try 1, sleep 660"),
         ];
-        with_waiters(&[demand; 3], &rows);
+        with_waiters(&[want; 3], &rows);
     }
 }
 
@@ -48,7 +48,7 @@ fn a_release_wakes_the_first_waiter_once_a_quorum_has_published_it() {
         (8, Poll(1, Ahead), "take 1"),
         (8, Tick, "sleep 208"),
     ];
-    with_waiters(&[Exclusive; 2], &rows);
+    with_waiters(&[Whole; 2], &rows);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_release_during_an_attempt_causes_another_one() {
         (202, Fail(1, HELD), "wake 1"),
         (202, Tick, "try 1, sleep 452"),
     ];
-    with_waiters(&[Exclusive], &rows);
+    with_waiters(&[Whole], &rows);
 }
 
 #[test]
@@ -73,13 +73,13 @@ fn an_own_release_is_published_only_if_the_attempt_behind_it_fails() {
         (7, Release(8), "withhold, try 2"),
         (8, Fail(2, HELD), "wake 2, publish"),
     ];
-    with_waiters(&[Exclusive; 2], &rows);
+    with_waiters(&[Whole; 2], &rows);
 }
 
 #[test]
 fn a_release_is_published_if_others_may_get_the_lock_too() {
     with_waiters(&[], &[(5, Release(7), "")]);
-    with_waiters(&[Shared], &[(5, Release(7), "try 1")]);
+    with_waiters(&[Read], &[(5, Release(7), "try 1")]);
     with_waiters(&[permits(1)], &[(5, Release(7), "try 1")]);
     check(&[(0, JoinWithTicket(1, 1), "task"), (5, Release(7), "try 1")]);
 }
@@ -104,13 +104,13 @@ fn other_processes_get_a_chance_after_eight_holders() {
         (90, Tick, "sleep 92"),
         (92, Tick, "try 9, sleep 260"),
     ]);
-    with_waiters(&[Exclusive; 9], &rows);
+    with_waiters(&[Whole; 9], &rows);
 }
 
 #[test]
 fn a_lock_is_not_passed_on_to_a_reader_nor_during_an_attempt() {
-    with_waiters(&[Shared], &[(5, PassOn, "")]);
-    with_waiters(&[Exclusive; 2], &[(200, Tick, "try 1, sleep 450"), (201, PassOn, "")]);
+    with_waiters(&[Read], &[(5, PassOn, "")]);
+    with_waiters(&[Whole; 2], &[(200, Tick, "try 1, sleep 450"), (201, PassOn, "")]);
 }
 
 #[test]
@@ -120,11 +120,11 @@ fn a_lock_that_is_not_taken_in_time_goes_to_the_next_waiter_that_is_polled() {
         (100, Tick, "sleep 205"),
         (255, Tick, "undo 1, wake 2, wake 3, sleep 505"),
         (256, Poll(3, Ahead), "rejoin"),
-        (256, Join(3, Exclusive), "task"),
+        (256, Join(3, Whole), "task"),
         (256, Tick, "try 3, sleep 506"),
         (300, Poll(1, Ahead), "dismissed"),
     ];
-    with_waiters(&[Exclusive; 3], &rows);
+    with_waiters(&[Whole; 3], &rows);
 }
 
 #[test]
@@ -137,16 +137,16 @@ fn a_waiter_that_is_trying_when_a_lock_is_not_taken_must_be_polled_too() {
         (256, Tick, "wake 2, sleep 506"),
         (900, Poll(2, Ahead), "rejoin"),
     ];
-    with_waiters(&[Exclusive; 2], &rows);
+    with_waiters(&[Whole; 2], &rows);
 }
 
 #[test]
 fn plain_readers_try_beside_an_upgradable_one_but_no_other_upgradable_one_does() {
     let rows = [(5, Release(7), "try 1"), (6, Win(1), "wake 1, try 2, try 3")];
-    with_waiters(&[Upgradable, Shared, Shared, Upgradable], &rows);
+    with_waiters(&[UpgradableRead, Read, Read, UpgradableRead], &rows);
     let rows = [(5, Release(7), "try 1"), (6, Win(1), "wake 1"), (6, Tick, "sleep 206")];
-    with_waiters(&[Upgradable; 2], &rows);
-    with_rank(Upgradable, 1, &[(300, Tick, "sleep 500")]);
+    with_waiters(&[UpgradableRead; 2], &rows);
+    with_rank(UpgradableRead, 1, &[(300, Tick, "sleep 500")]);
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_waiter_may_leave_in_each_phase() {
         (9, Leave(3), "undo 3, task"),
         (9, Tick, "try 4, sleep 259"),
     ];
-    with_waiters(&[Exclusive; 4], &rows);
+    with_waiters(&[Whole; 4], &rows);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn an_attempt_that_was_dropped_is_made_again() {
         (201, Abandon(1), "task"),
         (201, Tick, "try 1, sleep 451"),
     ];
-    with_waiters(&[Exclusive; 2], &rows);
+    with_waiters(&[Whole; 2], &rows);
 }
 
 #[test]
@@ -186,14 +186,14 @@ fn only_the_first_waiter_makes_the_last_attempt_of_its_plan() {
         (1_002, Tick, "wake 1, wake 3, sleep 1252"),
         (1_003, Poll(1, Reached), "dismissed"),
     ];
-    with_waiters(&[Exclusive; 3], &rows);
+    with_waiters(&[Whole; 3], &rows);
 }
 
 #[test]
 fn a_waiter_does_not_depend_on_the_task_to_give_up() {
-    with_waiters(&[Exclusive], &[(3_000, Poll(1, Overdue), "task, refused")]);
+    with_waiters(&[Whole], &[(3_000, Poll(1, Overdue), "task, refused")]);
     let rows = [(5, PassOn, "wake 1"), (3_000, Poll(1, Overdue), "take 1")];
-    with_waiters(&[Exclusive], &rows);
+    with_waiters(&[Whole], &rows);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_lease_that_is_too_short_does_not_hold_up_the_others() {
         (220, Tick, "try 2, sleep 470"),
         (221, Poll(1, Ahead), "dismissed"),
     ];
-    with_waiters(&[Exclusive; 2], &rows);
+    with_waiters(&[Whole; 2], &rows);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn all_readers_before_the_next_writer_try_together() {
         (9, Fail(4, HELD), "wake 4"),
         (10, Poll(2, Ahead), "take 2"),
     ];
-    with_waiters(&[Shared, Shared, Shared, Exclusive, Shared], &rows);
+    with_waiters(&[Read, Read, Read, Whole, Read], &rows);
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn readers_that_fail_together_go_back_to_one_attempt() {
         (8, Tick, "sleep 207"),
         (207, Tick, "try 2, sleep 457"),
     ];
-    with_waiters(&[Shared; 3], &rows);
+    with_waiters(&[Read; 3], &rows);
 }
 
 #[test]
@@ -270,14 +270,14 @@ fn each_released_permit_has_an_attempt_right_behind_it() {
 #[test]
 fn an_idle_queue_ends_after_five_seconds() {
     let rows = [(100, Leave(1), "task"), (5_099, Tick, "sleep 5349"), (5_100, Tick, "end")];
-    with_waiters(&[Exclusive], &rows);
+    with_waiters(&[Whole], &rows);
 }
 
 /// Checks rows that follow after a waiter has got this rank on the waiting lists of two of three nodes.
 #[track_caller]
-fn with_rank(demand: Demand, rank: u32, rows: &[Row]) {
+fn with_rank(want: Want, rank: u32, rows: &[Row]) {
     let first = [
-        (0, Join(1, demand), "task"),
+        (0, Join(1, want), "task"),
         (0, Tick, "line up Since(1), sleep 200"),
         (1, Call(0, rank, 0), "task"),
         (1, Call(1, rank, 0), "task"),
@@ -296,8 +296,8 @@ fn a_process_behind_others_makes_only_the_last_attempt_of_its_plan() {
         (1_001, Tick, "task, wake 1, sleep 1251"),
         (1_001, Tick, "leave list, sleep 1251"),
     ];
-    with_rank(Exclusive, 1, &rows);
-    with_rank(Shared, 1, &[(300, Tick, "try 1, sleep 500")]);
+    with_rank(Whole, 1, &rows);
+    with_rank(Read, 1, &[(300, Tick, "try 1, sleep 500")]);
 }
 
 #[test]
@@ -310,12 +310,12 @@ fn the_second_process_asks_for_a_roll_call_and_tries_when_it_is_first() {
         (40, Call(0, 0, 1), "task"),
         (40, Tick, "try 1, sleep 290"),
     ];
-    with_rank(Exclusive, 1, &rows);
+    with_rank(Whole, 1, &rows);
 }
 
 #[test]
 fn a_key_that_one_node_lacks_causes_no_roll_call() {
-    with_rank(Exclusive, 1, &[(2, Call(2, 1, 1), "task"), (100, Tick, "sleep 350")]);
+    with_rank(Whole, 1, &[(2, Call(2, 1, 1), "task"), (100, Tick, "sleep 350")]);
 }
 
 #[test]
@@ -331,14 +331,14 @@ fn a_process_that_reaches_no_quorum_leaves_the_list() {
         (201, Fail(1, Failure::Unavailable), "task, wake 1"),
         (201, Tick, "leave list, sleep 301"),
     ];
-    with_rank(Exclusive, 0, &rows);
+    with_rank(Whole, 0, &rows);
 }
 
 #[test]
 fn a_process_that_gets_no_call_ignores_the_list() {
     let rows = [
         (0, Heard(2), ""),
-        (0, Join(1, Exclusive), "task"),
+        (0, Join(1, Whole), "task"),
         (0, Tick, "line up Since(1), sleep 250"),
         (500, Tick, "renew, sleep 600"),
         (600, Tick, "try 1, sleep 850"),
@@ -355,9 +355,9 @@ fn a_process_that_asks_again_keeps_its_order_unless_it_has_left_a_free_lock() {
             (99, Call(0, 0, room), "task"),
             (100, Leave(1), "task"),
             (100, Tick, "leave list, sleep 350"),
-            (150, Join(2, Exclusive), "task"),
+            (150, Join(2, Whole), "task"),
             (150, Tick, lines_up),
         ];
-        with_rank(Exclusive, 1, &rows);
+        with_rank(Whole, 1, &rows);
     }
 }

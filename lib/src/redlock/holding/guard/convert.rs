@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use super::Guard;
 use super::held::Loss;
-use crate::config::{AcquireOptions, Conversion};
+use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
 use crate::redlock::Tentative;
+use crate::redlock::spec::{Spec, Wait, checked_lease};
 use crate::renewing::sleep_until;
 
 /// An upgrade that has failed, with the guard of its reader.
@@ -60,7 +61,7 @@ impl<G> From<UpgradeError<G>> for Error {
 }
 
 impl Guard {
-    /// Waits until the other readers have left, and makes this [upgradable](AcquireOptions::upgradable) reader the
+    /// Waits until the other readers have left, and makes this [upgradable](crate::AcquireOptions::upgradable) reader the
     /// writer. New readers wait meanwhile, and no other writer gets the lock in between. The wait has no limit.
     ///
     /// The new guard has a higher token. The signals of a loss, `min_hold` and `max_hold` stay those of the
@@ -107,11 +108,10 @@ impl Guard {
         let valid_until = writer.grant.valid_until();
         // Readers may get the lock as soon as the request is sent.
         writer.grant.expire();
-        let options = self.options_for(Conversion::Downgrade).shared();
         let granted = tokio::select! {
             biased;
             () = sleep_until(&*inner.clock, valid_until) => None,
-            granted = self.request(options) => Some(granted),
+            granted = self.request(Want::Downgrade { follows: None }, Wait::DEFAULT) => Some(granted),
         };
         // After the validity, the nodes may have converted keys that were left of a lock that has expired.
         let (error, loss) = match granted.filter(|_| !inner.remaining(valid_until).is_zero()) {
@@ -128,7 +128,7 @@ impl Guard {
 
     /// The longest wait of the request that has acquired the lock.
     pub(crate) fn max_wait(&self) -> Duration {
-        self.hold.options.longest_wait()
+        self.hold.tenure.max_wait
     }
 
     /// The reader is renewed until the nodes have granted the upgrade, and goes on if they don't.
@@ -141,12 +141,11 @@ impl Guard {
         let reader = hold.term().ok_or(Error::Lost)?;
         // Only the reader's lease covers a minimum hold, so the writer must take that lease over.
         let takes_over = hold.is_within_minimum();
-        let conversion = if takes_over { Conversion::Upgrade } else { Conversion::UpgradeOfGuard };
-        let options = self.options_for(conversion).exclusive().wait(max_wait);
+        let want = Want::Upgrade { follows: None, replaces_reader: takes_over };
         let granted = tokio::select! {
             biased;
             _ = self.lost() => return Err(Error::Lost),
-            granted = self.request(options) => granted,
+            granted = self.request(want, Wait::up_to(max_wait)) => granted,
         };
         let writer = match granted {
             Ok(writer) => writer,
@@ -168,17 +167,13 @@ impl Guard {
         Ok(())
     }
 
-    fn options_for(&self, conversion: Conversion) -> AcquireOptions {
-        AcquireOptions {
-            lease: self.hold.options.lease,
-            owner: Some(self.owner().clone()),
-            conversion: Some(conversion),
-            ..AcquireOptions::default()
-        }
-    }
-
-    async fn request(&self, options: AcquireOptions) -> Result<Tentative, Error> {
-        Box::pin(self.hold.redlock.acquire_tentatively(self.resource().clone(), options)).await
+    /// Asks for a conversion of this guard's lock.
+    async fn request(&self, want: Want, wait: Wait) -> Result<Tentative, Error> {
+        let redlock = &self.hold.redlock;
+        // The maximum lease may have been lowered since the acquisition.
+        let lease = checked_lease(Some(self.hold.tenure.lease), redlock.lease_limit())?;
+        let spec = Spec { owner: Some(self.owner().clone()), wait, ..Spec::new(want, lease) };
+        Box::pin(redlock.acquire_name_tentatively(self.resource().clone(), spec)).await
     }
 }
 

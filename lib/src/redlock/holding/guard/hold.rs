@@ -24,12 +24,12 @@ use tokio::sync::Notify;
 
 use super::held::{Held, Loss, Signal};
 use super::renewal::Renewals;
+use super::tenure::Tenure;
 use crate::background::callbacks::{call_handlers, call_observer, let_go};
 use crate::background::scope::Scope;
 use crate::background::thread::is_own_thread;
 use crate::clock::Moment;
 use crate::compat::deprecated::events::guard_released;
-use crate::config::AcquireOptions;
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::shared::Access;
 use crate::error::Error;
@@ -41,8 +41,7 @@ use crate::redlock::{Grant, Redlock};
 /// One acquisition.
 pub(super) struct Hold {
     pub(super) redlock: Redlock,
-    /// The options of the acquisition, which also apply after a conversion.
-    pub(super) options: AcquireOptions,
+    pub(super) tenure: Tenure,
     /// The minimum and the maximum hold count from here.
     since: Moment,
     signal: Arc<Signal>,
@@ -99,15 +98,11 @@ enum State {
 
 impl Hold {
     /// Begins to hold a lock. The caller must end that with [`Self::release`] or [`Self::abandon`].
-    pub(super) fn begin(
-        redlock: &Redlock,
-        grant: Grant,
-        options: AcquireOptions,
-    ) -> (Arc<Self>, Held) {
+    pub(super) fn begin(redlock: &Redlock, grant: Grant, tenure: Tenure) -> (Arc<Self>, Held) {
         let (since, state) = (redlock.now(), Mutex::new(State::Ended));
         let hold = Self {
             redlock: redlock.clone(),
-            options,
+            tenure,
             since,
             signal: Arc::default(),
             state,
@@ -125,7 +120,7 @@ impl Hold {
 
     /// Whether the minimum hold is not over yet.
     pub(super) fn is_within_minimum(&self) -> bool {
-        self.age(self.since) < self.options.min_hold
+        self.age(self.since) < self.tenure.min_hold
     }
 
     /// Ends the acquisition, since this term has lost the lock. Does nothing if the term is over.
@@ -295,7 +290,7 @@ impl Hold {
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let held = Held { grant: grant.clone(), signal: Arc::clone(&self.signal) };
         let (renewals, first) =
-            Renewals::begin(&self.redlock, &grant, &self.options, self.since, now);
+            Renewals::begin(&self.redlock, &grant, &self.tenure, self.since, now);
         let term = Arc::new(Term {
             grant,
             since: now,

@@ -16,9 +16,10 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
 use super::hold::Hold;
-use crate::config::{AcquireOptions, Conversion};
 use crate::core::names::{OwnerId, Resource};
+use crate::core::want::Want;
 use crate::redlock::Grant;
+use crate::redlock::spec::Spec;
 
 type Key = (OwnerId, Resource);
 
@@ -42,8 +43,8 @@ pub(crate) struct Claim<'a> {
 impl Owners {
     /// Begins a request for a guard. The guards that it takes over stay lost if it fails, since nodes may have
     /// executed it. An upgrade needs the read lock to be renewed while it waits, so it takes over only at its grant.
-    pub(crate) fn claim(&self, names: &[Resource], options: &AcquireOptions) -> Claim<'_> {
-        let Some(owner) = &options.owner else {
+    pub(crate) fn claim(&self, names: &[Resource], spec: &Spec) -> Claim<'_> {
+        let Some(owner) = &spec.owner else {
             return Claim { owners: self, keys: Vec::new() };
         };
         let keys: Vec<Key> = names.iter().map(|name| (owner.clone(), name.clone())).collect();
@@ -55,8 +56,7 @@ impl Owners {
         }
         drop(state);
         let claim = Claim { owners: self, keys };
-        for hold in earlier.into_iter().filter(|_| options.conversion != Some(Conversion::Upgrade))
-        {
+        for hold in earlier.into_iter().filter(|_| !matches!(spec.want, Want::Upgrade { .. })) {
             hold.leave_to_successor();
         }
         claim

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::held::Loss;
+use super::tenure::Tenure;
 use crate::clock::Moment;
-use crate::config::AcquireOptions;
 use crate::core::validity::{LossReason, RENEW_AT};
 use crate::error::Error;
 use crate::observer::Event;
@@ -32,12 +32,12 @@ impl Renewals {
     pub(super) fn begin(
         redlock: &Redlock,
         grant: &Grant,
-        options: &AcquireOptions,
+        tenure: &Tenure,
         since: Moment,
         now: Moment,
     ) -> (Self, Moment) {
-        let (lease, not_after) = (options.lease_time(), options.max_hold.map(|most| since + most));
-        let covers_minimum = options.min_hold > lease && !grant.has_minimum();
+        let (lease, not_after) = (tenure.lease, tenure.max_hold.map(|most| since + most));
+        let covers_minimum = tenure.min_hold > lease && !grant.has_minimum();
         let mut renewal = Renewal::new(now).not_after(not_after).on_grid(GRID);
         if covers_minimum {
             renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
