@@ -1,6 +1,6 @@
 //! Serves nodes of format 2, where each permit is a lock of its own. Such permits stay valid after an upgrade.
 //!
-//! `format.rs` says when this is needed.
+//! `acquire/entrance.rs` sends requests here, by what `format.rs` knows of the nodes.
 
 mod permits;
 
@@ -21,28 +21,55 @@ impl Redlock {
         Permits { redlock: self, name: name.clone(), key: key.clone(), count }
     }
 
-    /// A plain lock waits for all entries. This one also waits for permits of format 2.
-    pub(super) async fn acquire_exclusive(
+    /// Acquires a lock that may be shared, while no node has shown format 3. It becomes an entry if one does meanwhile.
+    pub(super) async fn acquire_old_permit(
+        &self,
+        names: Names,
+        mut spec: Spec,
+    ) -> Result<Tentative, Error> {
+        let group = self.group(&names.1);
+        let deadline = group.clock.now() + spec.wait.longest();
+        match spec.want.old_permits() {
+            Some(count) => {
+                if let Some(permit) = self.old_permits(&names, count).acquire(&spec).await? {
+                    return Ok(permit);
+                }
+                group.note_format_3();
+                spec.wait = spec.wait.only_within(group.remaining(deadline));
+            }
+            None => group.require_format_3().await?,
+        }
+        self.acquire_entry(names, spec).await
+    }
+
+    /// Acquires the lock of a writer in format 3. That is a plain lock, unless permits of format 2 may still be held.
+    pub(super) async fn acquire_writer(
+        &self,
+        names: Names,
+        mut spec: Spec,
+    ) -> Result<Tentative, Error> {
+        let group = self.group(&names.1);
+        let deadline = group.clock.now() + spec.wait.longest();
+        // Both requests share a round trip. If the second one is dropped, it is undone.
+        let lacks_old = async { group.lacks_old_permits(&names.1).await.then_some(()).ok_or(()) };
+        let acquiring = async { Ok(self.acquire_key(names.clone(), spec.clone()).await) };
+        if let Ok(((), acquired)) = tokio::try_join!(biased; lacks_old, acquiring) {
+            let acquired = Some(acquired?).filter(Acquired::is_valid);
+            if let Some(acquired) = acquired {
+                return Ok(acquired.into());
+            }
+        }
+        spec.wait = spec.wait.only_within(group.remaining(deadline));
+        self.acquire_old_writer(names, spec).await
+    }
+
+    /// Acquires the lock of a writer, and waits until no permit of format 2 is held.
+    pub(super) async fn acquire_old_writer(
         &self,
         names: Names,
         spec: Spec,
     ) -> Result<Tentative, Error> {
-        let (group, permits) =
-            (self.group(&names.1), self.old_permits(&names, MOST_OLD_PERMITS.into()));
-        let deadline = group.clock.now() + spec.wait.longest();
-        if group.knows_format_3() {
-            // Both requests share a round trip. If the second one is dropped, it is undone.
-            let lacks_old =
-                async { group.lacks_old_permits(&names.1).await.then_some(()).ok_or(()) };
-            let acquiring = async { Ok(self.acquire_key(names.clone(), spec.clone()).await) };
-            if let Ok(((), acquired)) = tokio::try_join!(biased; lacks_old, acquiring) {
-                let acquired = Some(acquired?).filter(Acquired::is_valid);
-                if let Some(acquired) = acquired {
-                    return Ok(acquired.into());
-                }
-            }
-        }
-        let spec = spec.within(group.remaining(deadline));
+        let permits = self.old_permits(&names, MOST_OLD_PERMITS.into());
         permits.acquire(&spec).await?.ok_or_else(Error::lost_early)
     }
 

@@ -15,6 +15,18 @@ use crate::core::shared::MOST_OLD_PERMITS;
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 
+/// The format of a group's nodes, as far as this client knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    /// No quorum of nodes has named the cluster yet, and no reply has shown format 3.
+    Unknown,
+    Two,
+    /// A reply has shown format 3, but the markers had format 2 when the maintenance last read them.
+    Upgrading,
+    /// Format 3 or 4. They have the same locks, and differ in whether a holder can reclaim one.
+    Three,
+}
+
 impl Redlock {
     /// The highest number of permits or readers: [`MAX_PERMITS`], or 100 while the nodes are not known to have format 3.
     pub fn max_permits(&self) -> u32 {
@@ -35,15 +47,27 @@ impl Redlock {
 }
 
 impl Inner {
-    /// Whether any node has shown format 3, so that entries may be used.
-    pub(super) fn knows_format_3(&self) -> bool {
-        self.maintenance.token_lead().is_some() || self.has_seen_format_3.load(Ordering::Relaxed)
+    /// What this client knows of the format at present.
+    pub(super) fn format(&self) -> Format {
+        let had_format_2 = self.maintenance.has_format_2();
+        let has_shown_format_3 = self.maintenance.token_lead().is_some()
+            || self.has_seen_format_3.load(Ordering::Relaxed);
+        match (had_format_2, has_shown_format_3) {
+            (false, false) => Format::Unknown,
+            (true, false) => Format::Two,
+            (true, true) => Format::Upgrading,
+            (false, true) => Format::Three,
+        }
     }
 
-    /// Whether the markers had format 2 when the maintenance last read them. Clients of that format may then be running,
-    /// which know no minimum holds and no cutoffs.
+    /// Whether any node has shown format 3, so that entries may be used.
+    pub(super) fn knows_format_3(&self) -> bool {
+        matches!(self.format(), Format::Upgrading | Format::Three)
+    }
+
+    /// Whether clients of format 2 may be running, which know no minimum holds and no cutoffs.
     pub(super) fn has_format_2(&self) -> bool {
-        self.maintenance.has_format_2()
+        matches!(self.format(), Format::Two | Format::Upgrading)
     }
 
     /// Notes that a reply has shown an upgrade.

@@ -19,29 +19,9 @@ use crate::core::want::Want;
 use crate::error::Error;
 
 impl Redlock {
-    /// Acquires a lock for a reader, a writer, permits or a conversion.
-    pub(super) async fn acquire_shared(
-        &self,
-        names: Names,
-        mut spec: Spec,
-    ) -> Result<Tentative, Error> {
-        if spec.want == Want::Writer {
-            return self.acquire_exclusive(names, spec).await;
-        }
+    /// Acquires the entry of a reader, of permits or of a conversion. A node must have shown format 3.
+    pub(super) async fn acquire_entry(&self, names: Names, spec: Spec) -> Result<Tentative, Error> {
         let group = self.group(&names.1);
-        if !group.knows_format_3() {
-            let deadline = group.clock.now() + spec.wait.longest();
-            match spec.want.old_permits() {
-                Some(count) => {
-                    if let Some(grant) = self.old_permits(&names, count).acquire(&spec).await? {
-                        return Ok(grant);
-                    }
-                    group.note_format_3();
-                    spec.wait = spec.wait.only_within(group.remaining(deadline));
-                }
-                None => group.require_format_3().await?,
-            }
-        }
         let (key, want) = (names.1.clone(), spec.want);
         let downgrade = match want {
             Want::Downgrade { follows } => spec.owner.clone().zip(follows),

@@ -15,7 +15,7 @@ pub(crate) use self::wait::Wait;
 use crate::config::{
     AttemptCounter, Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MAX_PERMITS, MIN_LEASE, QueuePlace,
 };
-use crate::core::names::OwnerId;
+use crate::core::names::{OwnerId, Resource};
 use crate::core::quorum::adoption::Adoption;
 use crate::core::want::Want;
 use crate::environment::Environment;
@@ -46,6 +46,13 @@ pub(crate) struct Spec {
     pub(crate) counter: Option<AttemptCounter>,
     /// Whether the caller has waited for any of its locks. Clones share it.
     pub(crate) has_waited: Arc<AtomicBool>,
+}
+
+/// The locks that a request is for, by their names.
+pub(crate) enum Locks<N = Resource> {
+    One(N),
+    /// All of them or none. The caller may have named any number, and some of them twice.
+    Several(Vec<N>),
 }
 
 /// The minimum hold of a lock, and who sees to it. Its time is never zero.
@@ -134,6 +141,16 @@ impl Spec {
     /// The id of the request whose lock this one replaces.
     pub(super) const fn renews(&self) -> Option<u64> {
         if let Role::Part { renews, .. } = self.role { renews } else { None }
+    }
+}
+
+impl Locks {
+    /// The names as the caller has given them.
+    pub(super) fn names(&self) -> &[Resource] {
+        match self {
+            Self::One(name) => std::slice::from_ref(name),
+            Self::Several(names) => names,
+        }
     }
 }
 

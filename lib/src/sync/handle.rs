@@ -8,7 +8,7 @@ use crate::config::process_note::MAX_NOTE_BYTES;
 use crate::core::names::{Resource, bounded};
 use crate::core::want::Want;
 use crate::error::Error;
-use crate::redlock::spec::{Minimum, Spec, Wait, checked_lease, checked_want};
+use crate::redlock::spec::{Locks, Minimum, Spec, Wait, checked_lease, checked_want};
 use crate::redlock::{Guard, Held, Redlock};
 
 #[derive(Clone, derive_more::Debug)]
@@ -76,27 +76,24 @@ impl Handle {
         want: Want,
         work: impl AsyncFnOnce(Held) -> T,
     ) -> Result<T, Error> {
-        if !self.also.is_empty() {
-            let guard = self.lock(want).await?;
-            let value = work(guard.held()).await;
-            return unless_lost(value, &release(guard).await);
-        }
-        let running = self.redlock.run_section(
-            self.name.clone()?,
-            self.spec(want, self.settings.max_wait)?,
-            work,
-        );
+        let running =
+            self.redlock.run_section(self.locks()?, self.spec(want, self.settings.max_wait)?, work);
         let outcome = running.await?;
         unless_lost(outcome.value, &ending(outcome.valid_to_the_end, outcome.release))
     }
 
     async fn lock_within(&self, want: Want, max_wait: Duration) -> Result<Guard, Error> {
+        let locking = self.redlock.acquire_guard(self.locks()?, self.spec(want, max_wait)?);
+        locking.await
+    }
+
+    /// The names of one request. Fails if any of them is invalid.
+    fn locks(&self) -> Result<Locks, Error> {
         if self.also.is_empty() {
-            return self.redlock.lock_name(self.name.clone()?, self.spec(want, max_wait)?).await;
+            return self.name.clone().map(Locks::One);
         }
         let names = std::iter::once(&self.name).chain(&self.also).cloned();
-        let names: Vec<_> = names.collect::<Result<_, _>>()?;
-        Box::pin(self.redlock.lock_names(names, self.spec(want, max_wait)?)).await
+        names.collect::<Result<_, _>>().map(Locks::Several)
     }
 
     /// Describes one request. It has no owner id, or requests would not exclude each other.

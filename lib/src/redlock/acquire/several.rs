@@ -10,16 +10,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::Reported;
 use crate::clock::Moment;
-use crate::config::{AcquireOptions, MAX_TOGETHER};
+use crate::config::AcquireOptions;
 use crate::core::names::Resource;
 use crate::core::quorum::adoption::Adoption;
-use crate::core::want::Want;
 use crate::entropy;
-use crate::error::{ConfigError, Error};
+use crate::error::Error;
 use crate::redlock::attempt::Acquired;
-use crate::redlock::spec::{Role, Spec};
+use crate::redlock::request::Names;
+use crate::redlock::spec::{Locks, Role, Spec};
 use crate::redlock::{Grant, Guard, Redlock, Tentative};
 
 /// Two requests may take each other's locks at the same time. Then each backs off for a random time, up to this many
@@ -83,25 +82,14 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let spec = Spec::of(options, self.lease_limit())?;
-        self.lock_names(names_of(resources)?, spec).await
-    }
-
-    pub(crate) async fn lock_names(
-        &self,
-        names: Vec<Resource>,
-        mut spec: Spec,
-    ) -> Result<Guard, Error> {
-        let claim = self.inner.owners.claim(&names, &spec);
-        let tenure = self.prepare_guard(&mut spec)?;
-        let grant = self.acquire_names(names, spec).await?.take();
-        self.guard(grant, tenure, claim)
+        self.acquire_guard(Locks::Several(names_of(resources)?), spec).await
     }
 
     /// Acquires several locks, all or none, without a guard. The grant extends and releases all of them.
     ///
     /// **Low-level.** Nothing renews or releases these locks.
     ///
-    /// It takes 1 to [`MAX_TOGETHER`] names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
+    /// It takes 1 to [`MAX_TOGETHER`](crate::config::MAX_TOGETHER) names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
     /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the
     /// background.
     pub async fn acquire_all<R>(
@@ -127,42 +115,19 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let spec = Spec::of(options, self.lease_limit())?;
-        self.acquire_names(names_of(resources)?, spec).await
+        self.enter(Locks::Several(names_of(resources)?), spec).await
     }
 
-    async fn acquire_names(
+    /// Acquires these locks, which are all different.
+    pub(super) async fn acquire_several(
         &self,
-        names: Vec<Resource>,
-        mut spec: Spec,
-    ) -> Result<Tentative, Error> {
-        let mut locks = Vec::new();
-        for name in names {
-            let key = self.inner.namespace.key(&name)?;
-            let names = (name, key);
-            if !locks.contains(&names) {
-                locks.push(names);
-            }
-        }
-        ConfigError::check_number("the number of locks", locks.len(), 1..=MAX_TOGETHER)?;
-        if spec.fifo || spec.want != Want::Whole {
-            let bounds = "1 with fifo, exclusive, shared or permits";
-            return Err(
-                ConfigError::out_of_bounds("the number of locks", &locks.len(), bounds).into()
-            );
-        }
-        let reported = Reported::begin(&self.inner, &mut spec);
-        reported.end(self.acquire_each(&locks, &spec).await)
-    }
-
-    async fn acquire_each(
-        &self,
-        locks: &[(Resource, Resource)],
-        spec: &Spec,
+        locks: Vec<Names>,
+        spec: Spec,
     ) -> Result<Tentative, Error> {
         let clock = &self.inner.clock;
         let deadline = clock.now() + spec.wait.longest();
         let (owner, role) = (Some(spec.owner_id(&self.inner)), part(false, Adoption::Deferred));
-        let spec = Spec { owner, role, ..spec.clone() };
+        let spec = Spec { owner, role, ..spec };
         // The lock that the request has waited for, by its index.
         let mut awaited: Option<(usize, Acquired)> = None;
         let mut waits_in_vain = 0;
@@ -173,7 +138,7 @@ impl Redlock {
                 held[index] = Some(lock);
             }
             let started = clock.now();
-            let Err((index, error)) = self.complete(locks, &mut held, &spec).await else {
+            let Err((index, error)) = self.complete(&locks, &mut held, &spec).await else {
                 if let Some(grant) = join(held) {
                     return Ok(grant);
                 }
@@ -197,7 +162,7 @@ impl Redlock {
             waits_in_vain += u32::from(has_waited);
             if waits_in_vain >= WAITS_IN_VAIN {
                 waits_in_vain = 0;
-                if let Some(grant) = self.acquire_in_order(locks, &spec, deadline).await {
+                if let Some(grant) = self.acquire_in_order(&locks, &spec, deadline).await {
                     return Ok(grant);
                 }
             }
@@ -211,7 +176,7 @@ impl Redlock {
     /// is that of the first lock that was refused, with its index.
     async fn complete(
         &self,
-        locks: &[(Resource, Resource)],
+        locks: &[Names],
         held: &mut [Option<Acquired>],
         spec: &Spec,
     ) -> Result<(), (usize, Error)> {
@@ -234,7 +199,7 @@ impl Redlock {
     /// Waits for one lock after the other. `None` if that takes too long, and nothing is held then.
     async fn acquire_in_order(
         &self,
-        locks: &[(Resource, Resource)],
+        locks: &[Names],
         spec: &Spec,
         mut deadline: Moment,
     ) -> Option<Tentative> {

@@ -12,17 +12,23 @@ type Then = Box<dyn FnOnce(&Grant) + Send + Sync>;
 /// Locks that are undone if this is dropped. This is for the proxy, and not part of the stable interface.
 #[doc(hidden)]
 #[derive(derive_more::Debug)]
-#[debug("Tentative({grant:?})")]
+#[debug("Tentative({:?})", self.grant())]
 pub struct Tentative {
-    grant: Grant,
-    locks: Vec<Acquired>,
+    locks: Pending,
     then: Option<Then>,
+}
+
+enum Pending {
+    /// One lock with its own grant.
+    One(Acquired),
+    /// One grant for all of these locks.
+    Joined(Grant, Vec<Acquired>),
 }
 
 impl Tentative {
     /// One grant for these locks.
     pub(crate) fn new(grant: Grant, locks: Vec<Acquired>) -> Self {
-        Self { grant, locks, then: None }
+        Self { locks: Pending::Joined(grant, locks), then: None }
     }
 
     pub(crate) fn then(self, then: impl FnOnce(&Grant) + Send + Sync + 'static) -> Self {
@@ -31,23 +37,32 @@ impl Tentative {
 
     /// The grant that [`Self::take`] returns.
     pub const fn grant(&self) -> &Grant {
-        &self.grant
+        match &self.locks {
+            Pending::One(lock) => lock.grant(),
+            Pending::Joined(grant, _) => grant,
+        }
     }
 
     /// Takes the locks, which the caller must release.
     pub fn take(self) -> Grant {
-        for lock in self.locks {
-            drop(lock.take());
-        }
+        let grant = match self.locks {
+            Pending::One(lock) => lock.take(),
+            Pending::Joined(grant, locks) => {
+                for lock in locks {
+                    drop(lock.take());
+                }
+                grant
+            }
+        };
         if let Some(then) = self.then {
-            then(&self.grant);
+            then(&grant);
         }
-        self.grant
+        grant
     }
 }
 
 impl From<Acquired> for Tentative {
     fn from(lock: Acquired) -> Self {
-        Self::new(lock.grant().clone(), vec![lock])
+        Self { locks: Pending::One(lock), then: None }
     }
 }

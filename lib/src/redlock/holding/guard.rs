@@ -15,13 +15,11 @@ use std::sync::Arc;
 pub use self::convert::UpgradeError;
 pub use self::held::Held;
 use self::hold::Hold;
-use self::owners::Claim;
-use self::tenure::Tenure;
 use crate::config::AcquireOptions;
 use crate::core::names::Resource;
 use crate::error::Error;
-use crate::redlock::spec::Spec;
-use crate::redlock::{Grant, Redlock};
+use crate::redlock::Redlock;
+use crate::redlock::spec::{Locks, Spec};
 
 /// A held lock that is renewed in the background until it is released or dropped.
 ///
@@ -125,25 +123,16 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = resource.try_into().map_err(Into::into)?;
-        let locking = self.lock_name(name, Spec::of(options, self.lease_limit())?);
+        let locking = self.acquire_guard(Locks::One(name), Spec::of(options, self.lease_limit())?);
         locking.await
     }
 
-    /// Acquires a lock and begins to renew it.
-    pub(crate) async fn lock_name(&self, name: Resource, mut spec: Spec) -> Result<Guard, Error> {
-        let claim = self.inner.owners.claim(std::slice::from_ref(&name), &spec);
+    /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
+    /// owner id.
+    pub(crate) async fn acquire_guard(&self, locks: Locks, mut spec: Spec) -> Result<Guard, Error> {
+        let claim = self.inner.owners.claim(locks.names(), &spec);
         let tenure = self.prepare_guard(&mut spec)?;
-        let grant = self.acquire_name(name, spec).await?;
-        self.guard(grant, tenure, claim)
-    }
-
-    /// Starts to renew a grant. Fails if another request for a guard may get the same lock with the same owner id.
-    pub(crate) fn guard(
-        &self,
-        grant: Grant,
-        tenure: Tenure,
-        claim: Claim<'_>,
-    ) -> Result<Guard, Error> {
+        let grant = self.enter(locks, spec).await?.take();
         let (hold, first) = Hold::begin(self, grant, tenure);
         if !claim.grant(&hold, &first.grant) {
             hold.leave_to_successor();

@@ -3,7 +3,7 @@
 use crate::config::AcquireOptions;
 use crate::core::names::Resource;
 use crate::error::Error;
-use crate::redlock::spec::Spec;
+use crate::redlock::spec::{Locks, Spec};
 use crate::redlock::{Held, Redlock};
 
 /// The result of [`Redlock::with_lock`].
@@ -80,18 +80,19 @@ impl Redlock {
         F: AsyncFnOnce(Held) -> T,
     {
         let resource = resource.try_into().map_err(Into::into)?;
-        let running = self.run_section(resource, Spec::of(options, self.lease_limit())?, work);
+        let running =
+            self.run_section(Locks::One(resource), Spec::of(options, self.lease_limit())?, work);
         running.await
     }
 
-    /// Acquires a lock, runs `work`, and releases the lock or passes it on to the next section.
+    /// Acquires locks, runs `work`, and releases them. A single one may be passed on to the next section.
     pub(crate) async fn run_section<T>(
         &self,
-        name: Resource,
+        locks: Locks,
         spec: Spec,
         work: impl AsyncFnOnce(Held) -> T,
     ) -> Result<Outcome<T>, Error> {
-        let guard = self.lock_name(name, spec.for_section()).await?;
+        let guard = self.acquire_guard(locks, spec.for_section()).await?;
         let value = work(guard.held()).await;
         let valid_to_the_end = guard.is_valid();
         let release = guard.release().await;

@@ -10,7 +10,7 @@ use super::held::Loss;
 use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
 use crate::redlock::Tentative;
-use crate::redlock::spec::{Spec, Wait, checked_lease};
+use crate::redlock::spec::{Locks, Spec, Wait, checked_lease};
 use crate::renewing::sleep_until;
 
 /// An upgrade that has failed, with the guard of its reader.
@@ -173,7 +173,7 @@ impl Guard {
         // The maximum lease may have been lowered since the acquisition.
         let lease = checked_lease(Some(self.hold.tenure.lease), redlock.lease_limit())?;
         let spec = Spec { owner: Some(self.owner().clone()), wait, ..Spec::new(want, lease) };
-        Box::pin(redlock.acquire_name_tentatively(self.resource().clone(), spec)).await
+        redlock.enter(Locks::One(self.resource().clone()), spec).await
     }
 }
 

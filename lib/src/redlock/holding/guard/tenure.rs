@@ -9,7 +9,7 @@ use crate::redlock::spec::Spec;
 
 /// The times that the caller has asked for. They also apply after a conversion.
 #[derive(Clone, Copy)]
-pub(crate) struct Tenure {
+pub(super) struct Tenure {
     /// The lease of each renewal. The first one may be longer, to cover the minimum hold.
     pub(super) lease: Duration,
     pub(super) min_hold: Duration,
@@ -22,7 +22,7 @@ pub(crate) struct Tenure {
 
 impl Redlock {
     /// Makes a request that of a guard: it may get the note of this process, and its minimum hold takes effect.
-    pub(crate) fn prepare_guard(&self, spec: &mut Spec) -> Result<Tenure, ConfigError> {
+    pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<Tenure, ConfigError> {
         let tenure = Tenure {
             lease: spec.lease,
             min_hold: spec.minimum.time(),

@@ -1,0 +1,76 @@
+//! The one way from a public method to the nodes: it finds the keys, tells the observer, and chooses how to acquire them.
+//!
+//! Invariants:
+//! - Each call of an acquire passes [`Redlock::enter`] once. So the observer hears of it once, however many keys it needs.
+//! - An entry is requested only after a node has shown format 3.
+
+use super::reported::Reported;
+use crate::config::MAX_TOGETHER;
+use crate::core::names::Resource;
+use crate::core::want::Want;
+use crate::error::{ConfigError, Error};
+use crate::redlock::attempt::Acquired;
+use crate::redlock::format::Format::{Three, Two, Unknown, Upgrading};
+use crate::redlock::request::{Names, Request};
+use crate::redlock::spec::{Locks, Spec};
+use crate::redlock::{Redlock, Tentative};
+
+impl Redlock {
+    /// Acquires what `spec` describes. If the future or its result is dropped, that is undone.
+    pub(in crate::redlock) async fn enter(
+        &self,
+        locks: Locks,
+        mut spec: Spec,
+    ) -> Result<Tentative, Error> {
+        let locks = self.with_keys(locks, &spec)?;
+        let reported = Reported::begin(&self.inner, &mut spec);
+        // The boxes keep the future of a plain lock small.
+        let result = match locks {
+            Locks::Several(all) => Box::pin(self.acquire_several(all, spec)).await,
+            Locks::One(names) => match (spec.want, self.group(&names.1).format()) {
+                (Want::Whole, _) => self.acquire_key(names, spec).await.map(Tentative::from),
+                (Want::Writer, Upgrading | Three) => {
+                    Box::pin(self.acquire_writer(names, spec)).await
+                }
+                (Want::Writer, Unknown | Two) => {
+                    Box::pin(self.acquire_old_writer(names, spec)).await
+                }
+                (_, Upgrading | Three) => Box::pin(self.acquire_entry(names, spec)).await,
+                (_, Unknown | Two) => Box::pin(self.acquire_old_permit(names, spec)).await,
+            },
+        };
+        reported.end(result)
+    }
+
+    /// Acquires one key on the nodes, or an entry of it. Each way from [`Self::enter`] ends here, once for each key.
+    pub(in crate::redlock) fn acquire_key(
+        &self,
+        names: Names,
+        spec: Spec,
+    ) -> impl Future<Output = Result<Acquired, Error>> {
+        Request::new(self.group(&names.1), names, spec).run()
+    }
+
+    /// Gives each name its key. Fails for an invalid name, and for locks that can't be acquired together.
+    fn with_keys(&self, locks: Locks, spec: &Spec) -> Result<Locks<Names>, Error> {
+        let with_key = |name: Resource| self.inner.namespace.key(&name).map(|key| (name, key));
+        let several = match locks {
+            Locks::One(name) => return Ok(Locks::One(with_key(name)?)),
+            Locks::Several(names) => names,
+        };
+        let mut all = Vec::new();
+        for name in several {
+            let names = with_key(name)?;
+            if !all.contains(&names) {
+                all.push(names);
+            }
+        }
+        let field = "the number of locks";
+        ConfigError::check_number(field, all.len(), 1..=MAX_TOGETHER)?;
+        if spec.fifo || spec.want != Want::Whole {
+            let bounds = "1 with fifo, exclusive, shared or permits";
+            return Err(ConfigError::out_of_bounds(field, &all.len(), bounds).into());
+        }
+        Ok(Locks::Several(all))
+    }
+}

@@ -1,0 +1,60 @@
+//! Tells the observer how an acquire has ended.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::clock::Moment;
+use crate::config::AttemptCounter;
+use crate::error::Error;
+use crate::observer::{AcquireOutcome, Event};
+use crate::redlock::Inner;
+use crate::redlock::spec::Spec;
+
+/// Reports the end of an acquire to the observer, also if the future is dropped. It may take several locks.
+pub(super) struct Reported<'a> {
+    inner: &'a Inner,
+    started: Moment,
+    attempts: AttemptCounter,
+    has_waited: Arc<AtomicBool>,
+    outcome: AcquireOutcome,
+}
+
+impl<'a> Reported<'a> {
+    pub(super) fn begin(inner: &'a Inner, spec: &mut Spec) -> Self {
+        Self {
+            inner,
+            started: inner.clock.now(),
+            attempts: spec.counter.get_or_insert_default().clone(),
+            has_waited: Arc::clone(&spec.has_waited),
+            outcome: AcquireOutcome::Cancelled,
+        }
+    }
+
+    pub(super) fn end<T>(mut self, result: Result<T, Error>) -> Result<T, Error> {
+        self.outcome = match result {
+            Ok(_) => AcquireOutcome::Acquired,
+            Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
+                AcquireOutcome::Contended
+            }
+            Err(Error::NotALock { .. }) => AcquireOutcome::NotALock,
+            Err(ref error) => {
+                if error.is_overloaded() {
+                    self.inner.event(&Event::Overloaded);
+                }
+                AcquireOutcome::Unavailable
+            }
+        };
+        result
+    }
+}
+
+impl Drop for Reported<'_> {
+    fn drop(&mut self) {
+        self.inner.event(&Event::Acquired {
+            outcome: self.outcome,
+            attempts: self.attempts.made(),
+            waited: self.has_waited.load(Ordering::Relaxed),
+            took: self.inner.clock.now().saturating_since(self.started),
+        });
+    }
+}
