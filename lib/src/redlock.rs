@@ -1,6 +1,7 @@
 //! The client: each operation sends a command to all nodes, and a quorum of responses decides.
 
 mod acquire;
+mod api;
 mod attempt;
 mod background;
 mod builder;
@@ -53,10 +54,9 @@ use self::quorum::first_quorum::FirstQuorum;
 use self::shared::freed_permits::FreedPermits;
 use self::shared::pace::Pace;
 use crate::clock::{Clock, Moment, WallTime};
-use crate::cluster::{Admissions, Cluster, Maintenance, NodeStatus, within};
+use crate::cluster::{Maintenance, within};
 use crate::config::Namespace;
 use crate::core::members::groups::group_of;
-use crate::core::members::init::{PrefixMistake, unprotected};
 use crate::core::members::marker::{Cause, MarkerCommand};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::names::{InvalidName, NodeId, Resource};
@@ -67,8 +67,6 @@ use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::core::waiting::outage_retry::Rests;
 use crate::entropy::Entropy;
 use crate::environment::Environment;
-use crate::error::Error;
-use crate::node::redis::DataNode;
 use crate::node::{Node, Purpose};
 use quorum::Driver;
 use waiting::Waiting;
@@ -153,32 +151,9 @@ impl Readiness {
 }
 
 impl Redlock {
-    /// Starts the configuration of a client.
-    pub fn builder() -> RedlockBuilder {
-        RedlockBuilder::default()
-    }
-
     /// The group of nodes that has the lock with this key.
     fn group(&self, key: &Resource) -> &Arc<Inner> {
         &self.groups[group_of(key, self.groups.len())]
-    }
-
-    /// The nodes that the proxy keeps its own data on. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn data_nodes(&self) -> Vec<DataNode> {
-        self.inner.nodes.iter().filter_map(|node| node.data()).collect()
-    }
-
-    /// The present moment on this client's clock, for the proxy.
-    #[doc(hidden)]
-    pub fn now(&self) -> Moment {
-        self.clock().now()
-    }
-
-    /// The time of day on this client's clock, for the proxy.
-    #[doc(hidden)]
-    pub fn wall_time(&self) -> WallTime {
-        self.clock().wall()
     }
 
     pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
@@ -197,120 +172,6 @@ impl Redlock {
     /// Checks the name of a lock.
     pub(crate) fn check_name(&self, name: &Resource) -> Result<(), InvalidName> {
         self.inner.namespace.key(name).map(drop)
-    }
-
-    /// The number of configured nodes; in a Redis Cluster, the number of nodes in each group.
-    pub fn node_count(&self) -> usize {
-        self.inner.nodes.len()
-    }
-
-    /// Problems of the configuration that don't prevent a quorum: nodes that can't be used, an even number
-    /// of nodes, a recovery wait of zero, a URL with too few Sentinels, a parameter inside a URL's prefix,
-    /// a setting that has no effect in a Redis Cluster, and the use of a name that has the
-    /// [prefix](RedlockBuilder::global_prefix) already. The last one is also written to standard error, once.
-    pub fn warnings(&self) -> Vec<String> {
-        let nodes = self.node_count();
-        let even = nodes.is_multiple_of(2).then(|| {
-            format!(
-                "{nodes} nodes tolerate no more failures than {} nodes: use an odd number",
-                nodes - 1
-            )
-        });
-        let unfit = self.groups.iter().flat_map(|group| Admissions::last(&group.nodes).unusable());
-        let unfit = unfit.map(|(node, problem)| format!("node {node} is not used: {problem}"));
-        let (own, of_nodes) = (&self.inner.settings, self.inner.maintenance.settings());
-        let wait =
-            of_nodes.as_ref().map(|it| it.recovery_wait).or(self.inner.maintenance.max_lease());
-        let sentinels = wait.and_then(|wait| self.inner.nodes[0].data()?.sentinel_warning(wait));
-        let no_wait = of_nodes.and_then(|settings| unprotected(&settings, own.init));
-        let prefix = own.prefix_mistake.map(PrefixMistake::warning);
-        let ignored = own.ignored.map(str::to_owned);
-        let others = [no_wait, sentinels, prefix, ignored, self.inner.namespace.warning()];
-        even.into_iter().chain(unfit).chain(others.into_iter().flatten()).collect()
-    }
-
-    /// The longest lease that a request may have: the maximum of the cluster, or the lower one of this
-    /// client. `None` until a quorum of nodes has reported the cluster's.
-    pub fn max_lease(&self) -> Option<Duration> {
-        self.inner.maintenance.max_lease()?;
-        Some(self.inner.max_lease())
-    }
-
-    /// Asks each node whether it may vote, and guarded nodes for the cause. The node timeout applies to each
-    /// response. In a Redis Cluster, this is the group that has the fewest votes.
-    pub async fn readiness(&self) -> Readiness {
-        let mut groups = self.group_readiness().await;
-        groups.sort_by_key(|group| (group.is_ready(), group.votes()));
-        groups.swap_remove(0)
-    }
-
-    /// The [readiness](Self::readiness) of each group of nodes. A Redis Cluster has several, and each has a part of
-    /// the locks. All other deployments have one.
-    pub async fn group_readiness(&self) -> Vec<Readiness> {
-        join_all(self.groups.iter().map(|group| group.readiness())).await
-    }
-
-    /// The server, the clock and the marker of each node, for operators. `time` is the timeout of each
-    /// response. This asks more of the nodes than [`Redlock::readiness`].
-    pub async fn node_status(&self, time: Duration) -> Vec<NodeStatus> {
-        let all = self.groups.iter().map(async |group| {
-            let (clock, entropy) = (Arc::clone(self.clock()), Arc::clone(self.entropy()));
-            Cluster::of(group.nodes.clone(), clock, entropy).status_within(time).await
-        });
-        join_all(all).await.concat()
-    }
-
-    /// The part of this lease that is reserved for clock drift. The validity is shorter by that much.
-    pub fn drift_of(&self, lease: Duration) -> Duration {
-        self.inner.settings.drift.of(lease)
-    }
-
-    /// Asks each node for the holder of the lock. Changes nothing.
-    ///
-    /// Fails only for an invalid name. A node that does not respond has the vote [`Vote::Failed`].
-    pub async fn inspect<R>(&self, resource: R) -> Result<Vec<(NodeId, Vote)>, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let name = resource.try_into().map_err(Into::into)?;
-        let resource = self.inner.namespace.key(&name)?;
-        let group = self.group(&resource);
-        let replies = group.ask(&Op::Inspect { lock: resource }).await;
-        let votes = replies.into_iter().map(|reply| reply.vote);
-        let nodes = group.nodes.iter().map(|node| node.id().clone());
-        Ok(nodes.zip(votes).collect())
-    }
-
-    /// The number of clean-up commands without a response: undos, and releases that are repeated.
-    ///
-    /// Each is sent again until its node responds. It is given up after the lock must have expired.
-    pub fn pending_cleanups(&self) -> usize {
-        self.groups.iter().map(|group| group.cleanup.pending()).sum()
-    }
-
-    /// The number of attempts that wait for their turn on the nodes. This is for the proxy, and not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub fn queued_attempts(&self) -> usize {
-        self.groups.iter().map(|group| group.attempts.waiting()).sum()
-    }
-
-    /// Waits until the nodes have executed all commands of this client, for `within` at most. That includes
-    /// locks and releases on nodes beyond the quorum, and clean-up in the background. Call it before the process exits.
-    ///
-    /// It does not wait for nodes that are down. Returns whether no clean-up is pending on any node.
-    pub async fn drained(&self, within: Duration) -> bool {
-        let all = join_all(self.groups.iter().map(|group| group.drained()));
-        let _ = tokio::time::timeout(within, all).await;
-        self.pending_cleanups() == 0
-    }
-
-    /// Finishes the rebuild of nodes that have lost data, for `within` at most. It returns at once if this client
-    /// knows no such node. Programs that run only briefly should call it before they exit: if no client finishes a
-    /// rebuild, the restart of a second node stops all locks.
-    pub async fn finish_rebuilds(&self, within: Duration) {
-        let all = join_all(self.groups.iter().map(|group| group.maintenance.finish_rebuilds()));
-        let _ = tokio::time::timeout(within, all).await;
     }
 }
 

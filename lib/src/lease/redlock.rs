@@ -37,51 +37,16 @@ const MAX_ROUNDS: u32 = 12;
 /// After a split vote, contenders wait for a random time up to this, multiplied by the round.
 const SPLIT_VOTE_DELAY: Duration = Duration::from_millis(8);
 
-impl Redlock {
-    /// A lease that is stored by these nodes, as a lock with the same name.
-    ///
-    /// The ttl has the limits of a lock's lease. The owner has at most
-    /// [`MAX_LEASE_OWNER_BYTES`](crate::lease::redlock::MAX_LEASE_OWNER_BYTES), and
-    /// [`Redlock::status`] returns it as the holder's note.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// use everlock::Redlock;
-    /// use everlock::lease::{Lease, LeaseOptions};
-    ///
-    /// let redlock = Redlock::builder().memory_nodes(5).connect().await?;
-    /// let lease = redlock.lease(LeaseOptions::builder("scheduler", "node-a").build()?)?;
-    /// assert!(lease.acquire().await?);
-    /// lease.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Panics
-    ///
-    /// Must be called within a tokio runtime, whose shutdown ends the lease.
-    pub fn lease(&self, mut options: LeaseOptions) -> Result<RedlockLease, ConfigError> {
-        let longest = self.max_lease().unwrap_or(LONGEST_MAX_LEASE);
+impl RedlockLease {
+    /// A lease on the nodes of this client, which runs where the client's tasks do.
+    pub(crate) fn of_client(
+        redlock: &Redlock,
+        mut options: LeaseOptions,
+    ) -> Result<Self, ConfigError> {
+        let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         options.0.ttl.get_or_insert(DEFAULT_TTL.min(longest));
-        Ok(ManagedLease::with_client(
-            self.lease_backend(&options)?,
-            options,
-            Some(self.background()),
-        ))
-    }
-
-    /// The backend of [`Self::lease`], for tests that wrap it.
-    pub fn lease_backend(&self, options: &LeaseOptions) -> Result<RedlockBackend, ConfigError> {
-        bounded("owner", options.owner(), MAX_LEASE_OWNER_BYTES)?;
-        let longest = self.max_lease().unwrap_or(LONGEST_MAX_LEASE);
-        ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
-        self.check_name(&Resource::new(options.name())?)?;
-        Ok(RedlockBackend {
-            redlock: self.clone(),
-            options: options.clone(),
-            is_lost: false.into(),
-        })
+        let backend = RedlockBackend::new(redlock, &options)?;
+        Ok(Self::with_client(backend, options, Some(redlock.background())))
     }
 }
 
@@ -95,6 +60,15 @@ pub struct RedlockBackend {
 }
 
 impl RedlockBackend {
+    /// Fails if the options are beyond the bounds of this client's locks.
+    pub(crate) fn new(redlock: &Redlock, options: &LeaseOptions) -> Result<Self, ConfigError> {
+        bounded("owner", options.owner(), MAX_LEASE_OWNER_BYTES)?;
+        let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
+        ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
+        redlock.check_name(&Resource::new(options.name())?)?;
+        Ok(Self { redlock: redlock.clone(), options: options.clone(), is_lost: false.into() })
+    }
+
     async fn try_acquire(&self) -> Result<AcquireResult<Grant>, Error> {
         let resource = Resource::new(self.options.name())?;
         let random = &**self.redlock.entropy();

@@ -8,10 +8,8 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Inner, Redlock};
-use crate::config::MAX_PERMITS;
+use super::Inner;
 use crate::core::op::Op;
-use crate::core::shared::MOST_OLD_PERMITS;
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 
@@ -25,25 +23,6 @@ pub(super) enum Format {
     Upgrading,
     /// Format 3 or 4. They have the same locks, and differ in whether a holder can reclaim one.
     Three,
-}
-
-impl Redlock {
-    /// The highest number of permits or readers: [`MAX_PERMITS`], or 100 while the nodes are not known to have format 3.
-    pub fn max_permits(&self) -> u32 {
-        if self.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
-    }
-
-    /// Whether holders can reclaim their locks while the node waits. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn has_reclaims(&self) -> bool {
-        self.inner.maintenance.has_format_4()
-    }
-
-    /// Whether the nodes keep minimum holds. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn keeps_minimums(&self) -> bool {
-        !self.groups.iter().any(|group| group.has_format_2())
-    }
 }
 
 impl Inner {

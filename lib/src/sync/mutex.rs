@@ -2,26 +2,15 @@
 
 use super::guard::MutexGuard;
 use super::handle::{Handle, setters};
-use crate::core::names::Resource;
 use crate::core::want::Want;
 use crate::error::Error;
-use crate::redlock::{Held, Redlock};
+use crate::redlock::Held;
 
-impl Redlock {
-    /// A handle of the lock with this name, for one holder at a time. Its methods report an invalid name.
-    pub fn mutex<R>(&self, name: R) -> Mutex
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        Mutex { handle: Handle::new(self, name) }
-    }
-}
-
-/// A lock with one holder at a time, from [`Redlock::mutex`]. The [module](super) describes waiting and errors.
+/// A lock with one holder at a time, from [`Redlock::mutex`](crate::Redlock::mutex). The [module](super) describes waiting and errors.
 #[derive(Clone, Debug)]
 #[must_use = "a handle does not acquire its lock by itself"]
 pub struct Mutex {
-    handle: Handle,
+    pub(crate) handle: Handle,
 }
 
 impl Mutex {
@@ -85,7 +74,7 @@ impl Mutex {
     /// work is not interrupted: use [`Held::lost`] to stop early. If only the release finds no quorum, the value is
     /// returned, and the release is repeated in the background.
     ///
-    /// Between waiting calls of one client, the lock is [passed on](Redlock::with_lock)
+    /// Between waiting calls of one client, the lock is [passed on](crate::Redlock::with_lock)
     /// without a request to the nodes, unless the handle has `fifo`, `min_hold` or `also`.
     ///
     /// ```

@@ -2,22 +2,11 @@
 
 use super::guard::{RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use super::handle::{Handle, setters};
-use crate::core::names::Resource;
 use crate::core::want::Want;
 use crate::error::Error;
-use crate::redlock::{Held, Redlock};
+use crate::redlock::Held;
 
-impl Redlock {
-    /// A handle of the lock with this name, for many readers or one writer. Its methods report an invalid name.
-    pub fn rw_lock<R>(&self, name: R) -> RwLock
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        RwLock { handle: Handle::new(self, name) }
-    }
-}
-
-/// A lock for many readers or one writer, from [`Redlock::rw_lock`]. The [module](super) describes waiting and errors.
+/// A lock for many readers or one writer, from [`Redlock::rw_lock`](crate::Redlock::rw_lock). The [module](super) describes waiting and errors.
 ///
 /// A waiting writer stops new readers. So a task that reads must not wait for a second read lock.
 ///
@@ -41,7 +30,7 @@ impl Redlock {
 #[derive(Clone, Debug)]
 #[must_use = "a handle does not acquire its lock by itself"]
 pub struct RwLock {
-    handle: Handle,
+    pub(crate) handle: Handle,
 }
 
 impl RwLock {

@@ -2,25 +2,11 @@
 
 use super::guard::SemaphorePermit;
 use super::handle::{Handle, setters};
-use crate::core::names::Resource;
 use crate::core::want::Want;
 use crate::error::Error;
-use crate::redlock::{Held, Redlock};
+use crate::redlock::Held;
 
-impl Redlock {
-    /// A handle of the semaphore with this name and 1 to [`MAX_PERMITS`](crate::config::MAX_PERMITS) permits. Its
-    /// methods report an invalid name or number.
-    ///
-    /// [`AcquireOptions::permits`](crate::AcquireOptions::permits) describes how to change the number.
-    pub fn semaphore<R>(&self, name: R, permits: u32) -> Semaphore
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        Semaphore { handle: Handle::new(self, name), permits }
-    }
-}
-
-/// A lock with a number of permits, from [`Redlock::semaphore`]. The [module](super) describes waiting and errors.
+/// A lock with a number of permits, from [`Redlock::semaphore`](crate::Redlock::semaphore). The [module](super) describes waiting and errors.
 ///
 /// It has no readers and writers:
 ///
@@ -32,8 +18,8 @@ impl Redlock {
 #[derive(Clone, Debug)]
 #[must_use = "a handle does not acquire its lock by itself"]
 pub struct Semaphore {
-    handle: Handle,
-    permits: u32,
+    pub(crate) handle: Handle,
+    pub(crate) permits: u32,
 }
 
 impl Semaphore {

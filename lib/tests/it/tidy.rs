@@ -90,6 +90,63 @@ fn each_dependency_is_used_only_where_it_belongs() {
     absent("src", "kube:: k8s_openapi", "src/lease/kubernetes");
 }
 
+/// Below the public methods, a request is a `Spec`. A lease is a caller like any other.
+#[test]
+fn only_one_file_below_the_public_methods_reads_the_options() {
+    let defined = "src/config.rs src/config/kinds.rs src/compat/deprecated/locks.rs src/lib.rs";
+    let passed_on = "src/redlock/api/ src/lease/redlock.rs";
+    absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/redlock/spec/options.rs"));
+    absent("src", "Spec::of(", "src/redlock/api/");
+}
+
+/// `Want::permits` alone knows which numbers stand for a reader. The other files use the highest number as a bound.
+#[test]
+fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
+    let bounds = "src/config.rs src/config/kinds.rs src/redlock/spec.rs src/redlock/api/health.rs";
+    absent("src", "MAX_PERMITS", bounds);
+    for folder in ["src/redlock", "src/sync", "src/blocking"] {
+        absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "");
+    }
+}
+
+#[test]
+fn all_requests_go_through_one_entrance() {
+    let entrance = "src/redlock/acquire/entrance.rs";
+    absent("src/redlock", "Request::new( Reported::begin( .acquire_several(", entrance);
+    let ways = ".acquire_entry( .acquire_writer( .acquire_old_writer( .acquire_old_permit(";
+    absent("src", ways, &format!("{entrance} src/redlock/compat.rs"));
+    let parts = "src/redlock/acquire/several.rs src/redlock/shared.rs src/redlock/compat";
+    absent("src", ".acquire_key(", &format!("{entrance} {parts}"));
+}
+
+#[test]
+fn the_public_methods_of_the_client_are_in_one_folder() {
+    let mut found = Vec::new();
+    for (path, text) in files("src", "rs") {
+        // The blocking client is another type with the same name.
+        if !path.starts_with("src/redlock/api") && path != Path::new("src/blocking.rs") {
+            let methods = public_methods_of_redlock(&text).into_iter();
+            found.extend(methods.map(|method| format!("{}: {method}", path.display())));
+        }
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+/// The first line of each public item in the blocks `impl Redlock`.
+fn public_methods_of_redlock(text: &str) -> Vec<&str> {
+    let (mut is_inside, mut methods) = (false, Vec::new());
+    for line in text.lines() {
+        if let Some(name) = line.strip_prefix("impl ").and_then(|it| it.strip_suffix(" {")) {
+            is_inside = !name.contains(" for ") && name.rsplit("::").next() == Some("Redlock");
+        } else if line == "}" {
+            is_inside = false;
+        } else if is_inside && line.starts_with("    pub ") {
+            methods.push(line.trim());
+        }
+    }
+    methods
+}
+
 #[test]
 fn no_modules_import_each_other_in_a_circle() {
     for root in ["", "../proxy"] {

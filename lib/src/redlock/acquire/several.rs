@@ -11,15 +11,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::clock::Moment;
-use crate::config::AcquireOptions;
-use crate::core::names::Resource;
 use crate::core::quorum::adoption::Adoption;
 use crate::entropy;
 use crate::error::Error;
 use crate::redlock::attempt::Acquired;
 use crate::redlock::request::Names;
-use crate::redlock::spec::{Locks, Role, Spec};
-use crate::redlock::{Grant, Guard, Redlock, Tentative};
+use crate::redlock::spec::{Role, Spec};
+use crate::redlock::{Redlock, Tentative};
 
 /// Two requests may take each other's locks at the same time. Then each backs off for a random time, up to this many
 /// times the duration of the attempt.
@@ -43,81 +41,7 @@ const fn part(holds_other: bool, adoption: Adoption) -> Role {
     Role::Part { holds_other, adoption, renews: None }
 }
 
-fn names_of<R>(resources: impl IntoIterator<Item = R>) -> Result<Vec<Resource>, Error>
-where
-    R: TryInto<Resource, Error: Into<Error>>,
-{
-    resources.into_iter().map(|name| name.try_into().map_err(Into::into)).collect()
-}
-
 impl Redlock {
-    /// Acquires several locks, all or none, and renews them like [`Redlock::lock`]. If one of them is lost, the guard
-    /// reports the loss of all.
-    ///
-    /// **Low-level.** A handle does the same with [`also`](crate::sync::Mutex::also).
-    ///
-    /// It takes one round trip if all are free. While it waits for one of them, the request holds none, unless others
-    /// keep taking them in turn: then it keeps those that it has for up to three seconds. The order of the
-    /// names does not matter. [`Grant::tokens`] has a fencing token for each lock.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
-    /// let accounts = ["account:17", "account:42"];
-    /// let guard = redlock.lock_all(accounts, everlock::AcquireOptions::new()).await?;
-    /// for (account, token) in guard.tokens() {
-    ///     println!("{} is written under token {token}", account.as_str());
-    /// }
-    /// guard.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn lock_all<R>(
-        &self,
-        resources: impl IntoIterator<Item = R>,
-        options: AcquireOptions,
-    ) -> Result<Guard, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let spec = Spec::of(options, self.lease_limit())?;
-        self.acquire_guard(Locks::Several(names_of(resources)?), spec).await
-    }
-
-    /// Acquires several locks, all or none, without a guard. The grant extends and releases all of them.
-    ///
-    /// **Low-level.** Nothing renews or releases these locks.
-    ///
-    /// It takes 1 to [`MAX_TOGETHER`](crate::config::MAX_TOGETHER) names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
-    /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the
-    /// background.
-    pub async fn acquire_all<R>(
-        &self,
-        resources: impl IntoIterator<Item = R>,
-        options: AcquireOptions,
-    ) -> Result<Grant, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        self.acquire_all_tentatively(resources, options).await.map(Tentative::take)
-    }
-
-    /// Like [`Redlock::acquire_all`], but the caller decides afterwards whether it takes the locks. This is for the
-    /// proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn acquire_all_tentatively<R>(
-        &self,
-        resources: impl IntoIterator<Item = R>,
-        options: AcquireOptions,
-    ) -> Result<Tentative, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let spec = Spec::of(options, self.lease_limit())?;
-        self.enter(Locks::Several(names_of(resources)?), spec).await
-    }
-
     /// Acquires these locks, which are all different.
     pub(super) async fn acquire_several(
         &self,

@@ -128,17 +128,9 @@ pub(crate) fn requests_ahead(count: &VoteCount) -> u32 {
 }
 
 impl Redlock {
-    /// The number of requests that wait for the lock with [`fifo`](crate::AcquireOptions::fifo). It includes
-    /// waiters that died within the last three seconds.
-    ///
-    /// This is the highest number that any node reports. If no quorum responds, the error is
-    /// [`Error::Unavailable`]. The queue is not changed, and the future may be dropped at any time.
-    pub async fn queue_length<R>(&self, resource: R) -> Result<u32, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let name = resource.try_into().map_err(Into::into)?;
-        let resource = self.inner.namespace.key(&name)?;
+    /// The number of tickets in the queue of a lock.
+    pub(in crate::redlock) async fn count_tickets(&self, name: &Resource) -> Result<u32, Error> {
+        let resource = self.inner.namespace.key(name)?;
         let group = self.group(&resource);
         let replies = group.ask(&Op::CountQueue { lock: resource }).await;
         let lengths = replies.iter().filter_map(|reply| match reply.vote {

@@ -23,15 +23,6 @@ const RECOVERY_INTERVAL: Duration = Duration::from_millis(300);
 const SHORTEST_BACK_OFF: Duration = Duration::from_millis(100);
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(10);
 
-#[cfg(feature = "test-util")]
-impl crate::redlock::Redlock {
-    /// Makes the next round due, as a connection does that finds a guarded or a new server.
-    #[doc(hidden)]
-    pub fn check_nodes_soon(&self) {
-        self.groups.iter().for_each(|group| group.maintenance_due.notify_one());
-    }
-}
-
 impl Inner {
     /// Sets the token clock forward if it is behind the times in these answers.
     ///

@@ -19,9 +19,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 const REST: u32 = 3;
 
 impl Redlock {
-    /// Deletes, in the background, what earlier processes have left of the locks whose keys begin with `prefix`.
-    #[doc(hidden)]
-    pub fn sweep_leftovers(&self, prefix: &str) {
+    /// Begins a sweep of the locks whose keys begin with `prefix`, in each group.
+    pub(in crate::redlock) fn begin_sweep(&self, prefix: &str) {
         // With fewer nodes, a quorum is all of them. Format 2 has no cutoffs.
         for group in self.groups.iter().filter(|it| it.nodes.len() >= 3 && !it.has_format_2()) {
             let (client, prefix, before) =

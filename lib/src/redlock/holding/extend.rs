@@ -11,7 +11,6 @@ use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::holding::extend::{Extend, Outcome};
 use crate::core::holding::step::Step;
-use crate::core::members::short_pause;
 use crate::core::op::NewLease;
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::token::FencingToken;
@@ -55,47 +54,11 @@ impl Extension {
 }
 
 impl Redlock {
-    /// Extends the lease, so that it lasts for at least `lease` from now. A longer lease stays as it is.
-    ///
-    /// It is safe to retry, for example after [`Error::Unavailable`]. A failed extension does not release the
-    /// lock. If the future is dropped, an extension that was sent still takes effect.
-    ///
-    /// A lock that has expired or was released is not acquired again. The error is [`Error::Lost`] if the
-    /// given grant is no longer valid, and [`Error::NotHeld`] or [`Error::HeldByAnother`] if the nodes report
-    /// it. After [`Error::Revoked`], the lock stays valid as before. If a minority of the nodes lacks the lock's key, they get it in the background.
-    ///
-    /// If you have only the lock's name and owner, add [`LockRef::valid_until`]. Otherwise a node that never got
-    /// the lock counts as failed.
-    pub async fn extend(
+    pub(in crate::redlock) async fn extend_to(
         &self,
-        held: impl Into<LockRef>,
-        lease: Duration,
+        held: LockRef,
+        lease: NewLease,
     ) -> Result<Extension, Error> {
-        self.extend_to(held.into(), NewLease::AtLeast(lease)).await
-    }
-
-    /// Adds `by` to the remaining lease, up to the cluster's maximum.
-    ///
-    /// A retry may add the time twice. If the holder dies, its lock stays for that much longer. So prefer
-    /// [`Redlock::extend`], which has the same errors.
-    pub async fn extend_by(
-        &self,
-        held: impl Into<LockRef>,
-        by: Duration,
-    ) -> Result<Extension, Error> {
-        self.extend_to(held.into(), NewLease::LongerBy(by)).await
-    }
-
-    /// How often a lock with this remaining validity must be extended, if a single node has a shorter pause than that, as
-    /// with `?init=30s&pause=5s`. Otherwise `None`.
-    ///
-    /// Begin each extension at most this long after the last one began, also if that has failed. Otherwise the lock can
-    /// get a second holder when the node loses its data. Guards and leases do this by themselves.
-    pub fn renew_within(&self, validity: Duration) -> Option<Duration> {
-        short_pause::renew_within(self.inner.short_wait()?, validity)
-    }
-
-    async fn extend_to(&self, held: LockRef, lease: NewLease) -> Result<Extension, Error> {
         let inner = &self.inner;
         let (field, time, shortest) = match lease {
             NewLease::AtLeast(lease) => ("lease", lease, MIN_LEASE),

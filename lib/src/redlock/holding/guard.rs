@@ -15,8 +15,6 @@ use std::sync::Arc;
 pub use self::convert::UpgradeError;
 pub use self::held::Held;
 use self::hold::Hold;
-use crate::config::AcquireOptions;
-use crate::core::names::Resource;
 use crate::error::Error;
 use crate::redlock::Redlock;
 use crate::redlock::spec::{Locks, Spec};
@@ -72,7 +70,7 @@ impl Guard {
     ///
     /// The error is [`Error::Lost`] if the lock was lost before, else one of [`Redlock::release`]. All clones
     /// of [`Guard::held`] are no longer valid, even after an error. Within
-    /// [`min_hold`](AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
+    /// [`min_hold`](crate::AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
     /// continues in the background.
     pub async fn release(self) -> Result<(), Error> {
         self.hold.release().await
@@ -95,38 +93,6 @@ impl Drop for Guard {
 }
 
 impl Redlock {
-    /// Acquires the lock, with the errors of [`Redlock::acquire`], and renews it in the background until the
-    /// guard is released or dropped, for `max_hold` at most. See [`Guard`] for the end of the program.
-    ///
-    /// **Low-level.** Prefer the [handles](crate::sync), unless you need your own owner id or plan of retries.
-    ///
-    /// With an [owner id](AcquireOptions::owner), this call takes the lock over from a guard of this client that has
-    /// the same id and name. That guard is lost before the request is sent, and neither renews nor releases the lock.
-    /// An upgrade needs the read lock while it waits, so it takes over only when it is granted.
-    /// The error is [`Error::Lost`] if another such call is still in progress when the lock is granted.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
-    /// let guard = redlock.lock("reports:daily", everlock::AcquireOptions::new()).await?;
-    /// tokio::select! {
-    ///     () = async { /* the work, with guard.token() for the storage */ } => {}
-    ///     reason = guard.lost() => eprintln!("stopped: the lock is lost ({reason:?})"),
-    /// }
-    /// guard.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn lock<R>(&self, resource: R, options: AcquireOptions) -> Result<Guard, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let name = resource.try_into().map_err(Into::into)?;
-        let locking = self.acquire_guard(Locks::One(name), Spec::of(options, self.lease_limit())?);
-        locking.await
-    }
-
     /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
     /// owner id.
     pub(crate) async fn acquire_guard(&self, locks: Locks, mut spec: Spec) -> Result<Guard, Error> {

@@ -27,28 +27,6 @@ use crate::redlock::{Grant, Inner, LockRef, Redlock, quorum};
 const PATIENCE_IN_LINE: Duration = Duration::from_secs(1);
 
 impl Redlock {
-    /// Releases the lock of a grant, or the lock with this name and owner id.
-    ///
-    /// After `Ok`, this owner no longer holds the lock. [`Error::NotHeld`] and [`Error::HeldByAnother`] mean
-    /// that there was nothing to release. After [`Error::Unavailable`], the lock may be held until its lease
-    /// ends. With a grant, it is safe to retry.
-    ///
-    /// The release is repeated in the background on nodes that don't respond, also if the future is dropped.
-    /// But a client that has not yet learned the nodes' time does so before it sends one.
-    ///
-    /// The grant and its clones are no longer valid as soon as the release is sent, even if it fails: another
-    /// client may have acquired the lock.
-    pub async fn release(&self, held: impl Into<LockRef>) -> Result<Released, Error> {
-        self.release_with_age(held.into(), None).await.map(|ended| ended.released())
-    }
-
-    /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns the
-    /// step that ends these. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn release_step(&self, held: LockRef) -> Result<(Released, Option<Step>), Error> {
-        self.release_with_age(held, None).await.map(|ended| (ended.released(), ended.rest))
-    }
-
     /// Releases a lock in the background.
     pub(crate) fn release_in_background(&self, grant: &Grant) {
         for held in LockRef::from(grant).take_apart() {
@@ -157,14 +135,14 @@ const fn is_outdated(result: &Result<Ended, Error>) -> bool {
 pub(crate) struct Ended {
     held_for: Option<Duration>,
     /// The step of the values that a minority of nodes has kept.
-    rest: Option<Step>,
+    pub(in crate::redlock) rest: Option<Step>,
     /// Whether it has deleted a whole lock on a minority only, and another node has entries.
     has_met_shares: bool,
     min_hold_lost: bool,
 }
 
 impl Ended {
-    const fn released(&self) -> Released {
+    pub(in crate::redlock) const fn released(&self) -> Released {
         Released { held_for: self.held_for, min_hold_lost: self.min_hold_lost }
     }
 }

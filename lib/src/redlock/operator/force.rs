@@ -54,48 +54,23 @@ struct Reading {
 }
 
 impl Redlock {
-    /// Returns what [`Redlock::force_release`] would end, and changes nothing. Fails with [`Error::NotHeld`] if the
-    /// nodes have nothing of the lock.
-    pub async fn occupants<R>(&self, resource: R) -> Result<Occupants, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let key = self.inner.namespace.key(&resource.try_into().map_err(Into::into)?)?;
+    /// Reads all that the nodes have of a lock.
+    pub(in crate::redlock) async fn occupants_of(
+        &self,
+        name: &Resource,
+    ) -> Result<Occupants, Error> {
+        let key = self.inner.namespace.key(name)?;
         let group = self.group(&key);
         group.read_all(&key).await?.occupants(group)
     }
 
-    /// Frees a name at once, whatever is on it: a lock, a minimum hold, readers, permits, placeholders or
-    /// [leftovers](Leftover). Returns what it has ended. The nodes log it.
-    ///
-    /// **A holder that is alive works on until its next renewal, and overlaps with the next one.** Only storage that
-    /// checks fencing tokens is safe from it. [`Redlock::revoke`] has no overlap.
-    ///
-    /// With the `latest` acquisition of [`Redlock::occupants`], it fails with [`Error::HeldByAnother`] if an owner has
-    /// acquired the lock since. [`Error::NotHeld`] means that the name is free. Nothing was changed in these cases.
-    /// After [`Error::Unavailable`], or if the future is dropped, the lock may be released in whole or in part. It is
-    /// safe to repeat the call with the same `latest`.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), everlock::Error> {
-    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
-    /// # let _guard = redlock.mutex("deploy").lock().await?;
-    /// let seen = redlock.occupants("deploy").await?;
-    /// println!("make sure that {:?} has stopped", seen.holders[0].note);
-    /// redlock.force_release("deploy", Some(seen.latest)).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn force_release<R>(
+    /// Releases all that the nodes have of a lock, unless an owner has acquired it after the `latest` acquisition.
+    pub(in crate::redlock) async fn release_by_force(
         &self,
-        resource: R,
+        name: &Resource,
         latest: Option<Acquisition>,
-    ) -> Result<Occupants, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let key = self.inner.namespace.key(&resource.try_into().map_err(Into::into)?)?;
+    ) -> Result<Occupants, Error> {
+        let key = self.inner.namespace.key(name)?;
         let group = self.group(&key);
         group.learn_time().await?;
         let present = group.number();

@@ -56,43 +56,8 @@ pub struct ListedLock {
 }
 
 impl Redlock {
-    /// Returns a page of the held locks whose names begin with `prefix`. For the next page, pass the same prefix and
-    /// the page's cursor, within ten minutes. It changes nothing, and the future can be dropped at any time.
-    ///
-    /// The pages are no snapshot: a lock that is acquired, released or copied to a node meanwhile may be missing, or
-    /// appear twice. Fails with [`Error::Unavailable`] if no quorum of nodes votes, and with
-    /// [`ConfigError::BadCursor`] if the list must begin again.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), everlock::Error> {
-    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
-    /// let _guard = redlock.mutex("jobs:import").note("web-1").lock().await?;
-    /// let mut page = redlock.list("jobs:", None).await?;
-    /// let mut locks = page.locks;
-    /// while let Some(cursor) = page.cursor {
-    ///     page = redlock.list("jobs:", Some(&cursor)).await?;
-    ///     locks.extend(page.locks);
-    /// }
-    /// assert_eq!(locks[0].holders[0].note.as_deref(), Some("web-1"));
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn list(&self, prefix: &str, cursor: Option<&str>) -> Result<LockPage, Error> {
-        self.page(prefix, cursor, false).await
-    }
-
-    /// Like [`Redlock::list`], with the [leftovers](Leftover) of each lock. Names that have only these are listed, too,
-    /// without holders. It reads all nodes instead of a quorum.
-    pub async fn list_with_leftovers(
-        &self,
-        prefix: &str,
-        cursor: Option<&str>,
-    ) -> Result<LockPage, Error> {
-        self.page(prefix, cursor, true).await
-    }
-
-    async fn page(
+    /// One page of the held locks, with or without their leftovers.
+    pub(in crate::redlock) async fn page(
         &self,
         prefix: &str,
         cursor: Option<&str>,

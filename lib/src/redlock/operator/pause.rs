@@ -18,7 +18,6 @@ use crate::core::names::Resource;
 use crate::core::operator::survey::{Seen, owners};
 use crate::core::vote::{Fault, majority};
 use crate::node::{Node, RecoveryClient, serves};
-use crate::redlock::Redlock;
 
 /// The time for each answer of a node.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,15 +41,6 @@ pub struct Pause {
     groups: Vec<Vec<Arc<dyn Node>>>,
 }
 
-impl Redlock {
-    /// The pause, if there is one. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn current_pause(&self) -> Option<Pause> {
-        let groups: Vec<_> = self.groups.iter().map(|group| &group.nodes[..]).collect();
-        Pause::of_groups(&groups).await
-    }
-}
-
 impl Pause {
     /// The pause of a cluster whose nodes were checked, if there is one.
     pub async fn of(cluster: &Cluster) -> Option<Self> {
@@ -59,7 +49,7 @@ impl Pause {
         Self::of_groups(&groups).await
     }
 
-    async fn of_groups(all: &[&[Arc<dyn Node>]]) -> Option<Self> {
+    pub(in crate::redlock) async fn of_groups(all: &[&[Arc<dyn Node>]]) -> Option<Self> {
         let each = join_all((0..all.len()).map(|group| Self::of_group(all[group]))).await;
         let groups = each.iter().flatten().flat_map(|pause| pause.groups.clone()).collect();
         let longest = each.into_iter().flatten().max_by_key(|pause| pause.left)?;

@@ -25,10 +25,12 @@ pub enum Presence {
 }
 
 impl Redlock {
-    /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This is
-    /// for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
+    /// What the nodes have of all keys of a lock.
+    pub(in crate::redlock) async fn presence_of(
+        &self,
+        held: &LockRef,
+        is_thorough: bool,
+    ) -> Presence {
         let parts: Vec<_> = held.parts().iter().map(|part| &part.held).collect();
         let parts = if parts.is_empty() { vec![held] } else { parts };
         let open = parts.into_iter().filter(|part| part.follows != Some(RELEASED));

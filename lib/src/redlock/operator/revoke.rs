@@ -62,45 +62,8 @@ struct Reading<'a> {
 }
 
 impl Redlock {
-    /// Revokes a lock whose holder is stuck: its extensions and repeated acquires fail with [`Error::Revoked`]. The lock
-    /// stays held until the holder releases it or its lease ends, so no other owner gets it while the holder may rely
-    /// on it. A guard [reports the loss](crate::Held::is_revoked) at its next renewal.
-    ///
-    /// It also ends a [minimum hold](crate::AcquireOptions::min_hold). If the job has finished, the lock is free at once.
-    ///
-    /// With an `acquisition` from [`Redlock::list`], only that one is revoked, and never a later holder. Without one, all
-    /// present holders are.
-    ///
-    /// [`Error::NotHeld`] means that the lock is free, and [`Error::HeldByAnother`] that this acquisition has ended or
-    /// was converted. No present holder was revoked then. After [`Error::Unavailable`], or if the future is dropped, the
-    /// revocation may be in effect. It is safe to repeat it with the same `acquisition`.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), everlock::Error> {
-    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
-    /// # let _guard = redlock.mutex("import").lock().await?;
-    /// let stuck = redlock.list("import", None).await?.locks.remove(0);
-    /// let revoked = redlock.revoke(&stuck.name, stuck.holders[0].acquisition).await?;
-    /// println!("free in {:?} at the latest", revoked.holders[0].remaining);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn revoke<R>(
-        &self,
-        resource: R,
-        acquisition: Option<Acquisition>,
-    ) -> Result<Revocation, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        self.revoke_linked(&resource.try_into().map_err(Into::into)?, None, acquisition).await
-    }
-
-    /// Like [`Redlock::revoke`], and revokes the same owners under a second name, too. This is for the proxy, and not
-    /// part of the stable interface.
-    #[doc(hidden)]
-    pub async fn revoke_linked(
+    /// Revokes the holders of a lock, and the same owners under a `second` name.
+    pub(in crate::redlock) async fn revoke_names(
         &self,
         name: &Resource,
         second: Option<&Resource>,

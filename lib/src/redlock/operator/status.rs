@@ -66,44 +66,7 @@ pub struct Holder {
 }
 
 impl Redlock {
-    /// The nodes that any client rebuilds at present, each with the number of locks that were copied so far. Nodes that
-    /// don't respond are left out.
-    pub async fn rebuilds(&self) -> Vec<(NodeId, u64)> {
-        let nodes = self
-            .groups
-            .iter()
-            .flat_map(|group| (0..group.nodes.len()).map(move |node| group.rebuild_of(node)));
-        join_all(nodes.collect::<Vec<_>>()).await.into_iter().flatten().collect()
-    }
-
-    /// Returns the state of a lock. It changes nothing, and the future can be dropped at any time.
-    ///
-    /// The lock may change before the response arrives, so use this for people and dashboards, and not to
-    /// decide whether a lock can be acquired. In the [pause](LockStatus::paused_for), a held lock may look free.
-    /// Fails with [`Error::Unavailable`] if too few nodes respond to know the state.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
-    /// use everlock::{AcquireOptions, OwnerId};
-    ///
-    /// let owner = OwnerId::fresh().with_note("web-1, nightly import")?;
-    /// let _guard = redlock.lock("import", AcquireOptions::new().owner(owner)).await?;
-    /// let holder = redlock.status("import").await?.holder.expect("it is held");
-    /// assert_eq!(holder.note.as_deref(), Some("web-1, nightly import"));
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn status<R>(&self, resource: R) -> Result<LockStatus, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let name = resource.try_into().map_err(Into::into)?;
-        self.inner.repeat(|| Box::pin(self.status_of(name.clone()))).await
-    }
-
-    async fn status_of(&self, name: Resource) -> Result<LockStatus, Error> {
+    pub(in crate::redlock) async fn status_of(&self, name: Resource) -> Result<LockStatus, Error> {
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
         let inspect = Op::Inspect { lock: resource.clone() };
@@ -111,7 +74,7 @@ impl Redlock {
             ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
         let (replies, queue_length, old_permits, (answers, _), paused_for) = tokio::join!(
             group.ask(&inspect),
-            self.queue_length(&name),
+            self.count_tickets(&name),
             self.old_permits_held(&resource),
             group.survey(&nodes, &keys, group.settings.node_timeout),
             group.paused_for()
@@ -186,7 +149,7 @@ impl Inner {
         quorum::report(&self.nodes, votes.iter().map(Some)).votes_in()
     }
 
-    async fn rebuild_of(&self, node: usize) -> Option<(NodeId, u64)> {
+    pub(in crate::redlock) async fn rebuild_of(&self, node: usize) -> Option<(NodeId, u64)> {
         let marked = self.reader(node, self.settings.node_timeout).mark(Change::READ).await.ok()?;
         let claim = marked.recovery()?.claim(marked.time).filter(|it| it.until > marked.time)?;
         Some((self.nodes[node].id().clone(), claim.copied))

@@ -44,6 +44,12 @@ pub(super) fn circles(files: &[(PathBuf, String)]) -> Vec<String> {
 
 /// The two siblings that contain these modules. `None` if one module contains the other.
 fn siblings(one: &Path, other: &Path) -> Option<(Path, Path)> {
+    // `redlock::api` is a layer of its own, above the handles and the leases. So it counts as a module of the root.
+    let layer = |path: &Path| match &path[..] {
+        [redlock, api, ..] if redlock == "redlock" && api == "api" => path[1..].to_vec(),
+        _ => path.clone(),
+    };
+    let (one, other) = (&layer(one), &layer(other));
     let depth = one.iter().zip(other).position(|(one, other)| one != other)?;
     // The files of `compat` have nothing in common: each belongs to another layer.
     let sibling = |path: &Path| {
@@ -149,4 +155,20 @@ fn circles_are_found_through_children_and_re_exports() {
     assert_eq!(count(["", "fn f() { crate::b::g() }", "use crate::{A, b};"]), 2);
     assert_eq!(count(["use child::C;", "use super::A;", "use crate::a::child::C;"]), 0);
     assert_eq!(count(["pub use crate::b::B; // crate::b::B", "", "use crate::A;"]), 0);
+}
+
+#[test]
+fn only_the_public_methods_of_the_client_may_import_the_handles() {
+    let count = |[redlock, api]: [&str; 2]| {
+        let files = [
+            ("lib", ""),
+            ("redlock", redlock),
+            ("redlock/api", api),
+            ("sync", "use crate::redlock::R;"),
+        ];
+        circles(&files.map(|(name, text)| (format!("src/{name}.rs").into(), text.to_owned()))).len()
+    };
+    assert_eq!(count(["", "use crate::sync::M; use super::R;"]), 0);
+    assert_eq!(count(["use crate::sync::M;", ""]), 2);
+    assert_eq!(count(["use self::api::A;", "use super::R;"]), 2);
 }

@@ -1,0 +1,32 @@
+//! All public methods of [`Redlock`](super::Redlock). They check their arguments, and call the code of their subject.
+//!
+//! This is the top layer of the crate: it uses the handles and the leases, and no module imports it.
+
+// The documentation shows the groups of methods in the order of these modules.
+mod handles;
+
+mod low_level;
+
+mod operator;
+
+mod health;
+
+mod deprecated;
+mod hidden;
+
+use crate::core::names::Resource;
+use crate::error::Error;
+
+fn name_of<R>(resource: R) -> Result<Resource, Error>
+where
+    R: TryInto<Resource, Error: Into<Error>>,
+{
+    resource.try_into().map_err(Into::into)
+}
+
+fn names_of<R>(resources: impl IntoIterator<Item = R>) -> Result<Vec<Resource>, Error>
+where
+    R: TryInto<Resource, Error: Into<Error>>,
+{
+    resources.into_iter().map(name_of).collect()
+}
