@@ -57,7 +57,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        Mutex { handle: Handle::new(&self.0, name) }
+        Mutex { handle: Handle::new(&self.0.client, name) }
     }
 
     /// Like [`crate::Redlock::rw_lock`].
@@ -65,7 +65,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        RwLock { handle: Handle::new(&self.0, name) }
+        RwLock { handle: Handle::new(&self.0.client, name) }
     }
 
     /// Like [`crate::Redlock::semaphore`].
@@ -73,7 +73,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        Semaphore { handle: Handle::new(&self.0, name), permits }
+        Semaphore { handle: Handle::new(&self.0.client, name), permits }
     }
 
     /// Like [`crate::Redlock::status`].

@@ -5,6 +5,7 @@ mod api;
 mod attempt;
 mod background;
 mod builder;
+mod client;
 mod compat;
 mod format;
 mod gate;
@@ -43,6 +44,8 @@ pub use self::operator::survey::{Leftover, ListedHolder};
 pub use builder::RedlockBuilder;
 pub use grant::Grant;
 
+pub(crate) use self::client::Client;
+
 use self::background::alarms::Alarms;
 use self::background::cleanup::Cleanup;
 use self::background::copies::Copies;
@@ -53,19 +56,17 @@ use self::holding::guard::owners::Owners;
 use self::quorum::first_quorum::FirstQuorum;
 use self::shared::freed_permits::FreedPermits;
 use self::shared::pace::Pace;
-use crate::clock::{Clock, Moment, WallTime};
+use crate::clock::{Moment, WallTime};
 use crate::cluster::{Maintenance, within};
 use crate::config::Namespace;
-use crate::core::members::groups::group_of;
 use crate::core::members::marker::{Cause, MarkerCommand};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
-use crate::core::names::{InvalidName, NodeId, Resource};
+use crate::core::names::NodeId;
 use crate::core::op::Op;
 use crate::core::quorum::replies::Replies;
 use crate::core::token::TokenClock;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::core::waiting::outage_retry::Rests;
-use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::node::{Node, Purpose};
 use quorum::Driver;
@@ -79,11 +80,9 @@ use waiting::Waiting;
 /// Clones are cheap and share all state. The future of any operation may be dropped at any await point. A
 /// dropped acquire is undone in the background. A release or an extension that was sent still takes effect.
 #[derive(Clone, derive_more::Debug)]
-#[debug("Redlock({:?})", inner.nodes)]
+#[debug("Redlock({:?})", client.inner.nodes)]
 pub struct Redlock {
-    /// The first group. It serves for what all groups share: the settings, the clock and the names.
-    inner: Arc<Inner>,
-    groups: Arc<[Arc<Inner>]>,
+    pub(crate) client: Client,
 }
 
 /// One group of nodes, and the client's state for the locks that it has.
@@ -147,31 +146,6 @@ impl Readiness {
 
     fn votes(&self) -> usize {
         self.nodes.iter().filter(|(_, vote)| *vote == Vote::Pong).count()
-    }
-}
-
-impl Redlock {
-    /// The group of nodes that has the lock with this key.
-    fn group(&self, key: &Resource) -> &Arc<Inner> {
-        &self.groups[group_of(key, self.groups.len())]
-    }
-
-    pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
-        &self.inner.clock
-    }
-
-    pub(crate) fn entropy(&self) -> &Arc<dyn Entropy> {
-        &self.inner.entropy
-    }
-
-    /// The longest lease that this client accepts, also while it does not know the cluster's.
-    pub(crate) fn lease_limit(&self) -> Duration {
-        self.inner.max_lease()
-    }
-
-    /// Checks the name of a lock.
-    pub(crate) fn check_name(&self, name: &Resource) -> Result<(), InvalidName> {
-        self.inner.namespace.key(name).map(drop)
     }
 }
 

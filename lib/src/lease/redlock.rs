@@ -46,7 +46,7 @@ impl RedlockLease {
         let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         options.0.ttl.get_or_insert(DEFAULT_TTL.min(longest));
         let backend = RedlockBackend::new(redlock, &options)?;
-        Ok(Self::with_client(backend, options, Some(redlock.background())))
+        Ok(Self::with_client(backend, options, Some(redlock.client.background())))
     }
 }
 
@@ -65,14 +65,14 @@ impl RedlockBackend {
         bounded("owner", options.owner(), MAX_LEASE_OWNER_BYTES)?;
         let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
-        redlock.check_name(&Resource::new(options.name())?)?;
+        redlock.client.check_name(&Resource::new(options.name())?)?;
         Ok(Self { redlock: redlock.clone(), options: options.clone(), is_lost: false.into() })
     }
 
     async fn try_acquire(&self) -> Result<AcquireResult<Grant>, Error> {
         let resource = Resource::new(self.options.name())?;
-        let random = &**self.redlock.entropy();
-        let id = entropy::owner_id(random, self.redlock.clock().wall());
+        let random = &**self.redlock.client.entropy();
+        let id = entropy::owner_id(random, self.redlock.client.clock().wall());
         let id = id.with_note(self.options.owner())?;
         let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
         for round in 1..=MAX_ROUNDS {
@@ -115,7 +115,7 @@ impl Backend for RedlockBackend {
     type Hold = Grant;
 
     fn clock(&self) -> Arc<dyn Clock> {
-        Arc::clone(self.redlock.clock())
+        Arc::clone(self.redlock.client.clock())
     }
 
     async fn acquire(&self) -> AcquireResult<Grant> {
@@ -149,12 +149,12 @@ impl Backend for RedlockBackend {
     }
 
     fn abandon(&self, grant: &Grant) {
-        self.redlock.release_in_background(grant);
+        self.redlock.client.release_in_background(grant);
     }
 
     fn report_loss(&self, reason: LossReason, held: Duration) {
         self.is_lost.store(true, Ordering::Relaxed);
-        self.redlock.report_loss(self.options.name(), reason, held);
+        self.redlock.client.report_loss(self.options.name(), reason, held);
     }
 }
 

@@ -1,4 +1,4 @@
-//! All public methods of [`Redlock`](super::Redlock). They check their arguments, and call the code of their subject.
+//! All methods of [`Redlock`](super::Redlock). They check their arguments, and call the [`Client`](super::Client).
 //!
 //! This is the top layer of the crate: it uses the handles and the leases, and no module imports it.
 

@@ -8,7 +8,7 @@ use self::permits::Permits;
 use super::attempt::Acquired;
 use super::request::Names;
 use super::spec::Spec;
-use super::{Grant, Inner, LockRef, Redlock, Tentative};
+use super::{Client, Grant, Inner, LockRef, Tentative};
 use crate::config::MIN_LEASE;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{ANY_TIME, NewLease, Op};
@@ -16,9 +16,9 @@ use crate::core::shared::MOST_OLD_PERMITS;
 use crate::core::vote::Vote;
 use crate::error::Error;
 
-impl Redlock {
+impl Client {
     pub(super) fn old_permits(&self, (name, key): &Names, count: u32) -> Permits<'_> {
-        Permits { redlock: self, name: name.clone(), key: key.clone(), count }
+        Permits { client: self, name: name.clone(), key: key.clone(), count }
     }
 
     /// Acquires a lock that may be shared, while no node has shown format 3. It becomes an entry if one does meanwhile.

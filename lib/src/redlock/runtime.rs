@@ -7,7 +7,7 @@ use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Inner, Redlock, quorum};
+use super::{Client, Inner, quorum};
 use crate::background::Background;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::core::waiting::outage_retry::Obstacle;
@@ -17,7 +17,7 @@ use crate::error::Error;
 const MAX_REPETITIONS: u32 = 40;
 const INTERVAL: Duration = Duration::from_millis(25);
 
-impl Redlock {
+impl Client {
     /// The tasks of all groups.
     pub(crate) fn background(&self) -> &Arc<Background> {
         &self.inner.background

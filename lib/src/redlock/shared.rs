@@ -12,13 +12,13 @@ use std::time::Duration;
 use super::background::cleanup::RETRY_FOR;
 use super::request::Names;
 use super::spec::Spec;
-use super::{Grant, Inner, LockRef, Redlock, Tentative};
+use super::{Client, Grant, Inner, LockRef, Tentative};
 use crate::core::op::{ANY_TIME, NewLease};
 use crate::core::shared::Access;
 use crate::core::want::Want;
 use crate::error::Error;
 
-impl Redlock {
+impl Client {
     /// Acquires the entry of a reader, of permits or of a conversion. A node must have shown format 3.
     pub(super) async fn acquire_entry(&self, names: Names, spec: Spec) -> Result<Tentative, Error> {
         let group = self.group(&names.1);

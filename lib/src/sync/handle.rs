@@ -9,12 +9,12 @@ use crate::core::names::{Resource, bounded};
 use crate::core::want::Want;
 use crate::error::Error;
 use crate::redlock::spec::{Locks, Minimum, Spec, Wait, checked_lease, checked_want};
-use crate::redlock::{Guard, Held, Redlock};
+use crate::redlock::{Client, Guard, Held};
 
 #[derive(Clone, derive_more::Debug)]
 #[debug("{name:?}")]
 pub(crate) struct Handle {
-    redlock: Redlock,
+    client: Client,
     /// Each request reports an invalid name, as it does for invalid settings.
     name: Result<Resource, Error>,
     /// The names of the locks that are acquired together with it.
@@ -34,12 +34,12 @@ pub(crate) struct Settings {
 }
 
 impl Handle {
-    pub(crate) fn new<R>(redlock: &Redlock, name: R) -> Self
+    pub(crate) fn new<R>(client: &Client, name: R) -> Self
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
         Self {
-            redlock: redlock.clone(),
+            client: client.clone(),
             name: name.try_into().map_err(Into::into),
             also: Vec::new(),
             settings: Settings {
@@ -77,13 +77,13 @@ impl Handle {
         work: impl AsyncFnOnce(Held) -> T,
     ) -> Result<T, Error> {
         let running =
-            self.redlock.run_section(self.locks()?, self.spec(want, self.settings.max_wait)?, work);
+            self.client.run_section(self.locks()?, self.spec(want, self.settings.max_wait)?, work);
         let outcome = running.await?;
         unless_lost(outcome.value, &ending(outcome.valid_to_the_end, outcome.release))
     }
 
     async fn lock_within(&self, want: Want, max_wait: Duration) -> Result<Guard, Error> {
-        let locking = self.redlock.acquire_guard(self.locks()?, self.spec(want, max_wait)?);
+        let locking = self.client.acquire_guard(self.locks()?, self.spec(want, max_wait)?);
         locking.await
     }
 
@@ -103,7 +103,7 @@ impl Handle {
             bounded("note", note, MAX_NOTE_BYTES)?;
         }
         let minimum = Minimum::checked(settings.min_hold)?;
-        let lease = checked_lease(settings.lease, self.redlock.lease_limit())?;
+        let lease = checked_lease(settings.lease, self.client.lease_limit())?;
         Ok(Spec {
             note: settings.note.clone(),
             minimum,

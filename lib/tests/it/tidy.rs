@@ -105,7 +105,7 @@ fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
     let bounds = "src/config.rs src/config/kinds.rs src/redlock/spec.rs src/redlock/api/health.rs";
     absent("src", "MAX_PERMITS", bounds);
     for folder in ["src/redlock", "src/sync", "src/blocking"] {
-        absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "");
+        absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/redlock/shared/pace.rs");
     }
 }
 
@@ -120,31 +120,22 @@ fn all_requests_go_through_one_entrance() {
 }
 
 #[test]
-fn the_public_methods_of_the_client_are_in_one_folder() {
-    let mut found = Vec::new();
-    for (path, text) in files("src", "rs") {
-        // The blocking client is another type with the same name.
-        if !path.starts_with("src/redlock/api") && path != Path::new("src/blocking.rs") {
-            let methods = public_methods_of_redlock(&text).into_iter();
-            found.extend(methods.map(|method| format!("{}: {method}", path.display())));
-        }
-    }
-    assert!(found.is_empty(), "{}", found.join("\n"));
+fn all_methods_of_redlock_are_in_one_folder() {
+    let is_block = |line: &str| {
+        let name = line.trim_start().strip_prefix("impl ").and_then(|it| it.split(' ').next());
+        name.is_some_and(|name| name.rsplit("::").next() == Some("Redlock"))
+    };
+    let mut found = files("src", "rs");
+    found.retain(|(path, text)| text.lines().any(is_block) && !path.starts_with("src/redlock/api"));
+    // The blocking client is another type with the same name.
+    assert_eq!(found.iter().map(|it| &it.0).collect::<Vec<_>>(), [Path::new("src/blocking.rs")]);
 }
 
-/// The first line of each public item in the blocks `impl Redlock`.
-fn public_methods_of_redlock(text: &str) -> Vec<&str> {
-    let (mut is_inside, mut methods) = (false, Vec::new());
-    for line in text.lines() {
-        if let Some(name) = line.strip_prefix("impl ").and_then(|it| it.strip_suffix(" {")) {
-            is_inside = !name.contains(" for ") && name.rsplit("::").next() == Some("Redlock");
-        } else if line == "}" {
-            is_inside = false;
-        } else if is_inside && line.starts_with("    pub ") {
-            methods.push(line.trim());
-        }
-    }
-    methods
+/// They keep a `Client` instead. Only the builder makes a `Redlock`.
+#[test]
+fn the_layers_below_the_public_methods_do_not_call_them() {
+    absent("src/redlock", "Redlock", "src/redlock/api src/redlock/builder");
+    absent("src/sync", "Redlock", "");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The one way from a public method to the nodes: it finds the keys, tells the observer, and chooses how to acquire them.
 //!
 //! Invariants:
-//! - Each call of an acquire passes [`Redlock::enter`] once. So the observer hears of it once, however many keys it needs.
+//! - Each call of an acquire passes [`Client::enter`] once. So the observer hears of it once, however many keys it needs.
 //! - An entry is requested only after a node has shown format 3.
 
 use super::reported::Reported;
@@ -13,9 +13,9 @@ use crate::redlock::attempt::Acquired;
 use crate::redlock::format::Format::{Three, Two, Unknown, Upgrading};
 use crate::redlock::request::{Names, Request};
 use crate::redlock::spec::{Locks, Spec};
-use crate::redlock::{Redlock, Tentative};
+use crate::redlock::{Client, Tentative};
 
-impl Redlock {
+impl Client {
     /// Acquires what `spec` describes. If the future or its result is dropped, that is undone.
     pub(in crate::redlock) async fn enter(
         &self,

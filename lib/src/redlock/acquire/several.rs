@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::redlock::attempt::Acquired;
 use crate::redlock::request::Names;
 use crate::redlock::spec::{Role, Spec};
-use crate::redlock::{Redlock, Tentative};
+use crate::redlock::{Client, Tentative};
 
 /// Two requests may take each other's locks at the same time. Then each backs off for a random time, up to this many
 /// times the duration of the attempt.
@@ -41,7 +41,7 @@ const fn part(holds_other: bool, adoption: Adoption) -> Role {
     Role::Part { holds_other, adoption, renews: None }
 }
 
-impl Redlock {
+impl Client {
     /// Acquires these locks, which are all different.
     pub(super) async fn acquire_several(
         &self,

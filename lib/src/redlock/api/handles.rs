@@ -17,7 +17,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        Mutex { handle: Handle::new(self, name) }
+        Mutex { handle: Handle::new(&self.client, name) }
     }
 
     /// A handle of the lock with this name, for many readers or one writer. Its methods report an invalid name.
@@ -25,7 +25,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        RwLock { handle: Handle::new(self, name) }
+        RwLock { handle: Handle::new(&self.client, name) }
     }
 
     /// A handle of the semaphore with this name and 1 to [`MAX_PERMITS`](crate::config::MAX_PERMITS) permits. Its
@@ -36,7 +36,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        Semaphore { handle: Handle::new(self, name), permits }
+        Semaphore { handle: Handle::new(&self.client, name), permits }
     }
 
     /// A lease that is stored by these nodes, as a lock with the same name.

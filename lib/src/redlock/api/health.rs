@@ -26,16 +26,22 @@ impl Redlock {
                 nodes - 1
             )
         });
-        let unfit = self.groups.iter().flat_map(|group| Admissions::last(&group.nodes).unusable());
+        let unfit =
+            self.client.groups.iter().flat_map(|group| Admissions::last(&group.nodes).unusable());
         let unfit = unfit.map(|(node, problem)| format!("node {node} is not used: {problem}"));
-        let (own, of_nodes) = (&self.inner.settings, self.inner.maintenance.settings());
-        let wait =
-            of_nodes.as_ref().map(|it| it.recovery_wait).or(self.inner.maintenance.max_lease());
-        let sentinels = wait.and_then(|wait| self.inner.nodes[0].data()?.sentinel_warning(wait));
+        let (own, of_nodes) =
+            (&self.client.inner.settings, self.client.inner.maintenance.settings());
+        let wait = of_nodes.as_ref().map(|it| it.recovery_wait).or(self
+            .client
+            .inner
+            .maintenance
+            .max_lease());
+        let sentinels =
+            wait.and_then(|wait| self.client.inner.nodes[0].data()?.sentinel_warning(wait));
         let no_wait = of_nodes.and_then(|settings| unprotected(&settings, own.init));
         let prefix = own.prefix_mistake.map(PrefixMistake::warning);
         let ignored = own.ignored.map(str::to_owned);
-        let others = [no_wait, sentinels, prefix, ignored, self.inner.namespace.warning()];
+        let others = [no_wait, sentinels, prefix, ignored, self.client.inner.namespace.warning()];
         even.into_iter().chain(unfit).chain(others.into_iter().flatten()).collect()
     }
 
@@ -50,14 +56,15 @@ impl Redlock {
     /// The [readiness](Self::readiness) of each group of nodes. A Redis Cluster has several, and each has a part of
     /// the locks. All other deployments have one.
     pub async fn group_readiness(&self) -> Vec<Readiness> {
-        join_all(self.groups.iter().map(|group| group.readiness())).await
+        join_all(self.client.groups.iter().map(|group| group.readiness())).await
     }
 
     /// The server, the clock and the marker of each node, for operators. `time` is the timeout of each
     /// response. This asks more of the nodes than [`Redlock::readiness`].
     pub async fn node_status(&self, time: Duration) -> Vec<NodeStatus> {
-        let all = self.groups.iter().map(async |group| {
-            let (clock, entropy) = (Arc::clone(self.clock()), Arc::clone(self.entropy()));
+        let all = self.client.groups.iter().map(async |group| {
+            let (clock, entropy) =
+                (Arc::clone(self.client.clock()), Arc::clone(self.client.entropy()));
             Cluster::of(group.nodes.clone(), clock, entropy).status_within(time).await
         });
         join_all(all).await.concat()
@@ -67,6 +74,7 @@ impl Redlock {
     /// don't respond are left out.
     pub async fn rebuilds(&self) -> Vec<(NodeId, u64)> {
         let nodes = self
+            .client
             .groups
             .iter()
             .flat_map(|group| (0..group.nodes.len()).map(move |node| group.rebuild_of(node)));
@@ -75,19 +83,19 @@ impl Redlock {
 
     /// The number of configured nodes; in a Redis Cluster, the number of nodes in each group.
     pub fn node_count(&self) -> usize {
-        self.inner.nodes.len()
+        self.client.inner.nodes.len()
     }
 
     /// The longest lease that a request may have: the maximum of the cluster, or the lower one of this
     /// client. `None` until a quorum of nodes has reported the cluster's.
     pub fn max_lease(&self) -> Option<Duration> {
-        self.inner.maintenance.max_lease()?;
-        Some(self.inner.max_lease())
+        self.client.inner.maintenance.max_lease()?;
+        Some(self.client.inner.max_lease())
     }
 
     /// The highest number of permits or readers: [`MAX_PERMITS`], or 100 while the nodes are not known to have format 3.
     pub fn max_permits(&self) -> u32 {
-        if self.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
+        if self.client.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
     }
 }
 
@@ -98,7 +106,7 @@ impl Redlock {
     ///
     /// It does not wait for nodes that are down. Returns whether no clean-up is pending on any node.
     pub async fn drained(&self, within: Duration) -> bool {
-        let all = join_all(self.groups.iter().map(|group| group.drained()));
+        let all = join_all(self.client.groups.iter().map(|group| group.drained()));
         let _ = tokio::time::timeout(within, all).await;
         self.pending_cleanups() == 0
     }
@@ -107,14 +115,15 @@ impl Redlock {
     ///
     /// Each is sent again until its node responds. It is given up after the lock must have expired.
     pub fn pending_cleanups(&self) -> usize {
-        self.groups.iter().map(|group| group.cleanup.pending()).sum()
+        self.client.groups.iter().map(|group| group.cleanup.pending()).sum()
     }
 
     /// Finishes the rebuild of nodes that have lost data, for `within` at most. It returns at once if this client
     /// knows no such node. Programs that run only briefly should call it before they exit: if no client finishes a
     /// rebuild, the restart of a second node stops all locks.
     pub async fn finish_rebuilds(&self, within: Duration) {
-        let all = join_all(self.groups.iter().map(|group| group.maintenance.finish_rebuilds()));
+        let all =
+            join_all(self.client.groups.iter().map(|group| group.maintenance.finish_rebuilds()));
         let _ = tokio::time::timeout(within, all).await;
     }
 }

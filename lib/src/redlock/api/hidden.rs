@@ -20,7 +20,7 @@ impl Redlock {
         name: Resource,
         options: AcquireOptions,
     ) -> Result<Tentative, Error> {
-        self.enter(Locks::One(name), Spec::of(options, self.lease_limit())?).await
+        self.client.enter(Locks::One(name), Spec::of(options, self.client.lease_limit())?).await
     }
 
     /// Like [`Redlock::acquire_all`], but the caller decides afterwards whether it takes the locks. This is for the
@@ -34,15 +34,15 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let spec = Spec::of(options, self.lease_limit())?;
-        self.enter(Locks::Several(names_of(resources)?), spec).await
+        let spec = Spec::of(options, self.client.lease_limit())?;
+        self.client.enter(Locks::Several(names_of(resources)?), spec).await
     }
 
     /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns the
     /// step that ends these. This is for the proxy, and not part of the stable interface.
     #[doc(hidden)]
     pub async fn release_step(&self, held: LockRef) -> Result<(Released, Option<Step>), Error> {
-        self.release_with_age(held, None).await.map(|ended| (ended.released(), ended.rest))
+        self.client.release_with_age(held, None).await.map(|ended| (ended.released(), ended.rest))
     }
 
     /// Like [`Redlock::revoke`], and revokes the same owners under a second name, too. This is for the proxy, and not
@@ -54,70 +54,70 @@ impl Redlock {
         second: Option<&Resource>,
         acquisition: Option<Acquisition>,
     ) -> Result<Revocation, Error> {
-        self.revoke_names(name, second, acquisition).await
+        self.client.revoke_names(name, second, acquisition).await
     }
 
     /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This is
     /// for the proxy, and not part of the stable interface.
     #[doc(hidden)]
     pub async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
-        self.presence_of(held, is_thorough).await
+        self.client.presence_of(held, is_thorough).await
     }
 
     /// The pause, if there is one. This is for the proxy, and not part of the stable interface.
     #[doc(hidden)]
     pub async fn current_pause(&self) -> Option<Pause> {
-        let groups: Vec<_> = self.groups.iter().map(|group| &group.nodes[..]).collect();
+        let groups: Vec<_> = self.client.groups.iter().map(|group| &group.nodes[..]).collect();
         Pause::of_groups(&groups).await
     }
 
     /// Deletes, in the background, what earlier processes have left of the locks whose keys begin with `prefix`.
     #[doc(hidden)]
     pub fn sweep_leftovers(&self, prefix: &str) {
-        self.begin_sweep(prefix);
+        self.client.begin_sweep(prefix);
     }
 
     /// Whether holders can reclaim their locks while the node waits. This is not part of the stable interface.
     #[doc(hidden)]
     pub fn has_reclaims(&self) -> bool {
-        self.inner.maintenance.has_format_4()
+        self.client.inner.maintenance.has_format_4()
     }
 
     /// Whether the nodes keep minimum holds. This is not part of the stable interface.
     #[doc(hidden)]
     pub fn keeps_minimums(&self) -> bool {
-        !self.groups.iter().any(|group| group.has_format_2())
+        self.client.keeps_minimums()
     }
 
     /// The number of attempts that wait for their turn on the nodes. This is for the proxy, and not part of the stable
     /// interface.
     #[doc(hidden)]
     pub fn queued_attempts(&self) -> usize {
-        self.groups.iter().map(|group| group.attempts.waiting()).sum()
+        self.client.groups.iter().map(|group| group.attempts.waiting()).sum()
     }
 
     /// The nodes that the proxy keeps its own data on. This is not part of the stable interface.
     #[doc(hidden)]
     pub fn data_nodes(&self) -> Vec<DataNode> {
-        self.inner.nodes.iter().filter_map(|node| node.data()).collect()
+        self.client.inner.nodes.iter().filter_map(|node| node.data()).collect()
     }
 
     /// The present moment on this client's clock, for the proxy.
     #[doc(hidden)]
     pub fn now(&self) -> Moment {
-        self.clock().now()
+        self.client.now()
     }
 
     /// The time of day on this client's clock, for the proxy.
     #[doc(hidden)]
     pub fn wall_time(&self) -> WallTime {
-        self.clock().wall()
+        self.client.clock().wall()
     }
 
     /// Makes the next round due, as a connection does that finds a guarded or a new server.
     #[cfg(feature = "test-util")]
     #[doc(hidden)]
     pub fn check_nodes_soon(&self) {
-        self.groups.iter().for_each(|group| group.maintenance_due.notify_one());
+        self.client.groups.iter().for_each(|group| group.maintenance_due.notify_one());
     }
 }

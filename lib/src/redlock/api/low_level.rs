@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::{name_of, names_of};
 use crate::config::AcquireOptions;
-use crate::core::members::short_pause;
 use crate::core::names::Resource;
 use crate::core::op::NewLease;
 use crate::error::Error;
@@ -46,7 +45,9 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = name_of(resource)?;
-        let locking = self.acquire_guard(Locks::One(name), Spec::of(options, self.lease_limit())?);
+        let locking = self
+            .client
+            .acquire_guard(Locks::One(name), Spec::of(options, self.client.lease_limit())?);
         locking.await
     }
 
@@ -80,8 +81,8 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let spec = Spec::of(options, self.lease_limit())?;
-        self.acquire_guard(Locks::Several(names_of(resources)?), spec).await
+        let spec = Spec::of(options, self.client.lease_limit())?;
+        self.client.acquire_guard(Locks::Several(names_of(resources)?), spec).await
     }
 
     /// Acquires the lock, runs `work`, and releases the lock.
@@ -144,8 +145,11 @@ impl Redlock {
         F: AsyncFnOnce(Held) -> T,
     {
         let resource = name_of(resource)?;
-        let running =
-            self.run_section(Locks::One(resource), Spec::of(options, self.lease_limit())?, work);
+        let running = self.client.run_section(
+            Locks::One(resource),
+            Spec::of(options, self.client.lease_limit())?,
+            work,
+        );
         running.await
     }
 }
@@ -172,7 +176,8 @@ impl Redlock {
     {
         let name = name_of(resource)?;
         // In one statement, the future of each waiter would keep room for another copy of the request.
-        let acquiring = self.enter(Locks::One(name), Spec::of(options, self.lease_limit())?);
+        let acquiring =
+            self.client.enter(Locks::One(name), Spec::of(options, self.client.lease_limit())?);
         acquiring.await.map(Tentative::take)
     }
 
@@ -220,7 +225,7 @@ impl Redlock {
         held: impl Into<LockRef>,
         lease: Duration,
     ) -> Result<Extension, Error> {
-        self.extend_to(held.into(), NewLease::AtLeast(lease)).await
+        self.client.extend_to(held.into(), NewLease::AtLeast(lease)).await
     }
 
     /// Adds `by` to the remaining lease, up to the cluster's maximum.
@@ -232,7 +237,7 @@ impl Redlock {
         held: impl Into<LockRef>,
         by: Duration,
     ) -> Result<Extension, Error> {
-        self.extend_to(held.into(), NewLease::LongerBy(by)).await
+        self.client.extend_to(held.into(), NewLease::LongerBy(by)).await
     }
 
     /// Releases the lock of a grant, or the lock with this name and owner id.
@@ -247,7 +252,7 @@ impl Redlock {
     /// The grant and its clones are no longer valid as soon as the release is sent, even if it fails: another
     /// client may have acquired the lock.
     pub async fn release(&self, held: impl Into<LockRef>) -> Result<Released, Error> {
-        self.release_with_age(held.into(), None).await.map(|ended| ended.released())
+        self.client.release_with_age(held.into(), None).await.map(|ended| ended.released())
     }
 
     /// How often a lock with this remaining validity must be extended, if a single node has a shorter pause than that, as
@@ -256,11 +261,11 @@ impl Redlock {
     /// Begin each extension at most this long after the last one began, also if that has failed. Otherwise the lock can
     /// get a second holder when the node loses its data. Guards and leases do this by themselves.
     pub fn renew_within(&self, validity: Duration) -> Option<Duration> {
-        short_pause::renew_within(self.inner.short_wait()?, validity)
+        self.client.renew_within(validity)
     }
 
     /// The part of this lease that is reserved for clock drift. The validity is shorter by that much.
     pub fn drift_of(&self, lease: Duration) -> Duration {
-        self.inner.settings.drift.of(lease)
+        self.client.drift_of(lease)
     }
 }

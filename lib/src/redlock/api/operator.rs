@@ -36,7 +36,7 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = name_of(resource)?;
-        self.inner.repeat(|| Box::pin(self.status_of(name.clone()))).await
+        self.client.inner.repeat(|| Box::pin(self.client.status_of(name.clone()))).await
     }
 
     /// Returns a page of the held locks whose names begin with `prefix`. For the next page, pass the same prefix and
@@ -62,7 +62,7 @@ impl Redlock {
     /// # }
     /// ```
     pub async fn list(&self, prefix: &str, cursor: Option<&str>) -> Result<LockPage, Error> {
-        self.page(prefix, cursor, false).await
+        self.client.page(prefix, cursor, false).await
     }
 
     /// Like [`Redlock::list`], with the [leftovers](crate::Leftover) of each lock. Names that have only these are listed, too,
@@ -72,7 +72,7 @@ impl Redlock {
         prefix: &str,
         cursor: Option<&str>,
     ) -> Result<LockPage, Error> {
-        self.page(prefix, cursor, true).await
+        self.client.page(prefix, cursor, true).await
     }
 
     /// The number of requests that wait for the lock with [`fifo`](crate::AcquireOptions::fifo). It includes
@@ -84,7 +84,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.count_tickets(&name_of(resource)?).await
+        self.client.count_tickets(&name_of(resource)?).await
     }
 
     /// Asks each node for the holder of the lock. Changes nothing.
@@ -95,8 +95,8 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = name_of(resource)?;
-        let resource = self.inner.namespace.key(&name)?;
-        let group = self.group(&resource);
+        let resource = self.client.inner.namespace.key(&name)?;
+        let group = self.client.group(&resource);
         let replies = group.ask(&Op::Inspect { lock: resource }).await;
         let votes = replies.into_iter().map(|reply| reply.vote);
         let nodes = group.nodes.iter().map(|node| node.id().clone());
@@ -135,7 +135,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.revoke_names(&name_of(resource)?, None, acquisition).await
+        self.client.revoke_names(&name_of(resource)?, None, acquisition).await
     }
 
     /// Returns what [`Redlock::force_release`] would end, and changes nothing. Fails with [`Error::NotHeld`] if the
@@ -144,7 +144,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.occupants_of(&name_of(resource)?).await
+        self.client.occupants_of(&name_of(resource)?).await
     }
 
     /// Frees a name at once, whatever is on it: a lock, a minimum hold, readers, permits, placeholders or
@@ -177,6 +177,6 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.release_by_force(&name_of(resource)?, latest).await
+        self.client.release_by_force(&name_of(resource)?, latest).await
     }
 }

@@ -23,7 +23,7 @@ use crate::observer::Event;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::gate::Pass;
 use crate::redlock::request::Request;
-use crate::redlock::{Redlock, quorum};
+use crate::redlock::{Client, quorum};
 
 /// A ticket is at most this far ahead of the token clock, in microseconds.
 const MOST_AHEAD: u64 = 1_000_000;
@@ -127,7 +127,7 @@ pub(crate) fn requests_ahead(count: &VoteCount) -> u32 {
     ahead.get(quorum - 1).copied().unwrap_or(0)
 }
 
-impl Redlock {
+impl Client {
     /// The number of tickets in the queue of a lock.
     pub(in crate::redlock) async fn count_tickets(&self, name: &Resource) -> Result<u32, Error> {
         let resource = self.inner.namespace.key(name)?;

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 
 use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
 use crate::core::vote::Fault;
-use crate::redlock::{Inner, Redlock};
+use crate::redlock::{Client, Inner};
 
 /// A page needs all nodes. The sweep is given up after so many failures, with this back-off after each.
 const MAX_FAILURES: u32 = 120;
@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The back-off after a page, as a multiple of its time.
 const REST: u32 = 3;
 
-impl Redlock {
+impl Client {
     /// Begins a sweep of the locks whose keys begin with `prefix`, in each group.
     pub(in crate::redlock) fn begin_sweep(&self, prefix: &str) {
         // With fewer nodes, a quorum is all of them. Format 2 has no cutoffs.

@@ -42,7 +42,7 @@ use crate::redlock::quorum::first_quorum::FirstQuorum;
 use crate::redlock::shared::freed_permits::FreedPermits;
 use crate::redlock::shared::pace::Pace;
 use crate::redlock::waiting::Waiting;
-use crate::redlock::{Inner, Redlock};
+use crate::redlock::{Client, Inner, Redlock};
 
 /// `connect` waits for the nodes beyond a quorum for as long as the quorum took, plus this time.
 const EXTRA_TIME: Duration = Duration::from_millis(100);
@@ -114,7 +114,7 @@ impl RedlockBuilder {
         let connected =
             groups.into_iter().map(|group| self.connect_group(group, options, &namespace));
         let groups: Arc<[_]> = join_all(connected).await.into_iter().collect::<Result<_, _>>()?;
-        Ok(Redlock { inner: Arc::clone(&groups[0]), groups })
+        Ok(Redlock { client: Client::new(groups) })
     }
 
     /// With `options`, new nodes are initialised.

@@ -22,6 +22,7 @@ use futures_util::future::{select_ok, try_join_all};
 use crate::clock::Moment;
 use crate::config::{DEFAULT_LEASE, MAX_DELAY};
 use crate::core::names::{InvalidName, OwnerId, Resource};
+use crate::core::op::NewLease;
 use crate::core::operator::lock_state::LockState;
 use crate::core::quorum::adoption::Adoption;
 use crate::core::shared::MOST_OLD_PERMITS;
@@ -29,7 +30,7 @@ use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
 use crate::redlock::attempt::Acquired;
 use crate::redlock::spec::{Role, Spec, Wait};
-use crate::redlock::{Grant, LockRef, Redlock, Tentative};
+use crate::redlock::{Client, Grant, LockRef, Tentative};
 use crate::renewing::Renewal;
 
 /// The shortest time to wait for the gate, which others usually hold for a few milliseconds.
@@ -37,7 +38,7 @@ const GATE_WAIT: Duration = Duration::from_millis(100);
 
 /// A lock with permits, which are numbered from 1.
 pub(crate) struct Permits<'a> {
-    pub(crate) redlock: &'a Redlock,
+    pub(crate) client: &'a Client,
     /// The name that the caller gave.
     pub(crate) name: Resource,
     /// The key of the gate.
@@ -47,7 +48,7 @@ pub(crate) struct Permits<'a> {
 
 /// The gate while this request holds it. When it is dropped, the gate is given back.
 struct Gate<'a> {
-    redlock: &'a Redlock,
+    client: &'a Client,
     /// `None` once an exclusive owner has got it.
     lock: Option<Acquired>,
     /// Whether no other request has its owner id.
@@ -58,7 +59,7 @@ impl Drop for Gate<'_> {
     fn drop(&mut self) {
         // Otherwise it is only undone. After a renewal, the nodes don't show whether another request relies on it.
         if let Some(lock) = self.lock.take().filter(|_| self.is_own) {
-            self.redlock.release_in_background(&lock.take());
+            self.client.release_in_background(&lock.take());
         }
     }
 }
@@ -76,17 +77,17 @@ impl Permits<'_> {
 
     /// Acquires the gate, a permit or the number of permits. Each of them is a plain lock.
     async fn acquire_key(&self, key: Resource, spec: Spec) -> Result<Acquired, Error> {
-        self.redlock.acquire_key((self.name.clone(), key), Spec { want: Want::Whole, ..spec }).await
+        self.client.acquire_key((self.name.clone(), key), Spec { want: Want::Whole, ..spec }).await
     }
 
     /// Acquires a permit, or the lock for an exclusive owner. `None` if the nodes have format 3 by now, and a permit
     /// must be an entry.
     pub(crate) async fn acquire(&self, spec: &Spec) -> Result<Option<Tentative>, Error> {
-        let (inner, is_writer) = (&self.redlock.inner, spec.want == Want::Writer);
+        let (inner, is_writer) = (&self.client.inner, spec.want == Want::Writer);
         let deadline = inner.clock.now() + spec.wait.longest();
         loop {
             let left = || spec.within(inner.remaining(deadline));
-            if !is_writer && self.redlock.group(&self.key).knows_format_3() {
+            if !is_writer && self.client.group(&self.key).knows_format_3() {
                 return Ok(None);
             }
             let (mut gate, grant) = match self.gate(&left()).await {
@@ -105,7 +106,7 @@ impl Permits<'_> {
             let (lease, renewal) = (gate_lease(spec), Renewal::new(grant.valid_until()));
             let acquired = tokio::select! {
                 biased;
-                _ = self.redlock.until_lost(grant, lease, &renewal) => Err(Error::Lost),
+                _ = self.client.until_lost(grant, lease, &renewal) => Err(Error::Lost),
                 acquired = acquiring => acquired,
             };
             match acquired {
@@ -126,7 +127,7 @@ impl Permits<'_> {
         let is_own = at_gate.owner.is_none();
         let lock = self.acquire_key(self.key.clone(), at_gate).await?;
         let grant = lock.grant().clone();
-        Ok((Gate { redlock: self.redlock, lock: Some(lock), is_own }, grant))
+        Ok((Gate { client: self.client, lock: Some(lock), is_own }, grant))
     }
 
     async fn acquire_permit(&self, gate: &Grant, spec: &Spec) -> Result<Option<Tentative>, Error> {
@@ -169,7 +170,7 @@ impl Permits<'_> {
             total?;
         }
         if has_permits || lease < spec.lease {
-            let extended = self.redlock.extend(gate, spec.lease).await;
+            let extended = self.client.extend_to(gate.into(), NewLease::AtLeast(spec.lease)).await;
             extended.map_err(|error| match error {
                 Error::NotHeld { .. } | Error::HeldByAnother { .. } => Error::Lost,
                 error => error,
@@ -180,7 +181,7 @@ impl Permits<'_> {
 
     /// Acquires any permit. If the owner may have one already, it gets the same one again.
     async fn acquire_any(&self, spec: &Spec) -> Result<(u32, Acquired), Error> {
-        let owner = &spec.owner_id(&self.redlock.inner);
+        let owner = &spec.owner_id(&self.client.inner);
         let acquire = async |number, spec: Spec| {
             let spec = Spec { owner: Some(owner.clone()), ..spec };
             Ok((number, self.acquire_key(self.permit(number)?, spec).await?))

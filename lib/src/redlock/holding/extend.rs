@@ -18,7 +18,7 @@ use crate::error::{ConfigError, Error};
 use crate::observer::Event;
 use crate::redlock::gate::{Pass, Rank};
 use crate::redlock::grant::shared_validity::Validity;
-use crate::redlock::{Inner, LockRef, Redlock};
+use crate::redlock::{Client, Inner, LockRef};
 
 /// A lease that was extended.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ impl Extension {
     }
 }
 
-impl Redlock {
+impl Client {
     pub(in crate::redlock) async fn extend_to(
         &self,
         held: LockRef,

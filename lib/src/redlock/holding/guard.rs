@@ -16,7 +16,7 @@ pub use self::convert::UpgradeError;
 pub use self::held::Held;
 use self::hold::Hold;
 use crate::error::Error;
-use crate::redlock::Redlock;
+use crate::redlock::Client;
 use crate::redlock::spec::{Locks, Spec};
 
 /// A held lock that is renewed in the background until it is released or dropped.
@@ -68,7 +68,7 @@ impl Guard {
 
     /// Ends the renewal and releases the lock.
     ///
-    /// The error is [`Error::Lost`] if the lock was lost before, else one of [`Redlock::release`]. All clones
+    /// The error is [`Error::Lost`] if the lock was lost before, else one of [`Redlock::release`](crate::Redlock::release). All clones
     /// of [`Guard::held`] are no longer valid, even after an error. Within
     /// [`min_hold`](crate::AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
     /// continues in the background.
@@ -88,11 +88,11 @@ impl Deref for Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         self.hold.abandon();
-        self.hold.redlock.inner.owners.remove(&self.hold, &self.held.grant);
+        self.hold.client.inner.owners.remove(&self.hold, &self.held.grant);
     }
 }
 
-impl Redlock {
+impl Client {
     /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
     /// owner id.
     pub(crate) async fn acquire_guard(&self, locks: Locks, mut spec: Spec) -> Result<Guard, Error> {

@@ -18,10 +18,10 @@ use crate::core::holding::step::RELEASED;
 use crate::core::want::Want;
 use crate::error::ConfigError;
 use crate::redlock::spec::{Minimum, Spec};
-use crate::redlock::{Grant, LockRef, Redlock};
+use crate::redlock::{Client, Grant, LockRef};
 
 /// Locks that are finished in the background if this is dropped.
-struct Unfinished<'a>(&'a Redlock, Vec<LockRef>);
+struct Unfinished<'a>(&'a Client, Vec<LockRef>);
 
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
@@ -37,7 +37,7 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-impl Redlock {
+impl Client {
     /// Releases the lock of a guard in the background. It stays for its minimum hold.
     pub(crate) fn finish_in_background(&self, grant: &Grant) {
         self.finish_all_in_background(&grant.with_minimum().take_apart());

@@ -20,13 +20,13 @@ use crate::observer::Event;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::grant::lock_ref::Scope;
 use crate::redlock::waiting::AfterRelease;
-use crate::redlock::{Grant, Inner, LockRef, Redlock, quorum};
+use crate::redlock::{Client, Grant, Inner, LockRef, quorum};
 
 /// If no quorum has answered the releases of grants for this long, those that wait for their turn are sent at once. So
 /// an outage does not hold up the end of a program with many locks.
 const PATIENCE_IN_LINE: Duration = Duration::from_secs(1);
 
-impl Redlock {
+impl Client {
     /// Releases a lock in the background.
     pub(crate) fn release_in_background(&self, grant: &Grant) {
         for held in LockRef::from(grant).take_apart() {

@@ -16,7 +16,7 @@ use crate::core::want::Want;
 use crate::error::Error;
 use crate::redlock::grant::lock_ref::Stated;
 use crate::redlock::spec::checked_want;
-use crate::redlock::{Inner, LockRef, Redlock};
+use crate::redlock::{Client, Inner, LockRef};
 
 /// The request that a lock is resolved for.
 #[derive(Clone, Copy)]
@@ -42,7 +42,7 @@ pub(super) fn second_if_held<T>(
     }
 }
 
-impl Redlock {
+impl Client {
     /// Replaces a name by the key, and a number of permits by the owner's permit. Each of several locks is resolved by
     /// its own request.
     pub(super) async fn resolve(&self, held: LockRef, purpose: Purpose) -> Result<LockRef, Error> {

@@ -15,7 +15,7 @@ use crate::core::token::FencingToken;
 use crate::error::Error;
 use crate::redlock::grant::lock_ref::Source;
 use crate::redlock::grant::shared_validity::Validity;
-use crate::redlock::{LockRef, Redlock, quorum};
+use crate::redlock::{Client, LockRef, quorum};
 
 impl LockRef {
     /// The lock as this owner acquired it with this token. If the owner has lost it and acquired it again,
@@ -42,7 +42,7 @@ impl LockRef {
 }
 
 /// A release that continues in the background if this is dropped.
-struct Unsent<'a>(&'a Redlock, Option<(LockRef, u64)>);
+struct Unsent<'a>(&'a Client, Option<(LockRef, u64)>);
 
 impl Drop for Unsent<'_> {
     fn drop(&mut self) {
@@ -51,14 +51,14 @@ impl Drop for Unsent<'_> {
         self.0.inner.background.spawn(move || {
             let task = Arc::clone(&task);
             async move {
-                let (redlock, held) = &*task;
-                drop(redlock.check_and_release(held.clone(), number, None).await);
+                let (client, held) = &*task;
+                drop(client.check_and_release(held.clone(), number, None).await);
             }
         });
     }
 }
 
-impl Redlock {
+impl Client {
     /// Releases a lock that was given by its token.
     pub(crate) async fn release_under_token(
         &self,

@@ -2,9 +2,9 @@
 
 use crate::error::Error;
 use crate::redlock::spec::{Locks, Spec};
-use crate::redlock::{Held, Redlock};
+use crate::redlock::{Client, Held};
 
-/// The result of [`Redlock::with_lock`].
+/// The result of [`Redlock::with_lock`](crate::Redlock::with_lock).
 #[derive(Debug)]
 #[must_use]
 pub struct Outcome<T> {
@@ -17,7 +17,7 @@ pub struct Outcome<T> {
     pub release: Result<(), Error>,
 }
 
-impl Redlock {
+impl Client {
     /// Acquires locks, runs `work`, and releases them. A single one may be passed on to the next section.
     pub(crate) async fn run_section<T>(
         &self,

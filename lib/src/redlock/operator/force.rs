@@ -20,7 +20,7 @@ use crate::core::stored::revocation;
 use crate::core::vote::{Fault, FaultKind, Report, Vote};
 use crate::error::Error;
 use crate::observer::Event;
-use crate::redlock::{Inner, LockRef, Redlock};
+use crate::redlock::{Client, Inner, LockRef};
 
 /// The releases are repeated at most this often, since holders may extend their locks meanwhile.
 const MAX_ROUNDS: u32 = 8;
@@ -29,7 +29,7 @@ const BACK_OFF: Duration = Duration::from_millis(20);
 /// The most owners that are released at once. A lock may have thousands of readers.
 const AT_ONCE: usize = 100;
 
-/// All that the nodes have of one lock: the result of [`Redlock::occupants`] and [`Redlock::force_release`].
+/// All that the nodes have of one lock: the result of [`Redlock::occupants`](crate::Redlock::occupants) and [`Redlock::force_release`](crate::Redlock::force_release).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Occupants {
@@ -39,7 +39,7 @@ pub struct Occupants {
     pub holders: Vec<ListedHolder>,
     /// All other values. Some may be of attempts that are under way.
     pub leftovers: Vec<Leftover>,
-    /// The latest of their acquisitions, for [`Redlock::force_release`].
+    /// The latest of their acquisitions, for [`Redlock::force_release`](crate::Redlock::force_release).
     pub latest: Acquisition,
     /// The nodes that did not answer. They may have more.
     pub silent: Vec<NodeId>,
@@ -53,7 +53,7 @@ struct Reading {
     silent: Vec<NodeId>,
 }
 
-impl Redlock {
+impl Client {
     /// Reads all that the nodes have of a lock.
     pub(in crate::redlock) async fn occupants_of(
         &self,

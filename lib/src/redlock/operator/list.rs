@@ -20,7 +20,7 @@ use crate::core::names::Resource;
 use crate::core::operator::survey::{ListedKind, is_blocked, is_unanimous, owners, placeholders};
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
-use crate::redlock::{Inner, Redlock};
+use crate::redlock::{Client, Inner};
 
 /// A page ends when it has this many locks, or after this many steps of about 500 names each.
 const PAGE: usize = 500;
@@ -28,7 +28,7 @@ const MAX_STEPS: usize = 100;
 /// The least timeout for the nodes that are scanned. If one fails, the list must begin again.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// One page of a [list](Redlock::list).
+/// One page of a [list](crate::Redlock::list).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockPage {
@@ -38,7 +38,7 @@ pub struct LockPage {
     pub cursor: Option<String>,
 }
 
-/// A held lock in a [list](Redlock::list).
+/// A held lock in a [list](crate::Redlock::list).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListedLock {
@@ -51,11 +51,11 @@ pub struct ListedLock {
     /// At least this many requests wait. Each one with [`fifo`](crate::AcquireOptions::fifo) counts. Of the others,
     /// the nodes know one for each client.
     pub waiters: u32,
-    /// Empty unless the list is one [with leftovers](Redlock::list_with_leftovers).
+    /// Empty unless the list is one [with leftovers](crate::Redlock::list_with_leftovers).
     pub leftovers: Vec<Leftover>,
 }
 
-impl Redlock {
+impl Client {
     /// One page of the held locks, with or without their leftovers.
     pub(in crate::redlock) async fn page(
         &self,

@@ -10,7 +10,7 @@ use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
 use crate::core::stored::codes::StoredOwner;
 use crate::core::vote::Vote;
-use crate::redlock::{Inner, LockRef, Redlock};
+use crate::redlock::{Client, Inner, LockRef};
 
 /// What the nodes have of a lock. This is for the proxy, and not part of the stable interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Presence {
     Other,
 }
 
-impl Redlock {
+impl Client {
     /// What the nodes have of all keys of a lock.
     pub(in crate::redlock) async fn presence_of(
         &self,

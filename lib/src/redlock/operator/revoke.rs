@@ -22,14 +22,14 @@ use crate::core::stored::revocation::life;
 use crate::core::vote::{Report, Vote};
 use crate::error::{ConfigError, Error};
 use crate::observer::Event;
-use crate::redlock::{Inner, Redlock, quorum};
+use crate::redlock::{Client, Inner, quorum};
 
 /// A revocation is stored again if the holder has extended its lease meanwhile, at most this often.
 const MAX_ROUNDS: u32 = 3;
 /// The most revocations that are stored at once. A lock may have thousands of readers.
 const AT_ONCE: usize = 250;
 
-/// The result of [`Redlock::revoke`].
+/// The result of [`Redlock::revoke`](crate::Redlock::revoke).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Revocation {
@@ -61,7 +61,7 @@ struct Reading<'a> {
     answers: Vec<Vec<Seen>>,
 }
 
-impl Redlock {
+impl Client {
     /// Revokes the holders of a lock, and the same owners under a `second` name.
     pub(in crate::redlock) async fn revoke_names(
         &self,
@@ -121,7 +121,7 @@ impl<'a> Reading<'a> {
     /// Revokes the acquisitions that this reading has shown of these owners.
     async fn revoke(
         &self,
-        redlock: &Redlock,
+        client: &Client,
         owners: &[Owner<'_>],
         is_named: bool,
     ) -> Result<Vec<ListedHolder>, Error> {
@@ -143,7 +143,7 @@ impl<'a> Reading<'a> {
             }
         }
         for target in &mut targets {
-            self.end_minimum(redlock, target).await?;
+            self.end_minimum(client, target).await?;
         }
         let holder = |(owner, target): (&Owner<'_>, &Target<'_>)| ListedHolder {
             remaining: Some(target.remaining),

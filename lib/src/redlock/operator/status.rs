@@ -19,7 +19,7 @@ use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::vote::{Reply, Vote};
 use crate::error::Error;
 use crate::node::RecoveryClient;
-use crate::redlock::{Inner, Redlock, quorum};
+use crate::redlock::{Client, Inner, quorum};
 
 /// The state of a lock at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,11 +61,11 @@ pub struct Holder {
     pub permits: Vec<u32>,
     /// Whether the holder has released the lock, which stays for its [`min_hold`](crate::AcquireOptions::min_hold).
     pub finished: bool,
-    /// Whether the holder is [revoked](Redlock::revoke).
+    /// Whether the holder is [revoked](crate::Redlock::revoke).
     pub is_revoked: bool,
 }
 
-impl Redlock {
+impl Client {
     pub(in crate::redlock) async fn status_of(&self, name: Resource) -> Result<LockStatus, Error> {
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);

@@ -14,7 +14,7 @@ use crate::core::operator::lock_state::LockState;
 use crate::core::vote::Vote;
 use crate::error::Error;
 use crate::redlock::grant::lock_ref::{Part, Scope};
-use crate::redlock::{LockRef, Redlock, quorum};
+use crate::redlock::{Client, LockRef, quorum};
 
 /// The responses of the nodes for some permits, with their numbers.
 pub(super) type PermitVotes = Vec<(u32, Vec<Vote>)>;
@@ -39,13 +39,13 @@ fn may_hold(votes: &[Vote], owner: &OwnerId) -> bool {
     2 * (held_on(votes, owner) + failed.count()) > votes.len()
 }
 
-impl Redlock {
+impl Client {
     /// The permits of format 2 that are held.
     pub(in crate::redlock) async fn old_permits_held(
         &self,
         key: &Resource,
     ) -> Result<Vec<(u32, LockState)>, Error> {
-        let permits = Permits { redlock: self, name: key.clone(), key: key.clone(), count: 0 };
+        let permits = Permits { client: self, name: key.clone(), key: key.clone(), count: 0 };
         let Some(count) = permits.total().await else {
             return Ok(Vec::new());
         };
@@ -64,7 +64,7 @@ impl Permits<'_> {
 
     pub(super) async fn votes(&self, resource: Resource) -> Vec<Vote> {
         let inspect = Op::Inspect { lock: resource };
-        let replies = self.redlock.group(&self.key).ask(&inspect).await;
+        let replies = self.client.group(&self.key).ask(&inspect).await;
         replies.into_iter().map(|reply| reply.vote).collect()
     }
 
@@ -76,7 +76,7 @@ impl Permits<'_> {
         match (most_held(&permits, owner), permits.first()) {
             (None, Some((_, votes))) => {
                 let report =
-                    quorum::report(&self.redlock.group(&self.key).nodes, votes.iter().map(Some));
+                    quorum::report(&self.client.group(&self.key).nodes, votes.iter().map(Some));
                 Err(Error::unavailable(report))
             }
             (own, _) => Ok(own.map(|(own, _)| own)),
@@ -89,7 +89,7 @@ impl Permits<'_> {
         owner: OwnerId,
         is_release: bool,
     ) -> Result<LockRef, Error> {
-        let (quorum, first) = (self.redlock.inner.quorum(), self.first(&owner));
+        let (quorum, first) = (self.client.inner.quorum(), self.first(&owner));
         let sure = |votes| most_held(&votes, &owner).filter(|(_, nodes)| *nodes >= quorum);
         let lock = |scope| LockRef { scope, ..LockRef::by_key(self.key.clone(), owner.clone()) };
         let mut own = sure(self.inspect(first..=first).await?);

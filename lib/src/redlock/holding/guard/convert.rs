@@ -100,7 +100,7 @@ impl Guard {
             let (field, bounds) = ("the lock to downgrade", "one exclusive lock");
             return Err(ConfigError::out_of_bounds(field, &"another kind", bounds).into());
         }
-        let (hold, inner) = (&self.hold, &self.hold.redlock.inner);
+        let (hold, inner) = (&self.hold, &self.hold.client.inner);
         let writer = hold.term().ok_or(Error::Lost)?;
         hold.begin_conversion(&writer)?;
         // The sequence number of the lock may be ahead of the clock, which numbers the releases after a failure.
@@ -161,7 +161,7 @@ impl Guard {
         if takes_over {
             reader.grant.expire();
         } else {
-            hold.redlock.release_in_background(&reader.grant);
+            hold.client.release_in_background(&reader.grant);
         }
         self.held = converted?;
         Ok(())
@@ -169,11 +169,11 @@ impl Guard {
 
     /// Asks for a conversion of this guard's lock.
     async fn request(&self, want: Want, wait: Wait) -> Result<Tentative, Error> {
-        let redlock = &self.hold.redlock;
+        let client = &self.hold.client;
         // The maximum lease may have been lowered since the acquisition.
-        let lease = checked_lease(Some(self.hold.tenure.lease), redlock.lease_limit())?;
+        let lease = checked_lease(Some(self.hold.tenure.lease), client.lease_limit())?;
         let spec = Spec { owner: Some(self.owner().clone()), wait, ..Spec::new(want, lease) };
-        redlock.enter(Locks::One(self.resource().clone()), spec).await
+        client.enter(Locks::One(self.resource().clone()), spec).await
     }
 }
 

@@ -36,11 +36,11 @@ use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::background::alarms::{Alarm, Sleeper};
 use crate::redlock::holding::minimum::RevocationCheck;
-use crate::redlock::{Grant, Redlock};
+use crate::redlock::{Client, Grant};
 
 /// One acquisition.
 pub(super) struct Hold {
-    pub(super) redlock: Redlock,
+    pub(super) client: Client,
     pub(super) tenure: Tenure,
     /// The minimum and the maximum hold count from here.
     since: Moment,
@@ -67,7 +67,7 @@ pub(super) struct Term {
 impl Sleeper for Term {
     fn wake(self: Arc<Self>) {
         let Some(hold) = self.hold.upgrade() else { return };
-        let background = Arc::clone(&hold.redlock.inner.background);
+        let background = Arc::clone(&hold.client.inner.background);
         background.spawn(move || {
             let (hold, term) = (Arc::clone(&hold), Arc::clone(&self));
             async move { term.scope.poll(hold.renew(Arc::clone(&term))).await }
@@ -98,10 +98,10 @@ enum State {
 
 impl Hold {
     /// Begins to hold a lock. The caller must end that with [`Self::release`] or [`Self::abandon`].
-    pub(super) fn begin(redlock: &Redlock, grant: Grant, tenure: Tenure) -> (Arc<Self>, Held) {
-        let (since, state) = (redlock.now(), Mutex::new(State::Ended));
+    pub(super) fn begin(client: &Client, grant: Grant, tenure: Tenure) -> (Arc<Self>, Held) {
+        let (since, state) = (client.now(), Mutex::new(State::Ended));
         let hold = Self {
-            redlock: redlock.clone(),
+            client: client.clone(),
             tenure,
             since,
             signal: Arc::default(),
@@ -142,7 +142,7 @@ impl Hold {
         };
         self.call_handlers(term);
         let term = Arc::clone(term);
-        call_observer(self.redlock.inner.background.runtime_for_callbacks(), move || {
+        call_observer(self.client.inner.background.runtime_for_callbacks(), move || {
             term.scope.run(|| report(&self, &term, loss));
         });
     }
@@ -209,7 +209,7 @@ impl Hold {
         last: &Term,
         grant: Grant,
     ) -> Result<Held, Error> {
-        let held = self.begin_term(grant, self.redlock.now());
+        let held = self.begin_term(grant, self.client.now());
         self.stop_renewing(last);
         if self.signal.loss().is_some() {
             if self.has_successor.load(Ordering::SeqCst) {
@@ -245,14 +245,14 @@ impl Hold {
             self.signal.notify();
         } else if self.signal.has_handlers() {
             let (signal, term) = (Arc::clone(&self.signal), Arc::clone(term));
-            let runtime = self.redlock.inner.background.runtime_for_callbacks();
+            let runtime = self.client.inner.background.runtime_for_callbacks();
             call_handlers(runtime, move || term.scope.run(|| signal.notify()));
         }
     }
 
     /// Tells the observer.
     fn report_loss(&self, term: &Term, loss: Loss) {
-        self.redlock.report_loss(term.grant.resource().as_str(), loss.reason, self.age(term.since));
+        self.client.report_loss(term.grant.resource().as_str(), loss.reason, self.age(term.since));
     }
 
     /// Ends the acquisition, and waits for the nodes.
@@ -260,19 +260,19 @@ impl Hold {
         match self.end() {
             State::Held(term) if self.needs_release(&term) => {
                 let (lock, age) = (term.grant.with_minimum(), self.age(term.since));
-                self.redlock.release_with_age(lock, Some(age)).await.map(drop)
+                self.client.release_with_age(lock, Some(age)).await.map(drop)
             }
             State::Held(term) => {
                 self.report_released(&term, Some(HoldOutcome::Done));
                 if self.must_stay(&term) {
-                    let check = RevocationCheck::of(&self.redlock, &term.grant);
+                    let check = RevocationCheck::of(&self.client, &term.grant);
                     Box::pin(check.release_if_revoked()).await;
                 }
                 Ok(())
             }
             State::Revoked(term) => {
                 // If this fails, it is repeated in the background.
-                let _ = self.redlock.release(&term.grant).await;
+                let _ = self.client.release_with_age((&term.grant).into(), None).await;
                 Err(Error::Lost)
             }
             state => {
@@ -290,7 +290,7 @@ impl Hold {
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let held = Held { grant: grant.clone(), signal: Arc::clone(&self.signal) };
         let (renewals, first) =
-            Renewals::begin(&self.redlock, &grant, &self.tenure, self.since, now);
+            Renewals::begin(&self.client, &grant, &self.tenure, self.since, now);
         let term = Arc::new(Term {
             grant,
             since: now,
@@ -298,7 +298,7 @@ impl Hold {
             renewals,
             alarm: Mutex::default(),
             over: Notify::new(),
-            scope: Scope::with_span_if(self.redlock.inner.observer.is_some()),
+            scope: Scope::with_span_if(self.client.inner.observer.is_some()),
         });
         *self.state.lock() = State::Held(Arc::clone(&term));
         self.renew_at(&term, now, first);
@@ -308,9 +308,9 @@ impl Hold {
     fn renew_at(&self, term: &Arc<Term>, now: Moment, time: Moment) {
         // The alarm may ring on another thread at once, and that must not store its next one before this.
         let mut alarm = term.alarm.lock();
-        let next = self.redlock.inner.set_alarm(now, time, Arc::<Term>::clone(term));
+        let next = self.client.inner.set_alarm(now, time, Arc::<Term>::clone(term));
         if let Some(last) = alarm.replace(next) {
-            self.redlock.inner.alarms.cancel(last);
+            self.client.inner.alarms.cancel(last);
         }
     }
 
@@ -322,10 +322,10 @@ impl Hold {
         let turn = tokio::select! {
             biased;
             () = term.over.notified() => return,
-            turn = term.renewals.take_turn(&self.redlock, &term.grant) => turn,
+            turn = term.renewals.take_turn(&self.client, &term.grant) => turn,
         };
         match turn {
-            Ok(next) => self.renew_at(&term, self.redlock.now(), next),
+            Ok(next) => self.renew_at(&term, self.client.now(), next),
             Err(loss) => self.lose(&term, loss),
         }
         let state = self.state.lock();
@@ -338,7 +338,7 @@ impl Hold {
     fn stop_renewing(&self, term: &Term) {
         term.over.notify_one();
         if let Some(alarm) = term.alarm.lock().take() {
-            self.redlock.inner.alarms.cancel(alarm);
+            self.client.inner.alarms.cancel(alarm);
         }
     }
 
@@ -366,10 +366,10 @@ impl Hold {
                     self.finish_in_background(&term);
                 }
             }
-            State::Revoked(term) => self.redlock.release_in_background(&term.grant),
+            State::Revoked(term) => self.client.release_in_background(&term.grant),
             State::Converting(term) if self.signal.is_revoked() || !self.is_within_minimum() => {
                 let whole = term.grant.whole();
-                let group = self.redlock.group(&whole.resource);
+                let group = self.client.group(&whole.resource);
                 group.release_exclusive(&whole, None);
                 group.release_in_background(&whole.entry(Access::Read));
             }
@@ -381,9 +381,9 @@ impl Hold {
     /// Releases the lock of a term. It stays for its minimum hold, unless it is revoked.
     fn finish_in_background(&self, term: &Term) {
         if self.must_stay(term) {
-            drop(RevocationCheck::of(&self.redlock, &term.grant));
+            drop(RevocationCheck::of(&self.client, &term.grant));
         } else {
-            self.redlock.finish_in_background(&term.grant);
+            self.client.finish_in_background(&term.grant);
         }
     }
 
@@ -391,7 +391,7 @@ impl Hold {
     /// for its minimum hold, and this term is no longer valid.
     fn needs_release(&self, term: &Term) -> bool {
         let grant = &term.grant;
-        let queue = || self.redlock.group(&grant.key).waiting.queue(&grant.key);
+        let queue = || self.client.group(&grant.key).waiting.queue(&grant.key);
         let queue = grant.next_tokens.and_then(|_| queue());
         if queue.is_some_and(|queue| queue.pass_on_locally(grant)) {
             return false;
@@ -409,7 +409,7 @@ impl Hold {
     }
 
     fn age(&self, since: Moment) -> Duration {
-        self.redlock.now().saturating_since(since)
+        self.client.now().saturating_since(since)
     }
 
     /// Reports a release without the nodes' responses.
@@ -419,13 +419,13 @@ impl Hold {
     }
 
     fn report_guard_released(&self, term: &Term) {
-        if let Some(observer) = &self.redlock.inner.observer {
+        if let Some(observer) = &self.client.inner.observer {
             observer.event(&guard_released(self.age(term.since)));
         }
     }
 
     fn event(&self, event: &Event<'_>) {
-        self.redlock.inner.event(event);
+        self.client.inner.event(event);
     }
 }
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 use super::held::Loss;
 use super::tenure::Tenure;
 use crate::clock::Moment;
+use crate::core::op::NewLease;
 use crate::core::validity::{LossReason, RENEW_AT};
 use crate::error::Error;
 use crate::observer::Event;
-use crate::redlock::{Grant, Redlock};
+use crate::redlock::{Client, Grant};
 use crate::renewing::{Renewal, RenewalAction, Renewed};
 
 /// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
@@ -30,7 +31,7 @@ pub(super) struct Renewals {
 impl Renewals {
     /// For an acquisition that began at `since`. Returns the time of the first turn, too.
     pub(super) fn begin(
-        redlock: &Redlock,
+        client: &Client,
         grant: &Grant,
         tenure: &Tenure,
         since: Moment,
@@ -43,9 +44,9 @@ impl Renewals {
             renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
         }
         let left = grant.valid_until().saturating_since(now);
-        if let Some(within) = redlock.renew_within(left) {
+        if let Some(within) = client.renew_within(left) {
             // The grant may be old: sections of `with_lock` pass it on, and each may end before its first renewal.
-            let age = lease.saturating_sub(redlock.drift_of(lease) + left);
+            let age = lease.saturating_sub(client.drift_of(lease) + left);
             renewal.again_by(Some(now + within.saturating_sub(age)));
         }
         let renewals = Self { renewal, lease, since, limit: not_after.filter(|_| covers_minimum) };
@@ -54,18 +55,18 @@ impl Renewals {
     }
 
     /// Renews the grant if that is due. Returns the time of the next turn, unless the lock is lost.
-    pub(super) async fn take_turn(&self, redlock: &Redlock, grant: &Grant) -> Result<Moment, Loss> {
-        let (clock, is_revoked) = (&*redlock.inner.clock, AtomicBool::new(false));
+    pub(super) async fn take_turn(&self, client: &Client, grant: &Grant) -> Result<Moment, Loss> {
+        let (clock, is_revoked) = (&*client.inner.clock, AtomicBool::new(false));
         let renew = async {
             let started = clock.now();
-            let application = redlock.inner.background.application();
+            let application = client.inner.background.application();
             // The lock is not released: the work may still run, and rely on the validity that it has read.
             let renewed = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
                 Renewed::Unknown
             } else {
-                redlock.renew(grant, self.lease, &is_revoked).await
+                client.renew(grant, self.lease, &is_revoked).await
             };
-            let within = redlock.renew_within(grant.valid_until().saturating_since(started));
+            let within = client.renew_within(grant.valid_until().saturating_since(started));
             self.renewal.again_by(within.map(|within| started + within));
             match renewed {
                 Renewed::Until(until) => Renewed::Until(self.limited(until, clock.now())),
@@ -107,7 +108,7 @@ impl Renewals {
     }
 }
 
-impl Redlock {
+impl Client {
     /// Tells the observer that a guard or a lease has lost its lock.
     pub(crate) fn report_loss(&self, name: &str, reason: LossReason, held: Duration) {
         self.inner.event(&Event::Lost { reason, held });
@@ -127,7 +128,7 @@ impl Redlock {
 
     /// One renewal. Sets `is_revoked` if that is why the lock is gone.
     async fn renew(&self, grant: &Grant, lease: Duration, is_revoked: &AtomicBool) -> Renewed {
-        match self.extend(grant.with_minimum(), lease).await {
+        match self.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await {
             Ok(extension) => Renewed::Until(extension.valid_until()),
             Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Renewed::Gone,
             Err(Error::Revoked { .. }) => {

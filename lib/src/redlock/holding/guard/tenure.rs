@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::core::want::Want;
 use crate::error::ConfigError;
-use crate::redlock::Redlock;
+use crate::redlock::Client;
 use crate::redlock::spec::Spec;
 
 /// The times that the caller has asked for. They also apply after a conversion.
@@ -20,7 +20,7 @@ pub(super) struct Tenure {
     pub(super) is_upgradable: bool,
 }
 
-impl Redlock {
+impl Client {
     /// Makes a request that of a guard: it may get the note of this process, and its minimum hold takes effect.
     pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<Tenure, ConfigError> {
         let tenure = Tenure {

@@ -17,11 +17,11 @@ use crate::core::stored::codes::Blocker;
 use crate::core::vote::{Reply, Vote};
 use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::quorum::Driver;
-use crate::redlock::{Grant, Inner, LockRef, Redlock};
+use crate::redlock::{Client, Grant, Inner, LockRef};
 
 /// The question to the nodes. If this is dropped, a revoked holder's locks are released in the background.
 pub(in crate::redlock) struct RevocationCheck<'a> {
-    redlock: &'a Redlock,
+    client: &'a Client,
     asked: Vec<(&'a Inner, Driver)>,
     /// The locks to release after a refusal, without their minimum.
     unreleased: Arc<Mutex<Vec<LockRef>>>,
@@ -29,24 +29,24 @@ pub(in crate::redlock) struct RevocationCheck<'a> {
 
 impl<'a> RevocationCheck<'a> {
     /// Asks about a grant that gets no release, since only its lease covers its minimum.
-    pub(in crate::redlock) fn of(redlock: &'a Redlock, grant: &Grant) -> Self {
-        Self::before(redlock, &LockRef::from(grant).take_apart(), || ())
+    pub(in crate::redlock) fn of(client: &'a Client, grant: &Grant) -> Self {
+        Self::before(client, &LockRef::from(grant).take_apart(), || ())
     }
 
     /// Asks about these keys. Each node answers before it executes what `finish` sends.
-    pub(super) fn before(redlock: &'a Redlock, locks: &[LockRef], finish: impl FnOnce()) -> Self {
+    pub(super) fn before(client: &'a Client, locks: &[LockRef], finish: impl FnOnce()) -> Self {
         let unreleased = Arc::new(Mutex::new(Vec::<LockRef>::new()));
         let ask = |held: &LockRef| {
-            let (client, unreleased) = (redlock.clone(), Arc::clone(&unreleased));
+            let (releaser, unreleased) = (client.clone(), Arc::clone(&unreleased));
             let on_late = move |_, reply: Reply| {
                 if is_refusal(&reply.vote) {
                     let locks = std::mem::take(&mut *unreleased.lock());
                     for held in locks {
-                        client.group(&held.resource).release_in_background(&held);
+                        releaser.group(&held.resource).release_in_background(&held);
                     }
                 }
             };
-            let group = &**redlock.group(&held.resource);
+            let group = &**client.group(&held.resource);
             let driver =
                 Driver::with_late(group.clock.now() + group.settings.node_timeout, on_late);
             // With a higher sequence number, the lock would outlast a release that names its step.
@@ -64,7 +64,7 @@ impl<'a> RevocationCheck<'a> {
             LockRef { min_hold: Duration::ZERO, ..held.clone().up_to(number) }
         });
         *unreleased.lock() = bounded.collect();
-        Self { redlock, asked, unreleased }
+        Self { client, asked, unreleased }
     }
 
     /// Waits for the answers of a quorum, and for the release if one is a refusal.
@@ -81,7 +81,8 @@ impl<'a> RevocationCheck<'a> {
             if driver.outcome(&*group.clock, &mut replies, verdict).await == Some(true) {
                 let locks = std::mem::take(&mut *self.unreleased.lock());
                 // A release that fails is repeated in the background.
-                join_all(locks.into_iter().map(|held| self.redlock.release(held))).await;
+                join_all(locks.into_iter().map(|held| self.client.release_with_age(held, None)))
+                    .await;
                 return;
             }
         }

@@ -12,7 +12,7 @@ use crate::core::operator::survey::ListedKind;
 use crate::core::stored::codes::StoredOwner;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::error::Error;
-use crate::redlock::{LockRef, Redlock};
+use crate::redlock::{Client, LockRef};
 
 /// The longest time for which a holder may rely on a lock from now on.
 pub(super) fn longest_validity(markers: &[Marked]) -> Option<Duration> {
@@ -24,7 +24,7 @@ pub(super) fn longest_validity(markers: &[Marked]) -> Option<Duration> {
 impl Reading<'_> {
     pub(super) async fn end_minimum(
         &self,
-        redlock: &Redlock,
+        client: &Client,
         target: &mut Target<'_>,
     ) -> Result<(), Error> {
         let Some(most) = self.longest_validity else { return Ok(()) };
@@ -33,11 +33,11 @@ impl Reading<'_> {
                 target.remaining = Duration::ZERO;
                 // The nodes log it.
                 self.group.ask(&target.op(&self.key)).await;
-                self.delete_finished(redlock, target).await
+                self.delete_finished(client, target).await
             }
             // The job may have finished just before the revocation.
             ListedKind::Exclusive if target.remaining.is_zero() => {
-                self.delete_finished(redlock, target).await
+                self.delete_finished(client, target).await
             }
             // A downgrade passes the minimum on to the reader.
             _ if target.remaining > most => self.shorten(target, most).await,
@@ -47,21 +47,21 @@ impl Reading<'_> {
 
     /// A release under the owner of the finished entry can't delete the lock of a job that runs. It names the
     /// revoked acquisition, since the owner's next job may have finished by now.
-    async fn delete_finished(&self, redlock: &Redlock, target: &Target<'_>) -> Result<(), Error> {
+    async fn delete_finished(&self, client: &Client, target: &Target<'_>) -> Result<(), Error> {
         let owner = match StoredOwner::of(target.owner) {
             finished @ StoredOwner::Finished(_) => finished.id(),
             _ => StoredOwner::Finished(target.owner).id(),
         };
         let finished = LockRef::by_key(self.key.clone(), owner);
-        let released =
-            match redlock.release_step(finished.clone().following(Some(target.number))).await {
-                Ok((_, Some(step))) | Err(Error::StepOutdated { step }) => {
-                    redlock.release_step(finished.after(&step)).await
-                }
-                released => released,
-            };
+        let named = finished.clone().following(Some(target.number));
+        let released = match client.release_with_age(named, None).await.map(|ended| ended.rest) {
+            Ok(Some(step)) | Err(Error::StepOutdated { step }) => {
+                client.release_with_age(finished.after(&step), None).await.map(drop)
+            }
+            released => released.map(drop),
+        };
         match released {
-            Ok(_) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
+            Ok(()) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
             Err(Error::StepOutdated { .. }) => Err(Error::lost_early()),
             Err(error) => Err(error),
         }
