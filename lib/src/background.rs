@@ -1,7 +1,8 @@
 //! Background tasks of a client: its connections, renewals and clean-ups.
 //!
 //! They run on the library's [`thread`], so that a busy [`application`] does not delay them. Some clients stay in the
-//! runtime that has built them, such as those with custom nodes. The [`watchdog`] checks on both kinds.
+//! runtime that has built them, such as those with custom nodes. [`Runner`] names these ways, and what the [`watchdog`]
+//! does for each.
 //!
 //! At the end of `main`, guards are dropped just before the process exits. So the shutdown of the application's runtime
 //! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the library's
@@ -13,6 +14,7 @@ mod helpers;
 pub(crate) mod misuse;
 pub(crate) mod movable;
 pub(crate) mod observing;
+pub(crate) mod runner;
 pub(crate) mod scope;
 pub(crate) mod thread;
 pub(crate) mod watchdog;
@@ -29,6 +31,7 @@ use tokio::runtime::{Handle, Id};
 use self::application::{Application, refuses_tasks};
 use self::misuse::{Origin, advice_for_paused_time};
 use self::movable::MovableTasks;
+use self::runner::Runner;
 use self::thread::{is_library_thread, shared_runtime};
 use crate::clock::Moment;
 
@@ -42,27 +45,14 @@ const LONGEST_BACK_OFF: Duration = Duration::from_millis(5);
 
 type Condition = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// What the [`watchdog`] does for a client.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Watched {
-    No,
-    /// It signals the losses of a client on the library's thread.
-    Losses,
-    /// It also moves the tasks away from a blocked worker.
-    LossesAndTasks,
-}
-
 pub(crate) struct Background {
-    application: Option<Arc<Application>>,
+    runner: Runner,
     origin: Origin,
     /// The runtime that the client was built in.
     runtime: Handle,
     /// The number of tasks in that runtime.
     tasks: AtomicUsize,
-    is_watched: bool,
-    /// These tasks, if the [`watchdog`] moves them.
-    movable: Option<Arc<MovableTasks>>,
-    /// Whether tasks are started again when it shuts down.
+    /// Whether tasks are started again when it shuts down. That depends on the nodes, and not on the runner.
     survives: bool,
     /// Whether the process may end: the nodes have responded.
     may_end: Mutex<Vec<Condition>>,
@@ -73,25 +63,19 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    /// Runs tasks in the present runtime. With an `application`, that is the runtime of the library's thread.
-    pub(crate) fn new(
-        application: Option<Arc<Application>>,
-        survives: bool,
-        watched: Watched,
-    ) -> Arc<Self> {
+    /// Runs tasks in the present runtime, which must be the one that `runner` names.
+    pub(crate) fn new(runner: Runner, survives: bool) -> Arc<Self> {
         let this = Arc::new(Self {
             runtime: Handle::current(),
-            origin: Origin::of_new_client(watched == Watched::Losses),
-            application,
+            origin: Origin::of_new_client(runner.is_on_thread()),
+            runner,
             tasks: AtomicUsize::new(0),
-            is_watched: watched != Watched::No,
-            movable: (watched == Watched::LossesAndTasks).then(MovableTasks::new),
             survives,
             may_end: Mutex::default(),
             is_cancelling: Mutex::default(),
             timed_out: AtomicBool::new(false),
         });
-        if let Some(application) = &this.application {
+        if let Some(application) = this.runner.application() {
             let weak = Arc::downgrade(&this);
             application.at_shutdown(move || {
                 weak.upgrade().iter().for_each(|it| it.wait_at_end_for_attempts());
@@ -100,19 +84,28 @@ impl Background {
         this
     }
 
-    /// The runtime that has called `connect`, if the client does not run in it.
-    pub(crate) const fn application(&self) -> Option<&Arc<Application>> {
-        self.application.as_ref()
+    pub(crate) const fn runner(&self) -> &Runner {
+        &self.runner
     }
 
-    /// The runtime of the library's thread, if the client has moved there from an application's.
-    pub(crate) fn library_runtime(&self) -> Option<&Handle> {
-        self.application.as_ref().map(|_| &self.runtime)
+    /// The runtime that has called `connect`, if the client does not run in it.
+    pub(crate) const fn application(&self) -> Option<&Arc<Application>> {
+        self.runner.application()
+    }
+
+    /// The tasks in the client's runtime; `None` unless the watchdog moves them.
+    pub(crate) const fn movable(&self) -> Option<&Arc<MovableTasks>> {
+        self.runner.movable()
+    }
+
+    /// The runtime that the client was built in.
+    pub(crate) const fn runtime(&self) -> &Handle {
+        &self.runtime
     }
 
     /// The runtime in which the application's callbacks spawn tasks.
     pub(crate) fn runtime_for_callbacks(&self) -> Handle {
-        if let Some(application) = &self.application {
+        if let Some(application) = self.runner.application() {
             return application.runtime();
         }
         let has_moved = self.survives && self.tasks.load(Ordering::SeqCst) == 0;
@@ -125,7 +118,7 @@ impl Background {
 
     /// The cause and the remedy, if the caller's requests time out however healthy the nodes are.
     pub(crate) fn timeout_advice(&self) -> Option<&'static str> {
-        let has_real_servers = self.is_watched && self.survives;
+        let has_real_servers = self.runner.is_watched() && self.survives;
         self.origin.advice().or_else(|| has_real_servers.then(advice_for_paused_time)?)
     }
 
@@ -148,20 +141,15 @@ impl Background {
         self.tasks.fetch_add(1, Ordering::SeqCst);
         let task =
             Task { background: Arc::clone(self), start: Some(Box::new(move || Box::pin(start()))) };
-        match &self.movable {
+        match self.runner.movable() {
             Some(movable) => movable.spawn(Box::pin(task.run())),
             None => drop(self.runtime.spawn(task.run())),
         }
     }
 
-    /// The tasks in the client's runtime; `None` unless the watchdog moves them.
-    pub(crate) const fn movable(&self) -> Option<&Arc<MovableTasks>> {
-        self.movable.as_ref()
-    }
-
     /// Gives a check to the [`watchdog`], if the client is watched.
     pub(crate) fn watch(&self, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
-        if self.is_watched {
+        if self.runner.is_watched() {
             watchdog::watch(self.runtime.clone(), check);
         }
     }
@@ -169,14 +157,14 @@ impl Background {
     /// Whether the client's runtime has begun to shut down, while the caller goes on in another one.
     pub(crate) fn has_outlived_runtime(&self) -> bool {
         self.survives
-            && self.application.is_none()
+            && self.runner.application().is_none()
             && !is_current(self.runtime.id())
             && refuses_tasks(&self.runtime)
     }
 
     /// Whether the runtime that has called `connect` shuts down or has ended, and the caller may block.
     fn is_at_end(&self) -> bool {
-        let (runtime, has_ended) = match &self.application {
+        let (runtime, has_ended) = match self.runner.application() {
             Some(application) => (application.id, application.has_ended()),
             None => (self.runtime.id(), self.tasks.load(Ordering::SeqCst) == 0),
         };
@@ -194,7 +182,7 @@ impl Background {
 
     /// The same after a waiter was dropped. The library's thread may be making an attempt for it, which must be undone.
     pub(crate) fn wait_at_end_for_attempts(&self) {
-        if self.application.is_none() || !self.is_at_end() {
+        if self.runner.application().is_none() || !self.is_at_end() {
             return;
         }
         let (conditions, (running, ended)) =

@@ -26,6 +26,7 @@ use crate::background::application::Application;
 use crate::background::callbacks::{call_handlers, let_go};
 use crate::background::misuse::Origin;
 use crate::background::movable::MovableTasks;
+use crate::background::runner::Runner;
 use crate::background::scope::Scope;
 use crate::background::thread::is_own_thread;
 use crate::background::watchdog::{self, GRACE, OVERDUE_AFTER};
@@ -52,10 +53,10 @@ struct Shared<B: Backend> {
     options: LeaseOptions,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
-    /// The runtime that has created the lease, if the task runs on the library's thread.
-    application: Option<Arc<Application>>,
-    /// Otherwise, the tasks that a renewal needs: that of the lease, and those of its backend.
-    tasks: Vec<Arc<MovableTasks>>,
+    /// Where the task runs. Its application is the runtime that has created the lease.
+    runner: Runner,
+    /// The tasks of its client, if the watchdog moves them. A renewal needs them, too.
+    client_tasks: Option<Arc<MovableTasks>>,
     /// That of the thread that has created the lease.
     scope: Scope,
 }
@@ -118,31 +119,40 @@ impl<B: Backend> ManagedLease<B> {
         Self::with_client(backend, options, None)
     }
 
-    /// A lease that runs where the tasks of this client do.
+    /// A lease that follows its client to the library's thread, and otherwise runs in the present runtime.
     pub(super) fn with_client(
         backend: B,
         options: LeaseOptions,
         client: Option<&Arc<Background>>,
     ) -> Self {
-        let (own, library) = (MovableTasks::new(), client.and_then(|it| it.library_runtime()));
-        let tasks = client.and_then(|it| it.movable()).into_iter().chain([&own]);
-        let shared = Arc::new(Shared {
-            clock: backend.clock(),
-            backend,
-            options,
-            state: Mutex::default(),
-            application: library.map(Application::current),
-            tasks: tasks.filter(|_| library.is_none()).cloned().collect(),
-            scope: Scope::current(),
-        });
         let (requests, received) = mpsc::unbounded_channel();
-        let (task, scope) =
-            (Box::pin(Task::new(Arc::clone(&shared)).run(received)), Scope::current());
-        let task = async move { scope.poll(task).await };
-        match shared.application.as_ref().zip(library.zip(client)) {
-            Some((application, thread)) => task::spawn_for(application, thread, task),
-            None => own.spawn(Box::pin(task)),
-        }
+        let begin = |runner| {
+            let shared = Arc::new(Shared {
+                clock: backend.clock(),
+                backend,
+                options,
+                state: Mutex::default(),
+                runner,
+                client_tasks: client.and_then(|it| it.movable()).cloned(),
+                scope: Scope::current(),
+            });
+            let (task, scope) =
+                (Box::pin(Task::new(Arc::clone(&shared)).run(received)), Scope::current());
+            (shared, async move { scope.poll(task).await })
+        };
+        let shared = if let Some(client) = client
+            && let Runner::LibraryThread(_) = client.runner()
+        {
+            let application = Application::current(client.runtime());
+            let (shared, task) = begin(Runner::LibraryThread(Arc::clone(&application)));
+            task::spawn_for(&application, client, task);
+            shared
+        } else {
+            let tasks = MovableTasks::new();
+            let (shared, task) = begin(Runner::ApplicationRuntime(Arc::clone(&tasks)));
+            tasks.spawn(Box::pin(task));
+            shared
+        };
         Self { shared, requests, origin: client.map(|it| it.origin().clone()) }
     }
 
@@ -227,7 +237,10 @@ impl<B: Backend> Shared<B> {
             return None;
         }
         if renewal.due().is_none_or(|due| due + OVERDUE_AFTER <= now) {
-            self.tasks.iter().for_each(MovableTasks::move_to_free_worker);
+            self.client_tasks
+                .iter()
+                .chain(self.runner.movable())
+                .for_each(MovableTasks::move_to_free_worker);
         }
         Some(end)
     }
@@ -274,7 +287,7 @@ impl<B: Backend> Shared<B> {
     }
 
     fn on_helper(&self, call: impl FnOnce() + Send + 'static) {
-        let runtime = self.application.as_ref().map_or_else(Handle::current, |it| it.runtime());
+        let runtime = self.runner.application().map_or_else(Handle::current, |it| it.runtime());
         let scope = self.scope.clone();
         call_handlers(runtime, move || scope.run(call));
     }

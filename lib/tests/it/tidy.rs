@@ -119,6 +119,14 @@ fn all_requests_go_through_one_entrance() {
     absent("src", ".acquire_key(", &format!("{entrance} {parts}"));
 }
 
+/// All other code asks the `Runner` that the builder or the lease has chosen.
+#[test]
+fn one_enum_says_how_a_client_runs() {
+    let choosing = "src/background src/redlock/builder/thread.rs src/lease/managed.rs";
+    absent("src", "Runner:: MovableTasks::new( Application::current(", choosing);
+    absent("src/redlock", "Placement", "src/redlock/builder");
+}
+
 #[test]
 fn all_methods_of_redlock_are_in_one_folder() {
     let is_block = |line: &str| {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -17,13 +16,13 @@ use crate::renewing::{Renewal, Renewed};
 /// Runs the task on the library's thread. The application's shutdown ends it, and waits for the release of its term.
 pub(super) fn spawn_for(
     application: &Arc<Application>,
-    (library, client): (&Handle, &Arc<Background>),
+    client: &Arc<Background>,
     task: impl Future<Output = ()> + Send + 'static,
 ) {
     let (running, ended) = std::sync::mpsc::channel::<()>();
     // The fields of a tuple are dropped in their order, so the task has sent its release when `running` goes.
     let mut both = (Box::pin(task), running);
-    let task = library.spawn(async move {
+    let task = client.runtime().spawn(async move {
         both.0.as_mut().await;
         drop(both);
     });
@@ -73,7 +72,7 @@ impl<B: Backend> Task<B> {
         while let Some((hold, term)) = self.present() {
             let renew = || async {
                 let (application, ttl) =
-                    (self.shared.application.as_ref(), self.shared.options.ttl());
+                    (self.shared.runner.application(), self.shared.options.ttl());
                 if application.is_some_and(|it| it.hangs(term.since, ttl)) {
                     self.limit_interval(&term.renewal);
                     return Renewed::Unknown;

@@ -230,9 +230,8 @@ impl RedlockBuilder {
             entropy: Arc::clone(&self.entropy),
             observer: self.observer.clone().map(with_old_events),
             background: Background::new(
-                application,
+                self.runner(application),
                 self.network.is_none() && self.sources.iter().all(Source::survives),
-                self.watched(),
             ),
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),

@@ -8,16 +8,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::RedlockBuilder;
 use super::sources::Source;
-use crate::background::Watched;
 use crate::background::application::Application;
 use crate::background::callbacks::call_provider;
+use crate::background::movable::MovableTasks;
+use crate::background::runner::Runner;
 use crate::background::scope::Scope;
 use crate::background::thread::shared_runtime;
 use crate::config::Provider;
 use crate::error::ConfigError;
 use crate::redlock::Redlock;
 
-/// Where the connections and renewals of a client run.
+/// What the builder was told about the runtime. With the nodes and the clock, it decides on the [`Runner`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Placement {
     /// On the library's thread if possible, and otherwise in the caller's runtime.
@@ -51,13 +52,19 @@ impl RedlockBuilder {
             && library.spawn(async move { recorder() }).await.is_ok_and(|it| it != recorder())
     }
 
-    /// What the watchdog does for this client. It can't read the clock of a test.
-    pub(super) fn watched(&self) -> Watched {
+    /// How a client runs that connects in the present runtime. If that is not the caller's, `application` is.
+    pub(super) fn runner(&self, application: Option<Arc<Application>>) -> Runner {
+        if let Some(application) = application {
+            return Runner::LibraryThread(application);
+        }
         match self.placement {
-            _ if !self.clock.is_system_clock() => Watched::No,
-            Placement::OwnRuntime => Watched::No,
-            Placement::LibraryThread => Watched::Losses,
-            Placement::Automatic | Placement::CurrentRuntime => Watched::LossesAndTasks,
+            // The watchdog can't read the clock of a test.
+            _ if !self.clock.is_system_clock() => Runner::OwnRuntime,
+            Placement::OwnRuntime => Runner::OwnRuntime,
+            Placement::LibraryThread => Runner::Blocking,
+            Placement::Automatic | Placement::CurrentRuntime => {
+                Runner::ApplicationRuntime(MovableTasks::new())
+            }
         }
     }
 
