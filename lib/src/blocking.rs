@@ -40,6 +40,7 @@ use crate::error::{ConfigError, Error};
 use crate::redlock::{self, LockStatus, RedlockBuilder};
 use crate::sync::handle::Handle;
 
+/// # Connecting without an async runtime
 impl RedlockBuilder {
     /// Like [`connect`](Self::connect), for programs without an async runtime: see [`blocking`](crate::blocking).
     pub fn connect_blocking(self) -> Result<Redlock, ConfigError> {

@@ -3,6 +3,7 @@
 mod admissions;
 mod compat;
 mod gaps;
+mod hidden;
 mod initialising;
 mod joining;
 mod maintenance;
@@ -43,7 +44,6 @@ use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::Node;
-use crate::node::redis::DataNode;
 use crate::observer::Observer;
 
 /// The time for each answer of a node.
@@ -114,12 +114,6 @@ impl Cluster {
     /// The nodes. A Redis Cluster has none but those of its [groups](Self::groups).
     pub fn nodes(&self) -> &[Arc<dyn Node>] {
         &self.maintenance.nodes
-    }
-
-    /// The nodes that the proxy keeps its own data on. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn data_nodes(&self) -> Result<Vec<DataNode>, ConfigError> {
-        Ok(self.own_groups().await?[0].nodes().iter().filter_map(|node| node.data()).collect())
     }
 
     fn clock(&self) -> &dyn Clock {

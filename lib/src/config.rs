@@ -3,6 +3,7 @@
 //! Each operation checks the options that it is given. An error names the option and its bounds.
 
 mod credentials;
+mod hidden;
 mod kinds;
 #[doc(hidden)]
 pub mod mistakes;
@@ -26,17 +27,15 @@ pub(crate) use self::namespace::Namespace;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 #[doc(hidden)]
 pub use self::place::QueuePlace;
-use self::process_note::MAX_NOTE_BYTES;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::files as tls_files;
 pub(crate) use self::tls::provider::crypto_provider;
 use crate::core::members::init::{Init, PrefixMistake};
-use crate::core::names::{OwnerId, bounded};
+use crate::core::names::OwnerId;
 use crate::core::shared::MOST_PERMITS;
 pub use crate::core::stored::minimum::MAX_MIN_HOLD;
 use crate::core::validity::Drift;
 use crate::core::waiting::outage_retry::Outlasts;
-use crate::error::Error;
 
 /// The default lease: long enough for most critical sections, short enough to recover from a crash.
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
@@ -217,49 +216,6 @@ impl AcquireOptions {
     /// The defaults: see the constants of this module.
     pub fn new() -> Self {
         Self::default()
-    }
-
-    /// Waits in this place of the queue. This is not part of the stable interface.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn in_place(self, place: QueuePlace) -> Self {
-        Self { fifo: true, place: Some(place), ..self }
-    }
-
-    /// The same with `fifo`. Without it, the place keeps the waiter's precedence over later readers and permits.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_place(self, place: QueuePlace) -> Self {
-        Self { place: Some(place), ..self }
-    }
-
-    /// Leaves it to the caller to go on after an outage. This is not part of the stable interface.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn repeated_by_caller(self) -> Self {
-        Self { caller: Caller::Repeater, ..self }
-    }
-
-    /// Lets the request outlast a full queue and a broken connection. This is not part of the stable interface.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn like_handle(self) -> Self {
-        Self { caller: Caller::Handle, ..self }
-    }
-
-    /// Gives the lock a minimum hold without a guard, if the nodes keep these. This is not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn kept_by_nodes(self, minimum: Duration) -> Self {
-        Self { min_hold: minimum, is_kept_by_nodes: true, ..self }
-    }
-
-    /// Sets the note of a handle. This is for the Python package, and not part of the stable interface.
-    #[doc(hidden)]
-    pub fn with_note(self, note: &str) -> Result<Self, Error> {
-        bounded("note", note, MAX_NOTE_BYTES)?;
-        Ok(Self { note: Some(note.into()), ..self })
     }
 }
 

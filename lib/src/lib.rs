@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod background;
-pub mod blocking;
 pub mod clock;
 pub mod cluster;
 mod compat;
@@ -22,6 +21,9 @@ mod subscription;
 pub mod sync;
 #[cfg(feature = "tracing")]
 pub mod tracing;
+
+// This module comes last, so that the documentation of the builder begins with the nodes.
+pub mod blocking;
 
 /// The version of deadpool-redis whose configurations and pools the [builder](RedlockBuilder) takes.
 pub use deadpool_redis;

@@ -5,12 +5,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, STEP_TIMEOUT, within};
-use crate::config::mistakes::evicted;
 use crate::core::clocks::Span;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
 use crate::core::members::marker::MarkerCommand;
-use crate::core::members::marker::change::Change;
 use crate::core::members::recovery::Markers;
 use crate::core::names::NodeId;
 use crate::core::op::Op;
@@ -69,58 +67,6 @@ impl Cluster {
             Ok(groups) => join_all(groups.iter().map(Self::status_group)).await.concat(),
             Err(error) => self.unknown_nodes(&error),
         }
-    }
-
-    /// Why a new client would refuse the server, by the `init` in its URL. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn url_problem(&self) -> Option<String> {
-        let init = self.url_init?;
-        let stored = self.maintenance.client(0).mark(Change::READ).await.ok()?.stored;
-        init.mismatch(&stored.filter(|it| it.marker.nonce.is_none())?)
-    }
-
-    /// The servers whose failover may go unnoticed, each with its name and the warning. It relies on an earlier request
-    /// to the nodes. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn failover_warnings(&self) -> Vec<(String, &'static str)> {
-        if let Some(groups) = &self.slot_groups {
-            let map = groups.slots.map();
-            let facts = tokio::time::timeout(STEP_TIMEOUT, groups.slots.facts(&map)).await;
-            let primaries = map.primaries().iter().zip(facts.unwrap_or_default());
-            return primaries
-                .filter_map(|(address, it)| Some((address.to_string(), it.failover_warning?)))
-                .collect();
-        }
-        let checked = self.nodes().iter().filter(|node| node.admission().is_some());
-        let all = checked.map(async |node| {
-            let server = within(STEP_TIMEOUT, node.server()).await.ok()??;
-            Some((node.id().to_string(), server.failover_warning()?))
-        });
-        join_all(all).await.into_iter().flatten().collect()
-    }
-
-    /// The error for nodes that are not initialised, if an eviction is the likely cause. This is not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub async fn eviction_problem(&self) -> Option<String> {
-        let all = self.own_groups().await.ok()?.iter().flat_map(Self::nodes);
-        let policies = all.map(async |node| {
-            let asked = async { node.server().await.ok()??.evicting_policy().await };
-            tokio::time::timeout(STEP_TIMEOUT, asked).await.ok()?
-        });
-        join_all(policies).await.into_iter().flatten().next().map(|policy| evicted(&policy))
-    }
-
-    /// Fails if a node that answers would refuse extensions. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn try_extensions(&self) -> Result<(), ConfigError> {
-        let all = self.own_groups().await?.iter().flat_map(Self::nodes);
-        let used = all.filter(|node| node.admission().is_some_and(|it| it.cluster().is_some()));
-        let tried =
-            used.map(async |node| Some((node.id().clone(), extension_problem(&**node).await?)));
-        let nodes: Vec<_> = join_all(tried).await.into_iter().flatten().collect();
-        let need = "the nodes are initialised, but locks could not be extended";
-        if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
     }
 
     async fn status_group(&self) -> Vec<NodeStatus> {

@@ -1,7 +1,6 @@
 //! The options for readers, writers and permits. `redlock/spec/options.rs` has their valid combinations.
 
 use super::{AcquireOptions, MAX_PERMITS};
-use crate::core::holding::step::Step;
 
 /// A change of a lock that the owner holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,13 +39,5 @@ impl AcquireOptions {
     #[must_use]
     pub fn downgrade(self) -> Self {
         Self { conversion: Some(Conversion::Downgrade), ..self.shared() }
-    }
-
-    /// Names the step that an upgrade or a downgrade follows. This is for the proxy, and not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn after(self, step: &Step) -> Self {
-        Self { follows: Some(step.only_number()), ..self }
     }
 }

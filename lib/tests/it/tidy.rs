@@ -93,7 +93,8 @@ fn each_dependency_is_used_only_where_it_belongs() {
 /// Below the public methods, a request is a `Spec`. A lease is a caller like any other.
 #[test]
 fn only_one_file_below_the_public_methods_reads_the_options() {
-    let defined = "src/config.rs src/config/kinds.rs src/compat/deprecated/locks.rs src/lib.rs";
+    let defined = "src/config.rs src/config/kinds.rs src/config/hidden.rs \
+        src/compat/deprecated/locks.rs src/lib.rs";
     let passed_on = "src/redlock/api/ src/lease/redlock.rs";
     absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/redlock/spec/options.rs"));
     absent("src", "Spec::of(", "src/redlock/api/");
@@ -137,6 +138,18 @@ fn all_methods_of_redlock_are_in_one_folder() {
     found.retain(|(path, text)| text.lines().any(is_block) && !path.starts_with("src/redlock/api"));
     // The blocking client is another type with the same name.
     assert_eq!(found.iter().map(|it| &it.0).collect::<Vec<_>>(), [Path::new("src/blocking.rs")]);
+}
+
+#[test]
+fn the_hidden_methods_of_the_main_types_are_together() {
+    let hidden = "doc(hidden)";
+    absent("src/redlock/api", hidden, "src/redlock/api/hidden.rs src/redlock/api/deprecated.rs");
+    // The method for the simulation needs a feature.
+    let builder = "src/redlock/builder/hidden.rs src/redlock/builder/simulated.rs";
+    absent("src/redlock/builder", hidden, builder);
+    // The other two files hide methods of `NodeTls`, and a constant.
+    absent("src/config", hidden, "src/config/hidden.rs src/config/tls.rs");
+    absent("src/cluster", hidden, "src/cluster/hidden.rs src/cluster/upgrade.rs");
 }
 
 /// They keep a `Client` instead. Only the builder makes a `Redlock`.

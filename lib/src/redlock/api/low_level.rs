@@ -17,10 +17,13 @@ use crate::redlock::{
 /// These methods are for your own owner id, or your own plan of retries. By default they give up after two to three
 /// seconds, whereas a handle goes on waiting.
 impl Redlock {
-    /// Acquires the lock, with the errors of [`Redlock::acquire`], and renews it in the background until the
-    /// guard is released or dropped, for `max_hold` at most. See [`Guard`] for the end of the program.
+    /// Acquires a lock with a guard, but gives up after two to three seconds by default, unlike
+    /// [`Mutex::lock`](crate::sync::Mutex::lock).
     ///
     /// **Low-level.** Prefer the [handles](crate::sync), unless you need your own owner id or plan of retries.
+    ///
+    /// The lock is renewed in the background until the guard is released or dropped, for `max_hold` at most. See
+    /// [`Guard`] for the end of the program. The errors are those of [`Redlock::acquire`].
     ///
     /// With an [owner id](AcquireOptions::owner), this call takes the lock over from a guard of this client that has
     /// the same id and name. That guard is lost before the request is sent, and neither renews nor releases the lock.
@@ -51,10 +54,11 @@ impl Redlock {
         locking.await
     }
 
-    /// Acquires several locks, all or none, and renews them like [`Redlock::lock`]. If one of them is lost, the guard
-    /// reports the loss of all.
+    /// Acquires several locks with one guard, all or none, and gives up as soon as [`Redlock::lock`] does.
     ///
-    /// **Low-level.** A handle does the same with [`also`](crate::sync::Mutex::also).
+    /// **Low-level.** A handle does the same with [`also`](crate::sync::Mutex::also), and goes on waiting.
+    ///
+    /// The guard renews all of them. If one of them is lost, it reports the loss of all.
     ///
     /// It takes one round trip if all are free. While it waits for one of them, the request holds none, unless others
     /// keep taking them in turn: then it keeps those that it has for up to three seconds. The order of the
@@ -85,9 +89,10 @@ impl Redlock {
         self.client.acquire_guard(Locks::Several(names_of(resources)?), spec).await
     }
 
-    /// Acquires the lock, runs `work`, and releases the lock.
+    /// Runs `work` under a lock, but does not make a loss an error, unlike
+    /// [`Mutex::with_lock`](crate::sync::Mutex::with_lock).
     ///
-    /// **Low-level.** Prefer [`Mutex::with_lock`](crate::sync::Mutex::with_lock), which makes a loss an error.
+    /// **Low-level.** It gives up as soon as [`Redlock::lock`] does. Check the [`Outcome`] for a loss.
     ///
     /// The lock is renewed while the work runs, for `max_hold` at most. If the lock is lost, the work is not
     /// stopped: use [`Held::lost`] to react. If the work panics or the future is dropped, the lock is
@@ -158,9 +163,10 @@ impl Redlock {
 ///
 /// Nothing renews or releases these locks. You do both, in this process or in another one.
 impl Redlock {
-    /// Acquires the lock. While another owner holds it, the request waits and retries as the options say.
+    /// Acquires a lock that nothing renews or releases, unlike [`Semaphore::acquire`](crate::sync::Semaphore::acquire)
+    /// and the other methods of the handles.
     ///
-    /// **Low-level.** Nothing renews or releases this lock. The [handles](crate::sync) do both.
+    /// **Low-level.** While another owner holds the lock, the request waits and retries as the options say.
     ///
     /// If the [owner](AcquireOptions::owner) of the options holds the lock already, the request succeeds with
     /// a higher token, and the lease is extended if it is shorter than requested.
@@ -181,7 +187,7 @@ impl Redlock {
         acquiring.await.map(Tentative::take)
     }
 
-    /// Makes one attempt to acquire the lock, like [`Redlock::acquire`] without retries.
+    /// Makes one attempt to acquire a lock that nothing renews or releases, like [`Redlock::acquire`] without retries.
     ///
     /// **Low-level.** Prefer [`Mutex::try_lock`](crate::sync::Mutex::try_lock).
     pub async fn try_acquire<R>(&self, resource: R, options: AcquireOptions) -> Result<Grant, Error>
@@ -191,9 +197,9 @@ impl Redlock {
         self.acquire(resource, options.retries(0)).await
     }
 
-    /// Acquires several locks, all or none, without a guard. The grant extends and releases all of them.
+    /// Acquires several locks that nothing renews or releases, all or none.
     ///
-    /// **Low-level.** Nothing renews or releases these locks.
+    /// **Low-level.** With the grant, you extend and release all of them.
     ///
     /// It takes 1 to [`MAX_TOGETHER`](crate::config::MAX_TOGETHER) names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
     /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the

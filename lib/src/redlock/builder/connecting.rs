@@ -49,18 +49,8 @@ const EXTRA_TIME: Duration = Duration::from_millis(100);
 /// The time between two checks while an address leads to a replica.
 const FAILOVER_INTERVAL: Duration = Duration::from_millis(250);
 
+/// # Connecting
 impl RedlockBuilder {
-    /// Returns the nodes as a cluster, for its operator. Does not connect to them.
-    ///
-    /// Must be called within a tokio runtime.
-    pub fn cluster(self) -> Result<Cluster, ConfigError> {
-        let opener = self.opener(None)?;
-        match self.slot_groups(&opener)? {
-            Some(groups) => Ok(Cluster::of_slots(groups, &opener)),
-            None => Ok(self.open(&opener)?.cluster),
-        }
-    }
-
     /// Connects to the nodes. It returns as soon as a quorum of them can be used.
     ///
     /// It does not fail if nodes don't respond, or if a minority of them can't be used: replicas, servers in
@@ -80,6 +70,17 @@ impl RedlockBuilder {
             }
             Some(library) => self.connect_in(library).await,
             None => Box::pin(self.connect_here(None)).await,
+        }
+    }
+
+    /// Returns the nodes as a cluster, for its operator. Does not connect to them.
+    ///
+    /// Must be called within a tokio runtime.
+    pub fn cluster(self) -> Result<Cluster, ConfigError> {
+        let opener = self.opener(None)?;
+        match self.slot_groups(&opener)? {
+            Some(groups) => Ok(Cluster::of_slots(groups, &opener)),
+            None => Ok(self.open(&opener)?.cluster),
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use redis::aio::MultiplexedConnection;
 
 use super::RedlockBuilder;
-use crate::config::{Credentials, Provider};
+use crate::config::{Credentials, NodeTls, Provider};
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
 use crate::core::vote::majority;
@@ -17,13 +17,6 @@ use crate::node::Node;
 use crate::node::redis::{
     Asker, ClientCertificates, Connect, Endpoint, Located, Target, from_function,
 };
-
-const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: remove it. Holders keep their \
-    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
-const IGNORED_OPTION: &str = "fenced_failover has no effect in a Redis Cluster: remove it. Holders keep their \
-    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
-const IGNORED_PARAMETERS: &str = "failover=fenced, init and pause have no effect in a Redis Cluster: remove \
-    them from the URLs of the configuration. `everlock cluster init` sets the limits of a Redis Cluster";
 
 /// Gives each node a simulated way to its server.
 pub(super) type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
@@ -54,6 +47,7 @@ impl Source {
     }
 }
 
+/// # Redis nodes
 impl RedlockBuilder {
     /// Adds Redis nodes by URL.
     ///
@@ -64,7 +58,7 @@ impl RedlockBuilder {
     /// | `redis+sentinel://[user:password@]host[:26379],…/NAME[/db]` | the primary that these Sentinels monitor as `NAME` |
     /// | `redis+cluster://[user:password@]host[:6379],…` | a Redis Cluster, which must be the only node |
     ///
-    /// `rediss` in the place of `redis` selects TLS; see [`NodeTls`](crate::NodeTls). `valkey` and `valkeys` mean the same.
+    /// `rediss` in the place of `redis` selects TLS; see [`NodeTls`]. `valkey` and `valkeys` mean the same.
     /// Special characters are percent-encoded.
     ///
     /// | parameter | meaning |
@@ -76,11 +70,17 @@ impl RedlockBuilder {
     /// | `failover=fenced` | See [`fenced_failover`](Self::fenced_failover). |
     /// | `protocol=resp2` | RESP3 is not tried. Without it, the client changes to RESP2 if a server refuses RESP3. |
     /// | `db=`, `username=`, `password=` | The same as the path and the login. |
-    /// | `ssl_ca_certs=`, `ssl_certfile=`, `ssl_keyfile=` | The paths of PEM files, in place of [`NodeTls`](crate::NodeTls). They are read again for each new connection. |
+    /// | `ssl_ca_certs=`, `ssl_certfile=`, `ssl_keyfile=` | The paths of PEM files, in place of [`NodeTls`]. They are read again for each new connection. |
     /// | `sentinel_username=`, `sentinel_password=` | The login for the Sentinels. They never get that of the primary. |
     /// | `sentinel_tls=true` or `false` | Whether the Sentinels have TLS, if they differ from the primary. |
     pub fn node_urls<U: Into<String>>(mut self, urls: impl IntoIterator<Item = U>) -> Self {
         self.sources.extend(urls.into_iter().map(|url| Source::Target(Target::parse(&url.into()))));
+        self
+    }
+
+    /// The certificates for nodes at `rediss://` URLs.
+    pub fn node_tls(mut self, value: NodeTls) -> Self {
+        self.node_tls = value;
         self
     }
 
@@ -249,55 +249,6 @@ impl RedlockBuilder {
         problems
     }
 
-    /// Whether holders on a single node keep their locks through a failover. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn is_fenced(&self) -> bool {
-        self.fenced_failover || self.only_target().is_some_and(Target::is_fenced)
-    }
-
-    /// States whether the nodes keep deleted API keys and usage. This is for the proxy, and not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub const fn stores_identities(mut self, stores_them: bool) -> Self {
-        self.stores_identities = stores_them;
-        self
-    }
-
-    /// The recovery wait that `init` in the URL asks for. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn recovery_wait_of_url(&self) -> Option<std::time::Duration> {
-        Some(self.only_target()?.init?.limits().1)
-    }
-
-    /// Whether the URL has `pause`. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn has_pause(&self) -> bool {
-        self.only_target().and_then(|target| target.init).is_some_and(Init::has_pause)
-    }
-
-    /// The warning if a URL has a parameter inside its prefix. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn prefix_warning(&self) -> Option<String> {
-        self.prefix_mistake().map(PrefixMistake::warning)
-    }
-
-    /// The warning if a setting has no effect, since the nodes are a Redis Cluster. This is not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub fn ignored_setting(&self) -> Option<&'static str> {
-        let target = self.only_target().filter(|target| target.is_cluster())?;
-        let in_url = target.is_fenced().then_some(IGNORED_FENCE);
-        let in_config = self.has_ignored_parameters.then_some(IGNORED_PARAMETERS);
-        in_url.or(in_config).or(self.fenced_failover.then_some(IGNORED_OPTION))
-    }
-
-    /// The parameter `prefix` of the first URL. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn prefix_of_url(&self) -> Option<&str> {
-        let Source::Target(Ok(target)) = self.sources.first()? else { return None };
-        Some(target.prefix.as_str()).filter(|prefix| !prefix.is_empty())
-    }
-
     pub(super) fn prefix_mistake(&self) -> Option<PrefixMistake> {
         self.sources.iter().find_map(|source| match source {
             Source::Target(Ok(target)) => target.prefix_mistake(),
@@ -318,7 +269,7 @@ impl RedlockBuilder {
         self.initialise.unwrap_or_default().with_url(target.init).map(|_| target.init)
     }
 
-    fn only_target(&self) -> Option<&Target> {
+    pub(super) fn only_target(&self) -> Option<&Target> {
         let [Source::Target(target)] = &self.sources[..] else { return None };
         target.as_ref().ok()
     }

@@ -1,0 +1,73 @@
+//! The builder's methods for the proxy and the Python package. They are hidden, and not part of the stable interface.
+
+use super::RedlockBuilder;
+use super::sources::Source;
+use super::thread::Placement;
+use crate::core::members::init::{Init, PrefixMistake};
+use crate::node::redis::Target;
+
+const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: remove it. Holders keep their \
+    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
+const IGNORED_OPTION: &str = "fenced_failover has no effect in a Redis Cluster: remove it. Holders keep their \
+    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
+const IGNORED_PARAMETERS: &str = "failover=fenced, init and pause have no effect in a Redis Cluster: remove \
+    them from the URLs of the configuration. `everlock cluster init` sets the limits of a Redis Cluster";
+
+impl RedlockBuilder {
+    /// States that no work of the application runs in the client's runtime, so that it needs no watchdog thread. This is
+    /// for the Python package, and not part of the stable interface.
+    #[doc(hidden)]
+    pub const fn in_own_runtime(mut self) -> Self {
+        self.placement = Placement::OwnRuntime;
+        self
+    }
+
+    /// States whether the nodes keep deleted API keys and usage. This is for the proxy, and not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    pub const fn stores_identities(mut self, stores_them: bool) -> Self {
+        self.stores_identities = stores_them;
+        self
+    }
+
+    /// Whether holders on a single node keep their locks through a failover. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn is_fenced(&self) -> bool {
+        self.fenced_failover || self.only_target().is_some_and(Target::is_fenced)
+    }
+
+    /// The recovery wait that `init` in the URL asks for. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn recovery_wait_of_url(&self) -> Option<std::time::Duration> {
+        Some(self.only_target()?.init?.limits().1)
+    }
+
+    /// Whether the URL has `pause`. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn has_pause(&self) -> bool {
+        self.only_target().and_then(|target| target.init).is_some_and(Init::has_pause)
+    }
+
+    /// The parameter `prefix` of the first URL. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn prefix_of_url(&self) -> Option<&str> {
+        let Source::Target(Ok(target)) = self.sources.first()? else { return None };
+        Some(target.prefix.as_str()).filter(|prefix| !prefix.is_empty())
+    }
+
+    /// The warning if a URL has a parameter inside its prefix. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn prefix_warning(&self) -> Option<String> {
+        self.prefix_mistake().map(PrefixMistake::warning)
+    }
+
+    /// The warning if a setting has no effect, since the nodes are a Redis Cluster. This is not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    pub fn ignored_setting(&self) -> Option<&'static str> {
+        let target = self.only_target().filter(|target| target.is_cluster())?;
+        let in_url = target.is_fenced().then_some(IGNORED_FENCE);
+        let in_config = self.has_ignored_parameters.then_some(IGNORED_PARAMETERS);
+        in_url.or(in_config).or(self.fenced_failover.then_some(IGNORED_OPTION))
+    }
+}
