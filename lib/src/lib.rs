@@ -39,29 +39,45 @@ pub use crate::config::{AcquireOptions, AttemptCounter, Credentials, NodeTls};
 pub use crate::core::holding::receipt::Receipt;
 #[doc(hidden)]
 pub use crate::core::holding::step::Step;
-pub use crate::core::members::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
 };
-pub use crate::core::operator::survey::{Acquisition, ListedKind};
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
-pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
 pub use crate::error::{ConfigError, Error};
 pub use crate::redlock::{
-    Extension, Grant, Guard, Held, Holder, LockRef, LockStatus, Outcome, Readiness, Redlock,
-    RedlockBuilder, Released,
-};
-pub use crate::redlock::{
-    Leftover, ListedHolder, ListedLock, LockPage, Occupants, Revocation, UpgradeError,
+    Extension, Grant, Guard, Held, LockRef, Outcome, Redlock, RedlockBuilder, Released,
+    UpgradeError,
 };
 #[doc(hidden)]
 pub use crate::redlock::{Pause, Presence, Tentative};
 
+// Releases have these items at the root. The documentation shows them only in their modules.
+#[doc(hidden)]
+pub use crate::operator::{
+    Acquisition, Cause, Holder, Leftover, ListedHolder, ListedKind, ListedLock, LockPage,
+    LockStatus, Occupants, Readiness, Revocation,
+};
+#[doc(hidden)]
+pub use crate::protocol::{Fault, FaultKind, Reply, Report, Vote, majority};
+
+/// What operators and dashboards learn about locks and nodes.
+///
+/// These are the results of methods such as [`Redlock::status`], [`Redlock::list`], [`Redlock::revoke`] and
+/// [`Redlock::readiness`]. The module [`cluster`] has the commands that change the nodes.
+pub mod operator {
+    pub use crate::core::members::marker::Cause;
+    pub use crate::core::operator::survey::{Acquisition, ListedKind};
+    pub use crate::redlock::{
+        Holder, Leftover, ListedHolder, ListedLock, LockPage, LockStatus, Occupants, Readiness,
+        Revocation,
+    };
+}
+
 /// The commands, the votes and the rules of the protocol.
 ///
-/// They are for other implementations of [`Node`](node::Node), simulations and models. Applications use the API
-/// at the crate's root.
+/// They are for other implementations of [`Node`](node::Node), simulations and models. Applications meet only the
+/// [`Report`](protocol::Report) in an error, which has the vote of each node.
 pub mod protocol {
     pub use crate::compat::command::Command;
     #[allow(deprecated, reason = "old names")]
@@ -90,6 +106,7 @@ pub mod protocol {
     pub use crate::core::validity::{
         DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR,
     };
+    pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
     pub use crate::core::waiting::schedule::{Plan, SHORTEST_DELAY, Schedule};
 }
 
