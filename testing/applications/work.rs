@@ -6,6 +6,7 @@ use deadpool_redis::{Config, Runtime, redis};
 use everlock::Redlock;
 
 /// Uses the application's own pool, and then takes a lock by the URL and through that pool.
+#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
 pub async fn run(url: &str) -> Result<(), Box<dyn Error>> {
     let pool = Config::from_url(url).create_pool(Some(Runtime::Tokio1))?;
     redis::cmd("PING").exec_async(&mut pool.get().await?).await?;

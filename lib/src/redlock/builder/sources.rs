@@ -147,12 +147,10 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds a Redis node that an application's own pool connects to. The name is for reports and logs.
+    /// Adds a Redis node that an application's own pool connects to. `url` is the URL that the pool was made from.
     ///
-    /// **A pool hides its URL**, so everlock's parameters in it, such as `init` and `prefix`, have no effect. Without the
-    /// prefix, this client does not exclude those that got the same URL by [`node_urls`](Self::node_urls). So prefer
-    /// [`node_pool_with_url`](Self::node_pool_with_url). If the URL has a prefix, that changes all locks of the client: stop
-    /// the clients that use `node_pool` first.
+    /// The connections come from the pool, and everlock's parameters, such as `init` and `prefix`, from the URL. So this
+    /// client has the same locks as one that got the URL by [`node_urls`](Self::node_urls).
     ///
     /// The client opens its own connections with the pool's settings and timeouts. They don't count for the pool's size.
     /// Waiters have a second connection for releases. The database is that of the settings, whatever a hook selects.
@@ -161,15 +159,6 @@ impl RedlockBuilder {
     /// idle connections are closed when the client connects. If only a hook can log in, all connections pass the hooks, so
     /// that happens every ten seconds. [`node_config`](Self::node_config) with
     /// [`node_credentials`](Self::node_credentials) avoids it.
-    pub fn node_pool(mut self, name: impl Into<String>, pool: deadpool_redis::Pool) -> Self {
-        let endpoint = Endpoint::of_pool(NodeId::new(name.into()), pool);
-        self.sources.push(Source::Connections { endpoint, survive: true, needs_peers: false });
-        self
-    }
-
-    /// Like [`node_pool`](Self::node_pool), with the URL that the pool was made from. The connections come from the pool, and
-    /// everlock's parameters, such as `init` and `prefix`, from the URL. So this client has the same locks as one that got the
-    /// URL by [`node_urls`](Self::node_urls).
     pub fn node_pool_with_url(
         mut self,
         url: impl Into<String>,
@@ -188,8 +177,25 @@ impl RedlockBuilder {
         self
     }
 
-    /// Like [`node_pool`](Self::node_pool), for a pool of connections to a primary under Sentinel. Needs the feature
-    /// `sentinel`.
+    /// Like [`node_pool_with_url`](Self::node_pool_with_url), but without the URL. The name is for reports and logs.
+    ///
+    /// **A pool hides its URL**, so everlock's parameters in it, such as `init` and `prefix`, have no effect. Without the
+    /// prefix, this client does not exclude those that got the same URL by [`node_urls`](Self::node_urls). If the URL has a
+    /// prefix, `node_pool_with_url` changes all locks of the client: stop the clients that use `node_pool` first.
+    #[deprecated(
+        note = "use `node_pool_with_url`; if the URL has a `prefix`, first stop all clients that use `node_pool`"
+    )]
+    pub fn node_pool(mut self, name: impl Into<String>, pool: deadpool_redis::Pool) -> Self {
+        let endpoint = Endpoint::of_pool(NodeId::new(name.into()), pool);
+        self.sources.push(Source::Connections { endpoint, survive: true, needs_peers: false });
+        self
+    }
+
+    /// Adds a primary under Sentinel that an application's own pool connects to. The name is for reports and logs. Needs
+    /// the feature `sentinel`.
+    ///
+    /// The pool is used as in [`node_pool_with_url`](Self::node_pool_with_url). It hides its URLs, so everlock's parameters
+    /// in them, such as `prefix`, have no effect.
     ///
     /// Prefer [`node_sentinel_config`](Self::node_sentinel_config). A pool does not report failovers, so the client
     /// notices one only when the old primary fails or refuses writes, or after up to ten seconds. A pool also believes the

@@ -155,6 +155,7 @@ async fn the_key_is_a_string_that_expires_with_the_lease() {
 }
 
 /// A client with the application's pools, of one connection each.
+#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
 async fn with_pools(cluster: &RedisCluster) -> (Redlock, Vec<Pool>) {
     // A server that syncs every write waits for a busy disk.
     let mut builder = Redlock::builder().node_timeout(5 * SECOND);
@@ -227,6 +228,7 @@ async fn the_client_does_not_need_the_connections_of_its_pools() {
 }
 
 #[tokio::test]
+#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
 async fn idle_connections_of_a_pool_do_not_hide_that_its_address_leads_to_another_server() {
     let cluster = RedisCluster::start(3);
     let name = FaultProxy::in_front_of(&cluster[2]).await;

@@ -94,6 +94,7 @@ async fn a_lock_is_passed_on_between_sections_with_the_same_note_only() {
 }
 
 #[tokio::test]
+#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
 async fn the_error_for_a_pool_leads_to_a_client_that_shares_the_locks_of_its_url() {
     use everlock::deadpool_redis::{Config, Runtime};
 

@@ -1,5 +1,7 @@
 //! Hazard: a node from a pool of deadpool-redis, or from its configuration, lacks what one from a URL has.
 
+#![allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
+
 use deadpool_redis::{Config, ConnectionAddr, ConnectionInfo, Hook, HookError, Pool, Runtime};
 
 use crate::support::prelude::*;
