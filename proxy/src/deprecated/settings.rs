@@ -1,4 +1,4 @@
-//! Flags and variables that the release b389d16 accepted where they have no effect. They cause a warning.
+//! Flags and variables that the release 0.1.0 accepted where they have no effect. They cause a warning.
 
 /// The flags of one way to reach the locks, a proxy or the nodes, that are also accepted with the other.
 const IGNORED_FLAGS: [&str; 7] =

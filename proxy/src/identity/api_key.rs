@@ -42,7 +42,7 @@ static BASE32: LazyLock<Encoding> = LazyLock::new(|| {
 });
 
 /// The id of an API key, which is not secret: 48 bits that all keys of its identity share, 48 bits with the
-/// time of its issue, and 32 random bits. Keys of release bc491ef share other bits, and have no time.
+/// time of its issue, and 32 random bits. Keys of release 0.2.0 share other bits, and have no time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub(crate) struct KeyId(pub(super) [u8; 16]);
 

@@ -343,7 +343,7 @@ mod tests {
             assert_eq!(nodes[0].command(&["HGET", KEY, field]), "10", "{field}");
         }
 
-        // A proxy of release b389d16 still counts, and one of release bc491ef deletes a field.
+        // A proxy of release 0.1.0 still counts, and one of release 0.2.0 deletes a field.
         for node in nodes.servers() {
             node.command(&["HSET", KEY, UNDATED[0], "11"]);
             node.command(&["HDEL", KEY, UNDATED[1]]);

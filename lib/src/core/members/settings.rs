@@ -45,7 +45,7 @@ pub(crate) struct ClusterSettings {
     /// A random number of the change of the limits, so that it can tell its own version from another one's.
     pub(crate) nonce: u32,
     /// Leases that were granted under an earlier maximum may last until then. `None` if that is not recorded: in the
-    /// first version, during a change, and after a client of release 5d5406dc has written the marker.
+    /// first version, during a change, and after a client of release 0.3.0 has written the marker.
     pub(crate) old_leases_end: Option<WallTime>,
     /// In format 4: clients of format 3 may count a server until then. `None` in format 3.
     pub(crate) old_discovery_end: Option<WallTime>,
@@ -156,7 +156,7 @@ impl ClusterSettings {
         }
     }
 
-    /// Whether this is the same change. Clients of release 5d5406dc don't keep all of it.
+    /// Whether this is the same change. Clients of release 0.3.0 don't keep all of it.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         *self == Self { old_leases_end: self.old_leases_end, ..other.clone() }
     }

@@ -137,7 +137,7 @@ mod v5d5406dc {
     }
 }
 
-/// Those that 5d5406dc lacks.
+/// Those that 0.3.0 lacks.
 mod v599c39fc {
     use super::{bare, servers};
 
@@ -151,7 +151,7 @@ mod v599c39fc {
     }
 }
 
-/// Those that 599c39fc lacks.
+/// Those that 0.4.0 lacks.
 mod v29ca1033 {
     use super::granted;
 
@@ -165,14 +165,14 @@ mod v29ca1033 {
     }
 }
 
-/// Those that 29ca1033 lacks.
+/// Those that 0.5.0 lacks.
 mod v9f631794 {
     examples! { "9f631794";
         lib_readme,
     }
 }
 
-/// Those that 9f631794 lacks.
+/// Those that 0.6.0 lacks.
 mod cbba1c53 {
     examples! { "cbba1c53";
         paused_time,
@@ -181,7 +181,7 @@ mod cbba1c53 {
     }
 }
 
-/// Those that cbba1c53 lacks.
+/// Those that 0.7.0 lacks.
 mod bebad139 {
     use crate::support::prelude::*;
 

@@ -1,7 +1,7 @@
 //! Checks that a proxy has granted the lock that was asked for.
 //!
-//! Proxies ignore fields that they don't know. Release b389d16 grants a plain lock on one key, whatever the options.
-//! Release bc491ef grants one permit in spite of `take`, an ordinary read lock in spite of `upgradable`, and for
+//! Proxies ignore fields that they don't know. Release 0.1.0 grants a plain lock on one key, whatever the options.
+//! Release 0.2.0 grants one permit in spite of `take`, an ordinary read lock in spite of `upgradable`, and for
 //! `upgrade` a lock that ignores the readers.
 
 use everlock::config::MAX_PERMITS;

@@ -41,7 +41,7 @@ impl UpgradeArgs {
             cluster.upgrade_to(self.format).await?
         };
         print(&upgrade, self.dry_run, cluster.nodes().is_empty());
-        // Release bc491ef can't have used nodes of format 1.
+        // Release 0.2.0 can't have used nodes of format 1.
         let has_usage = |outcome: &NodeUpgrade| {
             matches!(outcome, NodeUpgrade::Current | NodeUpgrade::Upgraded { from: 2.., .. })
         };

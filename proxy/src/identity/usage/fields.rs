@@ -2,7 +2,7 @@
 //!
 //! - `c:<day>:<counter>`: the attempts of one counter on one day.
 //! - `c:<day>`: the sum of all days until then.
-//! - `c:<16 hex digits>`: the attempts of a counter of release b389d16. Proxies of release bc491ef mistake its
+//! - `c:<16 hex digits>`: the attempts of a counter of release 0.1.0. Proxies of release 0.2.0 mistake its
 //!   first digits for a day, and delete it. So the script copies it to `u:<16 hex digits>`, and only the copy counts.
 //! - `u:<counter>`, and all other fields that begin with `c:`: attempts without a day. They are never summed up.
 //!
@@ -41,7 +41,7 @@ pub(super) fn day_of(field: &str) -> Option<(u64, bool)> {
     (day.len() <= MAX_DAY_DIGITS).then_some((day.parse().ok()?, is_sum))
 }
 
-/// Whether the field is a counter of release b389d16, or its copy.
+/// Whether the field is a counter of release 0.1.0, or its copy.
 pub(in crate::identity) fn is_of_first_release(field: &str) -> bool {
     let id = field.strip_prefix(ATTEMPTS).or_else(|| field.strip_prefix(UNDATED));
     id.is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))

@@ -1,6 +1,6 @@
-//! Finds usage of release b389d16 that was never reported, and that the index does not list any more.
+//! Finds usage of release 0.1.0 that was never reported, and that the index does not list any more.
 //!
-//! Proxies of release bc491ef did not count that usage, so they removed its records from the index. A record returns
+//! Proxies of release 0.2.0 did not count that usage, so they removed its records from the index. A record returns
 //! there with the next use of its licence. For the other records, `everlock cluster upgrade` adds entries without
 //! a customer, and the proxy that reports looks the customers up.
 //!

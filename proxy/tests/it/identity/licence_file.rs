@@ -13,7 +13,7 @@ use super::secret_files::as_on_windows;
 use super::setup::{Holder, SECRET, SECRETS_ENV, Scratch};
 use crate::support::{Proxy, SOON, init, run, words};
 
-/// Release b389d16 created this from the licence `FIRST` of the identity `acme`.
+/// Release 0.1.0 created this from the licence `FIRST` of the identity `acme`.
 const FIRST_RELEASE_KEY: &str = "everlock_aicgcy3nmuqdenrxmqzweobrme4wiy3eheztozrtmi2dmyjrg5qtkn3gmmyggyprs7forjbvgd7h4oiprezo3x37bpukpvpnxsjthf5n4l644tjmoxq27hlbjadm37fukta7enzbmhaa4366wki";
 
 fn hash(key: &str) -> String {

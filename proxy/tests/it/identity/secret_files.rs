@@ -7,7 +7,7 @@ use super::setup::{Holder, SECRET, SECRETS_ENV, Scratch, guarded, issue};
 use crate::support::{Proxy, init, run};
 
 const COMMENT: &str = "# The secrets that sign API keys in production";
-/// Release bc491ef issued these with a file that began with a byte order mark, and then with [`SECRET`] or
+/// Release 0.2.0 issued these with a file that began with a byte order mark, and then with [`SECRET`] or
 /// with [`COMMENT`].
 const SIGNED_WITH_MARK: &str =
     "everlock_aecgcy3nmw74zpj7vrkosgvtteiliqnrsldlmgmrrd2fc6vewqlff6brod5bijgc5e2a";

@@ -13,7 +13,7 @@ use crate::support::{Proxy, SOON, init};
 /// The `user_id` of all licences of [`FakePolar`].
 const USER: &str = "77777777-7777-4777-8777-777777777777";
 const LICENCE_ID: &str = "0192f0c1-7a52-7cc4-9d0e-3f5a2b1c4d5e";
-/// Release b389d16 created this from the licence.
+/// Release 0.1.0 created this from the licence.
 const FIRST_RELEASE_KEY: &str = "everlock_aiaho53xo53xor3xq53xo53xo53xoaabslymc6ssptcj2dr7livrytk62mfihsu75c2ficyki7cdlwtttsj7emssnmpubqe75glui4jnylnrodqbk2jo5wbh5brinhcb5h4ge3ckhlsi";
 
 struct Deployment {

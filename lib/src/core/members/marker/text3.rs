@@ -68,7 +68,7 @@ impl fmt::Display for StoredMarker {
         }
         // The marker is read with each write, so it is shorter on servers that evict no keys.
         match settings.old_leases_end {
-            // Release 5d5406dc ignores this word.
+            // Release 0.3.0 ignores this word.
             Some(end) => write!(f, " {evictions} {}", end.as_micros()),
             None if *evictions == EvictionRecord::default() => Ok(()),
             None => write!(f, " {evictions}"),
@@ -107,7 +107,7 @@ impl StoredMarker {
         let mut word = || words.next();
         marker.cluster.max_lease = millis(word()?)?;
         let phase = match word()?.split(':').collect::<Vec<_>>()[..] {
-            // Release 5d5406dc stores the start of the server here. It does not show when the loss was.
+            // Release 0.3.0 stores the start of the server here. It does not show when the loss was.
             ["lost", started] => time(started).and(Some(Phase::Lost))?,
             ["numbered", started] => time(started).and(Some(Phase::Numbered))?,
             [NONE] => Phase::VotesFrom { time: from, claim: None },
