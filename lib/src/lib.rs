@@ -51,6 +51,8 @@ pub use crate::redlock::{
 };
 #[doc(hidden)]
 pub use crate::redlock::{Pause, Presence, Tentative};
+#[doc(inline)]
+pub use crate::sync::{Mutex, RwLock, Semaphore};
 
 // Releases have these items at the root. The documentation shows them only in their modules.
 #[doc(hidden)]
