@@ -19,7 +19,7 @@ impl Spec {
     ) -> Result<Self, ConfigError> {
         let minimum = Minimum::checked(options.min_hold)?;
         let lease = checked_lease(options.lease, max_lease)?;
-        let wait = Wait::checked(options.wait, options.retries, options.delay, options.jitter)?;
+        let limits = Wait::checked(options.wait, options.retries, options.delay, options.jitter)?;
         let want = want_of(&options)?;
         check_min_validity(options.min_validity, lease, want)?;
         Ok(Self {
@@ -30,7 +30,7 @@ impl Spec {
             min_validity: options.min_validity,
             minimum: if options.is_kept_by_nodes { minimum.on_nodes() } else { minimum },
             max_hold: options.max_hold,
-            wait,
+            wait: limits,
             fifo: options.fifo,
             place: options.place,
             caller: options.caller,

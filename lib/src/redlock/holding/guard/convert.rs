@@ -168,11 +168,12 @@ impl Guard {
     }
 
     /// Asks for a conversion of this guard's lock.
-    async fn request(&self, want: Want, wait: Wait) -> Result<Tentative, Error> {
+    async fn request(&self, want: Want, limits: Wait) -> Result<Tentative, Error> {
         let client = &self.hold.client;
         // The maximum lease may have been lowered since the acquisition.
         let lease = checked_lease(Some(self.hold.tenure.lease), client.lease_limit())?;
-        let spec = Spec { owner: Some(self.owner().clone()), wait, ..Spec::new(want, lease) };
+        let spec =
+            Spec { owner: Some(self.owner().clone()), wait: limits, ..Spec::new(want, lease) };
         client.enter(Locks::One(self.resource().clone()), spec).await
     }
 }
