@@ -240,7 +240,9 @@ impl Model for Config {
                 actions.extend(servers.map(|told| Action::Replace { node, told }));
             }
             for peers @ [one, two] in state.pairs_without(node).filter(|_| own.waits > Some(0)) {
-                let are_found = state.may_find(one, self.slow) && state.may_find(two, self.slow);
+                // The look-ups of a rebuild begin only after its node has begun to wait.
+                let slow = self.slow.min(own.waits.map_or(0, |left| PAUSE - left));
+                let are_found = state.may_find(one, slow) && state.may_find(two, slow);
                 if state.agree(&[Server::New(node), one, two])
                     && (are_found || !self.rules.look_up_peers)
                 {

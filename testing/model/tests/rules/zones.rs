@@ -34,10 +34,12 @@ fn the_whole_wait_is_too_long_if_dns_is_stale_and_then_fails() {
 
 #[test]
 fn a_slow_look_up_is_safe_if_it_counts_from_its_start() {
-    let slow = |config| Config { slow: 1, ..config };
-    explore(slow(Config::default()), None).assert_properties();
-    explore(slow(stale_dns()), None).assert_properties();
-    breaks(without(slow(Config::default()), |it| &mut it.counts_from_start), ONE_HOLDER);
+    for slow in [1, 2, 2 * WAIT] {
+        explore(Config { slow, ..Config::default() }, None).assert_properties();
+        explore(Config { slow, ..stale_dns() }, None).assert_properties();
+    }
+    let slow = Config { slow: 2, ..Config::default() };
+    breaks(without(slow, |it| &mut it.counts_from_start), ONE_HOLDER);
 }
 
 #[test]
