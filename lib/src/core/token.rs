@@ -84,6 +84,7 @@ const SHORT_ROUND: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Debug)]
 pub struct TokenClock {
     last: u64,
+    floor: FencingToken,
     /// The nodes' median time minus the local clock, in microseconds.
     offset: u64,
     is_aligned: bool,
@@ -94,6 +95,7 @@ impl TokenClock {
     pub fn new(now: Moment, wall: WallTime) -> Self {
         Self {
             last: 0,
+            floor: FencingToken::ZERO,
             offset: wall.as_micros().wrapping_sub(micros(now.since_origin())),
             is_aligned: false,
         }
@@ -107,6 +109,26 @@ impl TokenClock {
     pub fn number(&mut self, now: Moment) -> u64 {
         self.last = self.time(now).max(self.last.saturating_add(1));
         self.last
+    }
+
+    /// The next sequence number, for a release that nobody waits for. The nodes record it as the lock's highest token,
+    /// and a request may follow at once. They refuse its token unless that is beyond the next multiple of 64.
+    pub(crate) fn number_of_release(&mut self, now: Moment) -> u64 {
+        let number = self.number(now);
+        self.propose_above(FencingToken::new(number).last_of_grant());
+        number
+    }
+
+    /// Raises the [floor](Self::floor).
+    pub(crate) fn propose_above(&mut self, token: FencingToken) {
+        self.floor = self.floor.max(token);
+    }
+
+    /// The next tokens should be above this one, which saves them a round. Safety does not depend on that.
+    ///
+    /// The clock must not follow such tokens. It would gain up to 64 µs with each lock, and run away in a busy client.
+    pub(crate) const fn floor(&self) -> FencingToken {
+        self.floor
     }
 
     /// Makes the next sequence numbers higher than that of another client, unless it is far ahead.
@@ -144,7 +166,7 @@ impl TokenClock {
         self.offset = time.wrapping_sub(micros(now.since_origin()));
         // A clock that was far ahead must be set back, or its tokens would be refused for long.
         if self.last > latest.saturating_add(FAR_AHEAD) {
-            self.last = time;
+            (self.last, self.floor) = (time, FencingToken::ZERO);
         }
     }
 }
@@ -177,8 +199,9 @@ mod tests {
     fn a_wild_local_clock_is_brought_back_to_the_nodes_time() {
         let mut clock = TokenClock::new(NOW, WallTime::from_micros(500_000_000_000));
         assert_eq!(clock.nodes_time(NOW), None);
-        assert_eq!(clock.number(NOW), 500_000_000_000);
+        assert_eq!(clock.number_of_release(NOW), 500_000_000_000);
         clock.align(NOW, WALL);
+        assert_eq!(clock.floor(), FencingToken::ZERO);
         assert_eq!(clock.nodes_time(NOW), Some(WALL));
         let next = clock.number(NOW);
         assert!((1_000_000_000..1_000_000_010).contains(&next), "{next}");

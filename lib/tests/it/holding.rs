@@ -11,6 +11,7 @@ pub(crate) mod converting;
 pub(crate) mod copies;
 pub(crate) mod copy_retry;
 pub(crate) mod downgrades;
+mod dropped_guards;
 pub(crate) mod ending;
 pub(crate) mod handles;
 pub(crate) mod leftovers;

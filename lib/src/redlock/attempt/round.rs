@@ -131,7 +131,7 @@ impl Round {
     pub(super) fn token_if_repeated(&self) -> Option<FencingToken> {
         let inner = &self.undo.request.inner;
         let mut clock = *inner.tokens.lock();
-        let next = TokenClock::token(clock.number(inner.clock.now()), None);
+        let next = TokenClock::token(clock.number(inner.clock.now()), Some(clock.floor()));
         (next == self.token).then_some(next)
     }
 

@@ -41,6 +41,8 @@ struct State {
     /// The alarms that have rung, while their renewals are under way.
     rung: BTreeMap<Alarm, Arc<dyn Sleeper>>,
     last_number: u64,
+    /// The last number when the task has looked for alarms.
+    seen_number: u64,
     has_task: bool,
     has_watch: bool,
 }
@@ -54,7 +56,9 @@ impl Alarms {
         drop(sleeper);
     }
 
-    /// Takes the sleepers whose time has come. Returns the time of the next one, too. If there is none, the task must end.
+    /// Takes the sleepers whose time has come. Returns the time of the next look, too. If there is none, the task must end.
+    ///
+    /// While alarms come and go, the task stays, since each short guard would have to spawn it again.
     fn take_due(&self, now: Moment) -> (Vec<Arc<dyn Sleeper>>, Option<Moment>) {
         let state = &mut *self.state.lock();
         let mut due = Vec::new();
@@ -63,6 +67,9 @@ impl Alarms {
             due.push(sleeper);
         }
         let next = state.set.first_key_value().map(|(Alarm(time, _), _)| *time);
+        let is_in_use =
+            std::mem::replace(&mut state.seen_number, state.last_number) != state.last_number;
+        let next = next.or_else(|| is_in_use.then(|| now + READ_CLOCK_EVERY));
         state.has_task = next.is_some();
         (due, next)
     }
@@ -125,7 +132,7 @@ impl Inner {
     }
 }
 
-/// Ends when no alarm is left. While it sleeps, it does not keep the client alive.
+/// Ends soon after the last alarm. While it sleeps, it does not keep the client alive.
 async fn run(client: Weak<Inner>) {
     while let Some(inner) = client.upgrade() {
         let (due, next) = inner.alarms.take_due(inner.clock.now());

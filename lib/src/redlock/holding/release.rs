@@ -175,7 +175,8 @@ impl Drop for Unsent<'_> {
 impl Inner {
     /// Releases a lock on all nodes in the background.
     pub(in crate::redlock) fn release_in_background(&self, held: &LockRef) {
-        let (present, now) = (self.number(), self.clock.now());
+        let now = self.clock.now();
+        let present = self.tokens.lock().number_of_release(now);
         let bounds = held.bounds(now, present);
         let mut release = Release::new(self.nodes.len(), bounds, now, present);
         if let Some(after_release) = self.prepare(held, &mut release, bounds.at_once) {

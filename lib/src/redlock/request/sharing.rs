@@ -95,22 +95,34 @@ impl Request {
         above: Option<FencingToken>,
         now: Moment,
     ) -> (u64, FencingToken) {
+        let is_conversion = self.spec.want.is_conversion();
         // The next plain request of this client then needs no second round, and a guard can release what its
         // conversion has left.
-        let moves_clock = take.is_none() && self.attempts() == 0 || self.spec.want.is_conversion();
+        let moves_clock = take.is_none() && self.attempts() == 0 || is_conversion;
         let mut clock = self.inner.tokens.lock();
         let present = clock.number(now);
         // No two rounds of a request have the same sequence number.
         let last = Some(self.last_number.load(Ordering::Relaxed)).filter(|last| *last >= present);
         let above = above.max(last.map(FencingToken::new));
-        let token =
-            take.map_or_else(|| TokenClock::token(present, above), |it| it.token(present, above));
-        let number = present.max(token.as_u64());
-        if above.is_some() && number > present {
-            self.last_number.store(number, Ordering::Relaxed);
-        }
+        let token_above = |floor| {
+            take.map_or_else(|| TokenClock::token(present, floor), |it| it.token(present, floor))
+        };
+        let mut token = token_above(above);
+        let mut number = present.max(token.as_u64());
         if number == present + 1 || moves_clock {
             clock.pass(now, number);
+        }
+        let is_raised = token <= clock.floor() && !is_conversion;
+        if is_raised {
+            token = token_above(Some(clock.floor()));
+            number = present.max(token.as_u64());
+            if take.is_some() {
+                // Readers and permits of one name ask at the same time, and need different tokens.
+                clock.propose_above(token);
+            }
+        }
+        if (above.is_some() || is_raised) && number > present {
+            self.last_number.store(number, Ordering::Relaxed);
         }
         (number, token)
     }
