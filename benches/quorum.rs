@@ -32,7 +32,8 @@ fn redis(criterion: &mut Criterion) {
         let nodes = RedisCluster::start(count);
         let redlock = runtime.block_on(connect(nodes.urls()));
         let lockers = [
-            ("everlock", Locker::Everlock(redlock, Way::Grants)),
+            ("everlock", Locker::Everlock(redlock.clone(), Way::Grants)),
+            ("everlock, dropped guard", Locker::Everlock(redlock, Way::Dropped)),
             ("rslock", Locker::rslock(nodes.urls(), Duration::from_millis(200))),
         ];
         let mut group = criterion.benchmark_group(format!("redis nodes: {count}"));

@@ -1,6 +1,8 @@
 //! One server and three, as most deployments have: locks through the library and over HTTP.
 
-use everlock_benches::{Locker, Way, connect, runtime};
+use std::time::Duration;
+
+use everlock_benches::{Locker, Relay, Way, connect, runtime};
 use everlock_testkit::RedisCluster;
 
 use crate::table::{Row, Table, count};
@@ -9,13 +11,19 @@ use crate::{Plan, RSLOCK_DELAY, http, http_peers, own_keys};
 pub(crate) const TITLE: &str = "One server and three";
 pub(crate) const OVER_HTTP: &str = "One server over HTTP";
 
+pub(crate) const DROPPED: &str = "everlock, dropped guard";
+pub(crate) const AWAY: &str = "1 server 0.4 ms away, 1 task";
+/// The relay and the kernel add about 0.1 ms to this.
+const DELAY: Duration = Duration::from_micros(300);
+
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
     let (plan, runtime) = (plan.in_short_turns(), runtime(1));
     let library = Table {
         title: TITLE,
         about: "Each task acquires and releases its own key. On three servers, everlock asks two for a lock that \
-                is released at once, and rslock all three. Each round is divided into five turns. *Cores in use* \
-                is the CPU time of the client and the servers, divided by the time.",
+                is released at once, and rslock all three. With a *dropped guard*, the task does not wait for \
+                its release. That is not equal work, since rslock must wait for it. *Cores in use* is the CPU time of \
+                the client and the servers, divided by the time. The distance comes from a relay, which shares the cores.",
         rows: [1, 3].into_iter().flat_map(|nodes| runtime.block_on(locks(plan, nodes))).collect(),
     };
     let over_http = Table {
@@ -28,15 +36,25 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
 
 async fn locks(plan: Plan, servers: usize) -> Vec<Row> {
     let nodes = RedisCluster::start(servers);
-    let lockers = [
-        ("everlock", Locker::Everlock(connect(nodes.urls()).await, Way::Handles)),
-        ("rslock", Locker::rslock(nodes.urls(), RSLOCK_DELAY)),
-    ];
-    let mut rows = Vec::new();
-    for tasks in [1, 64] {
-        let load = format!("{}, {}", count(servers, "server"), count(tasks, "task"));
+    let compare = async |load: &str, urls: Vec<String>, tasks| {
+        let client = connect(urls.clone()).await;
+        let lockers = [
+            ("everlock", Locker::Everlock(client.clone(), Way::Handles)),
+            (DROPPED, Locker::Everlock(client, Way::Dropped)),
+            ("rslock", Locker::rslock(urls, RSLOCK_DELAY)),
+        ];
         let measure = async |it: &Locker| own_keys::measure(it, &nodes, tasks, plan.time).await;
-        rows.extend(plan.compare(&nodes, &load, &lockers, measure).await);
+        plan.compare(&nodes, load, &lockers, measure).await
+    };
+    let mut rows = Vec::new();
+    for tasks in [1, 8, 64] {
+        let load = format!("{}, {}", count(servers, "server"), count(tasks, "task"));
+        rows.extend(compare(&load, nodes.urls(), tasks).await);
+    }
+    if servers == 1 {
+        let relay = Relay::start(nodes[0].addr(), DELAY);
+        rows.extend(compare(AWAY, vec![relay.url()], 1).await);
+        eprintln!("the relay's round trip is {:?}", relay.round_trip());
     }
     rows
 }

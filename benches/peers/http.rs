@@ -28,6 +28,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         let mut rows = Vec::new();
         for connections in [1, 64] {
             let load = count(connections, "connection");
+            let plan = plan.in_short_turns();
             let measure =
                 async |peer: &Peer| measure(peer, &nodes, (connections, false), plan.time).await;
             rows.extend(plan.compare(&nodes, &load, &peers, measure).await);
@@ -56,12 +57,12 @@ pub(crate) async fn measure(
     connections: (usize, bool),
     time: Duration,
 ) -> Figures {
-    load(peer, connections, time / 8).await;
+    let (_, locks) = load(open(peer, connections).await, time / 8).await;
     let servers = || std::iter::once(&peer.server).chain(&peer.other);
     let used = || servers().map(|server| cpu_nanos(&server.pid().to_string())).sum::<u64>();
     let (meter, before) = (Meter::start(nodes), used());
     let started = Instant::now();
-    let waits = load(peer, connections, time).await;
+    let (waits, _locks) = load(locks, time).await;
     let took = started.elapsed().as_secs_f64();
     let cycles = waits.len().max(1) as f64;
     let cpu = (used() - before) as f64 / 1_000.0;
@@ -74,39 +75,44 @@ pub(crate) async fn measure(
     ]
 }
 
-async fn load(
-    peer: &Peer,
-    (connections, is_fair): (usize, bool),
-    time: Duration,
-) -> Histogram<u64> {
+/// Opens the connections, each with its lock.
+async fn open(peer: &Peer, (connections, is_fair): (usize, bool)) -> Vec<Lock> {
+    let mut locks = Vec::new();
+    for number in 0..connections {
+        let other = match &peer.other {
+            Some(server) => Some(Connection::open(server.addr).await),
+            None => None,
+        };
+        let connection = Connection::open(peer.server.addr).await.with_key(peer.key.as_deref());
+        let key = format!("bench:{}", if is_fair { 0 } else { number });
+        locks.push(Lock::new(peer.dialect, (connection, other), &key, is_fair).await);
+    }
+    locks
+}
+
+/// Acquires and releases each lock for this time. Returns the times of the acquires, and the locks for another run.
+async fn load(locks: Vec<Lock>, time: Duration) -> (Histogram<u64>, Vec<Lock>) {
     let until = Instant::now() + time;
     let mut running = JoinSet::new();
-    for number in 0..connections {
-        let (addr, dialect, key) = (peer.server.addr, peer.dialect, peer.key.clone());
-        let other = peer.other.as_ref().map(|server| server.addr);
+    for mut lock in locks {
         running.spawn(async move {
-            let other = match other {
-                Some(addr) => Some(Connection::open(addr).await),
-                None => None,
-            };
-            let connection = Connection::open(addr).await.with_key(key.as_deref());
-            let key = format!("bench:{}", if is_fair { 0 } else { number });
-            let mut lock = Lock::new(dialect, (connection, other), &key, is_fair).await;
-            let mut waits = histogram();
+            let mut waits = Vec::new();
             while Instant::now() < until {
                 let asked = Instant::now();
                 lock.acquire().await;
-                waits += u64::try_from(asked.elapsed().as_micros()).unwrap_or(u64::MAX);
+                waits.push(u64::try_from(asked.elapsed().as_micros()).unwrap_or(u64::MAX));
                 lock.release().await;
             }
-            waits
+            (waits, lock)
         });
     }
-    let mut all = histogram();
-    while let Some(waits) = running.join_next().await {
-        all += waits.expect("a connection does not fail");
+    let (mut all, mut locks) = (histogram(), Vec::new());
+    while let Some(done) = running.join_next().await {
+        let (waits, lock) = done.expect("a connection does not fail");
+        waits.into_iter().for_each(|wait| all += wait);
+        locks.push(lock);
     }
-    all
+    (all, locks)
 }
 
 /// The lock of one connection.

@@ -2,9 +2,9 @@
 //!
 //! `cargo bench -p everlock-benches --bench peers [-- --rounds N] [--seconds S] [--only NAME,…] [--report FILE]`
 //!
-//! Prints the median, lowest and highest of all rounds. `--report` writes the ratios into a Markdown file
-//! between two marks, and the tables and charts next to it. The numbers depend on the machine, so compare only
-//! numbers within a table.
+//! Prints the median of all turns, with their quartiles or, for fewer than 20 turns, the lowest and the highest.
+//! `--report` writes the ratios into a Markdown file between two marks, and the tables and charts next to it. The numbers
+//! depend on the machine, so compare only numbers within a table.
 
 #![allow(clippy::cast_precision_loss, clippy::print_stderr, reason = "the output is for people")]
 
@@ -45,10 +45,14 @@ use std::time::Duration;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock_benches::nothing_left;
 use everlock_testkit::RedisCluster;
-use table::{Figures, Row, Table};
+use rand::seq::SliceRandom as _;
+use table::{Figures, MANY_TURNS, Row, Table};
 
 /// The default retry delay of rslock.
 const RSLOCK_DELAY: Duration = Duration::from_millis(200);
+
+/// The speed of a shared machine changes within a second, so the clients take turns of this time.
+const TURN: Duration = Duration::from_millis(50);
 
 /// The number of rounds, and the time of each.
 #[derive(Clone, Copy, Debug)]
@@ -58,12 +62,18 @@ struct Plan {
 }
 
 impl Plan {
-    /// Five times as many rounds in the same time. The clients then meet the same changes of the machine's speed.
+    /// Many short rounds in the same time. The clients then meet the same changes of the machine's speed.
     fn in_short_turns(self) -> Self {
+        let turns = self.time.as_nanos() * self.rounds as u128 / TURN.as_nanos();
+        Self { rounds: usize::try_from(turns).unwrap_or(usize::MAX).max(MANY_TURNS), time: TURN }
+    }
+
+    /// Five times as many rounds in the same time, for loads that have too few locks in a short turn.
+    fn in_fifths(self) -> Self {
         Self { rounds: 5 * self.rounds, time: self.time / 5 }
     }
 
-    /// Measures all clients under one load. They take turns in each round, and must leave no lock.
+    /// Measures all clients under one load. They take turns in each round, in a new order, and must leave no lock.
     async fn compare<C>(
         self,
         nodes: &RedisCluster,
@@ -73,8 +83,10 @@ impl Plan {
     ) -> Vec<Row> {
         let row = |(name, _): &(&'static str, C)| Row::of(load, name);
         let mut rows: Vec<_> = clients.iter().map(row).collect();
+        let mut turns: Vec<_> = clients.iter().zip(&mut rows).collect();
         for _ in 0..self.rounds {
-            for ((_, client), row) in clients.iter().zip(&mut rows) {
+            turns.shuffle(&mut rand::rng());
+            for ((_, client), row) in &mut turns {
                 row.add(measure(client).await);
                 nothing_left(nodes).await;
             }

@@ -38,8 +38,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: TITLE,
         about: "Each task acquires and releases its own key on one primary. To notice a failover, everlock reads \
-                `INFO replication` with each write that has an acquire. The replica's CPU is not counted. Each \
-                round is divided into five turns.",
+                `INFO replication` with each write that has an acquire. The replica's CPU is not counted.",
         rows,
     }]
 }

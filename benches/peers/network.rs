@@ -24,6 +24,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         for (load, tasks, share_a_key) in
             [("1 task", 1, false), ("64 tasks", 64, false), ("16 tasks, one key", 16, true)]
         {
+            let plan = if share_a_key { plan } else { plan.in_short_turns() };
             let measure = async |locker: &Locker| {
                 apart(locker, Contention::lasting(tasks, plan.time / 20)).await;
                 let terms = Contention::lasting(tasks, plan.time);

@@ -12,6 +12,7 @@ const TASKS: [usize; 3] = [1, 8, 64];
 
 /// Compares the clients on nodes without persistence, and on nodes that sync every write.
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
+    let plan = plan.in_short_turns();
     let volatile = Table {
         title: "One key per task",
         about: "Each task acquires and releases its own key. There are five nodes without \

@@ -30,7 +30,7 @@ async fn compare(plan: Plan, nodes: usize) -> Vec<Row> {
     ] {
         all.push((Row::of(&load, name), HeldLocks::acquire(&locker, name, LOCKS).await));
     }
-    for _ in 0..plan.in_short_turns().rounds {
+    for _ in 0..plan.in_fifths().rounds {
         for (row, locks) in &mut all {
             let meter = Meter::start(&nodes);
             let took = locks.renew().await;

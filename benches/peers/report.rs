@@ -19,8 +19,11 @@ pub(crate) fn write(file: &Path, plan: Plan, ratios: Option<&Table>, tables: &[T
     ];
     let report = Report {
         machine: format!(
-            "{} Medians of {} rounds of {} s each, with the lowest and highest in brackets.\n",
+            "{} Each figure is a median. For locks without a rival, the clients take {} shuffled turns of 50 ms, and \
+             the brackets have the quartiles. Other loads have up to {} rounds of {} s, and the brackets have the \
+             lowest and the highest.\n",
             machine(),
+            plan.in_short_turns().rounds,
             plan.rounds,
             plan.time.as_secs_f64()
         ),

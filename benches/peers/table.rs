@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// From this number of rounds on, a cell shows their quartiles. The extremes would only show the machine's stalls.
+pub(crate) const MANY_TURNS: usize = 20;
+
 /// The results of one client in one round, in the order of the columns.
 pub(crate) type Figures = Vec<(&'static str, f64)>;
 
@@ -52,12 +55,13 @@ impl Row {
         self.rounds.iter().filter_map(of_round).collect()
     }
 
-    /// The lowest, median and highest value of a column.
+    /// The lowest, median and highest value of a column. For many rounds, the quartiles replace the extremes.
     pub(crate) fn of_column(&self, column: &str) -> Option<(f64, f64, f64)> {
         let mut values = self.values(column);
         values.sort_by(f64::total_cmp);
         let middle = *values.get(values.len() / 2)?;
-        Some((*values.first()?, middle, *values.last()?))
+        let outside = if values.len() >= MANY_TURNS { values.len() / 4 } else { 0 };
+        Some((values[outside], middle, values[values.len() - 1 - outside]))
     }
 }
 

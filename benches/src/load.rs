@@ -125,7 +125,7 @@ async fn run(
         let keys = keys(task);
         let (locker, left) = (lockers[task % lockers.len()].clone(), Arc::clone(&left));
         running.spawn(async move {
-            let (mut waits, mut held, holders) = (histogram(), Duration::ZERO, locker.holders());
+            let (mut waits, mut held, holders) = (Vec::new(), Duration::ZERO, locker.holders());
             for (key, witness) in keys.iter().cycle() {
                 if started.elapsed() >= terms.time || !take(&left) {
                     break;
@@ -133,7 +133,7 @@ async fn run(
                 let section =
                     async |token| held += witness.section(token, terms.hold, holders).await;
                 let wait = locker.cycle(key, terms.delay, section).await;
-                waits += u64::try_from(wait.as_micros()).unwrap_or(u64::MAX);
+                waits.push(u64::try_from(wait.as_micros()).unwrap_or(u64::MAX));
             }
             (waits, held / holders)
         });
@@ -142,8 +142,8 @@ async fn run(
     while let Some(done) = running.join_next().await {
         let (of_task, time) = done.expect("a task does not fail");
         held += time;
-        shares.push(of_task.len());
-        waits += of_task;
+        shares.push(of_task.len() as u64);
+        of_task.into_iter().for_each(|wait| waits += wait);
     }
     Seen { took: started.elapsed(), waits, shares, held }
 }

@@ -18,6 +18,8 @@ const ATTEMPTS: u32 = 100_000;
 pub enum Way {
     /// With the guard of a mutex, which would renew the lock.
     Handles,
+    /// The same, but the guard is dropped, so nobody waits for its release.
+    Dropped,
     /// With `acquire` and `release`.
     Grants,
     /// With `acquire` and `release`, and the option `fifo`.
@@ -83,11 +85,13 @@ impl Locker {
     ) -> Duration {
         let asked = Instant::now();
         match self {
-            Self::Everlock(redlock, Way::Handles) => {
+            Self::Everlock(redlock, way @ (Way::Handles | Way::Dropped)) => {
                 let guard = redlock.mutex(key).lock().await.expect("the lock is acquired");
                 let took = asked.elapsed();
                 section(Some(guard.token().as_u64())).await;
-                guard.release().await.expect("the lock can be released");
+                if *way == Way::Handles {
+                    guard.release().await.expect("the lock can be released");
+                }
                 took
             }
             Self::Everlock(redlock, Way::Permits(permits)) => {

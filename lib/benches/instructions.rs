@@ -28,7 +28,9 @@ use everlock::protocol::{
     self, Baseline, Call, ClusterInfo, Counts, Drift, MarkerCommand, NodeClock, NodeState, Terms,
     VoteCount,
 };
-use everlock::{AcquireOptions, FencingToken, LockRef, OwnerId, Redlock, Reply, Resource, Vote};
+use everlock::{
+    AcquireOptions, FencingToken, LockRef, OwnerId, Redlock, RedlockBuilder, Reply, Resource, Vote,
+};
 use everlock_testkit::{RedisCluster, RedisServer, TempDir};
 
 /// The benchmark fails if an operation needs this many percent more instructions than expected.
@@ -72,6 +74,13 @@ fn cases() -> Vec<Case> {
         case("release settled by 3 of 5", [1_000, 11_000], 84, Of::This(settled)),
         case("a node's rules, a lock and its release", [1_000, 11_000], 2_500, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 48_639, Of::This(memory)),
+        case("client over one server, a guard", [500, 2_500], 80_000, Of::This(released_guards)),
+        case(
+            "client over one server, a dropped guard",
+            [500, 2_500],
+            80_000,
+            Of::This(dropped_guards),
+        ),
         case("client over five servers, a cycle", [200, 700], 216_769, Of::This(one_client)),
         case(
             "client over five servers, one of 16 cycles at once",
@@ -314,6 +323,27 @@ async fn one_client(times: u64) {
     cycles(&over(nodes.urls()).await, times, 1, 1).await;
 }
 
+fn released_guards(times: u64) {
+    guards(times, false);
+}
+
+fn dropped_guards(times: u64) {
+    guards(times, true);
+}
+
+/// The client has no thread of its own, since valgrind runs only one thread at a time.
+#[tokio::main(flavor = "current_thread")]
+async fn guards(times: u64, are_dropped: bool) {
+    let node = RedisServer::start();
+    let redlock = builder([node.url()]).in_current_runtime().connect().await.expect(NOT_CONNECTED);
+    for _ in 0..times {
+        let guard = redlock.mutex("invoices").lease(LEASE).lock().await.unwrap();
+        if !are_dropped {
+            guard.release().await.unwrap();
+        }
+    }
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn many(times: u64) {
     let nodes = RedisCluster::start(5);
@@ -331,16 +361,17 @@ async fn ask_one_node(ask: impl AsyncFnOnce(&Redlock)) {
     }
 }
 
-/// The timeout is long because valgrind makes programs about fifty times slower.
 async fn over(urls: impl IntoIterator<Item = String>) -> Redlock {
+    builder(urls).connect().await.expect(NOT_CONNECTED)
+}
+
+/// The timeout is long because valgrind makes programs about fifty times slower.
+fn builder(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
     Redlock::builder()
         .node_urls(urls)
         .clock(Arc::new(StdClock::starting_now()))
         .node_timeout(Duration::from_secs(30))
         .initialise(None)
-        .connect()
-        .await
-        .expect(NOT_CONNECTED)
 }
 
 /// Acquires and releases `times` locks with `width` tasks, which use `locks` different names.

@@ -36,7 +36,7 @@ enum Client {
 }
 
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
-    let on = |servers| runtime(1).block_on(compare_on(servers, plan.in_short_turns()));
+    let on = |servers| runtime(1).block_on(compare_on(servers, plan.in_fifths()));
     vec![Table {
         title: TITLE,
         about: "1,000 requests a second arrive at random times, whether or not earlier ones have ended. Each locks a \
