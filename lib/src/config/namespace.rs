@@ -81,7 +81,7 @@ impl Namespace {
             if self.is_key(name.as_str()) {
                 self.warn();
             }
-            Resource::new([&self.prefix, name.as_str()].concat())?
+            Resource::joined(&self.prefix, name)?
         };
         if key.is_reserved() {
             return Err(InvalidName::Reserved);

@@ -8,6 +8,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::attachment::{Attached, Attachment};
 
 /// The longest resource name in bytes. That leaves room for a prefix, an identity and a name of 512 bytes.
@@ -75,6 +77,13 @@ impl Resource {
         let name = name.into();
         bounded("resource", &name, MAX_RESOURCE_BYTES)?;
         Ok(Self(name, Attached::default()))
+    }
+
+    /// This `name` behind a prefix. A short one is put together on the stack, which saves each request an allocation.
+    pub(crate) fn joined(prefix: &str, name: &Self) -> Result<Self, InvalidName> {
+        let mut bytes = SmallVec::<[u8; 128]>::from_slice(prefix.as_bytes());
+        bytes.extend_from_slice(name.0.as_bytes());
+        Self::new(std::str::from_utf8(&bytes).expect("both parts are text"))
     }
 
     /// The resource of a public command.

@@ -17,14 +17,15 @@ mod refusals;
 mod retirement;
 pub(crate) mod status;
 pub(crate) mod task;
+mod under_way;
 pub(crate) mod waking;
 mod writes;
 
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
-use futures_util::stream::{FuturesOrdered, StreamExt};
 use redis::Pipeline;
+use tokio::sync::watch;
 
 use self::discovery::{Discovery, Dns, Progress};
 use self::idle::{Activity, Unwritten, asks_for_vote};
@@ -32,6 +33,7 @@ use self::late::LateReply;
 use self::overlap::{Overlap, after_woken_tasks};
 use self::refusals::Refusals;
 use self::task::{NodeTask, QueuedOp};
+use self::under_way::UnderWay;
 use self::writes::Answered;
 use super::connect::connection::{Connection, FirstAnswers};
 use super::connect::listener::Channels;
@@ -73,8 +75,9 @@ pub(super) struct Session<'a> {
     task: &'a mut NodeTask,
     connection: Connection,
     channels: Channels,
-    /// The writes that are not answered yet.
-    writes: FuturesOrdered<BoxFuture<'static, Answered>>,
+    writes: UnderWay<Answered>,
+    /// The memory of an earlier write, for the next one.
+    spare_write: Option<Pipeline>,
     /// When commands were sent last; the origin of the clock if they were answered.
     last_sent_at: Moment,
     ticks: u32,
@@ -116,6 +119,11 @@ pub(super) struct Session<'a> {
     trimmed_for: Option<WallTime>,
 }
 
+/// Completes at a value that this receiver has not seen. Unlike `changed`, it can stay alive for many turns of a loop.
+async fn next_change(mut receiver: watch::Receiver<u64>) -> Result<(), watch::error::RecvError> {
+    receiver.changed().await
+}
+
 impl<'a> Session<'a> {
     /// For a connection whose address was looked up after `started`.
     pub(super) fn new(
@@ -137,7 +145,8 @@ impl<'a> Session<'a> {
             task,
             channels: Channels::new(connection.listener.clone()),
             connection,
-            writes: FuturesOrdered::new(),
+            writes: UnderWay::new(),
+            spare_write: None,
             last_sent_at: Moment::default(),
             ticks: 0,
             ticked_at: started,
@@ -190,6 +199,7 @@ impl<'a> Session<'a> {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let waking = self.task.waking.clone();
         let mut asked = std::pin::pin!(waking.asked.notified());
+        let mut check_is_asked = std::pin::pin!(next_change(self.task.checks.clone()).fuse());
         loop {
             if self.connection.listener.is_closed()
                 && self.writes.is_empty()
@@ -232,8 +242,12 @@ impl<'a> Session<'a> {
                         ticks.reset_after(sooner);
                     }
                 }
-                Ok(()) = self.task.checks.changed(), if self.check.is_terminated() => {
-                    self.begin_check();
+                Ok(()) = &mut check_is_asked, if self.check.is_terminated() => {
+                    // Another check may have begun after that request.
+                    if self.task.checks.has_changed().unwrap_or(false) {
+                        self.begin_check();
+                    }
+                    check_is_asked.set(next_change(self.task.checks.clone()).fuse());
                 }
                 Some(lock) = self.task.changed.recv(), if has_room => self.subscribe(vec![lock]),
                 request = self.task.requests.recv(), if has_room && !is_waiting => match request {
@@ -265,14 +279,6 @@ impl<'a> Session<'a> {
             // Otherwise, they and those that wait would take turns, with twice as many writes.
             tokio::task::yield_now().await;
         }
-    }
-
-    /// Passes a write to the connection now, and not only when the earlier ones have been answered.
-    fn begin_write(&mut self, mut write: BoxFuture<'static, Answered>) {
-        if let Some(answered) = tokio::task::unconstrained(&mut write).now_or_never() {
-            write = std::future::ready(answered).boxed();
-        }
-        self.writes.push_back(write);
     }
 
     /// Takes the next commands. Returns whether they can be sent now; otherwise it begins what they wait for.
@@ -334,7 +340,7 @@ impl<'a> Session<'a> {
             }
             Answered::without_requests(answers)
         };
-        self.begin_write(answered.boxed());
+        self.writes.begin(answered.boxed());
     }
 
     /// After a look-up that failed, the other nodes may confirm the server. The next check reports a change.

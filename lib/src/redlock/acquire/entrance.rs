@@ -39,7 +39,10 @@ impl Client {
                 (_, Unknown | Two) => Box::pin(self.acquire_old_permit(names, spec)).await,
             },
         };
-        reported.end(result)
+        if let Some(reported) = reported {
+            reported.end(&result);
+        }
+        result
     }
 
     /// Acquires one key on the nodes, or an entry of it. Each way from [`Self::enter`] ends here, once for each key.

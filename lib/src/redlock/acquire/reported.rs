@@ -20,31 +20,31 @@ pub(super) struct Reported<'a> {
 }
 
 impl<'a> Reported<'a> {
-    pub(super) fn begin(inner: &'a Inner, spec: &mut Spec) -> Self {
-        Self {
+    /// `None` if the client has no observer.
+    pub(super) fn begin(inner: &'a Inner, spec: &mut Spec) -> Option<Self> {
+        inner.observer.is_some().then(|| Self {
             inner,
             started: inner.clock.now(),
             attempts: spec.counter.get_or_insert_default().clone(),
             has_waited: Arc::clone(&spec.has_waited),
             outcome: AcquireOutcome::Cancelled,
-        }
+        })
     }
 
-    pub(super) fn end<T>(mut self, result: Result<T, Error>) -> Result<T, Error> {
+    pub(super) fn end<T>(mut self, result: &Result<T, Error>) {
         self.outcome = match result {
             Ok(_) => AcquireOutcome::Acquired,
             Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
                 AcquireOutcome::Contended
             }
             Err(Error::NotALock { .. }) => AcquireOutcome::NotALock,
-            Err(ref error) => {
+            Err(error) => {
                 if error.is_overloaded() {
                     self.inner.event(&Event::Overloaded);
                 }
                 AcquireOutcome::Unavailable
             }
         };
-        result
     }
 }
 

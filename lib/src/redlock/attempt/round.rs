@@ -456,6 +456,9 @@ fn result_so_far(
 impl Drop for Round {
     fn drop(&mut self) {
         let (inner, outcome) = (&self.undo.request.inner, self.outcome);
+        if outcome == AttemptOutcome::Won && inner.observer.is_none() {
+            return;
+        }
         let took = inner.clock.now().saturating_since(self.started);
         inner.event(&Event::Attempted { outcome, took });
         // The undo of `await_stragglers` is not enough. If a node has answered the acquire with `NOSCRIPT`, the session

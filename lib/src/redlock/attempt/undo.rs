@@ -64,6 +64,10 @@ impl Undo {
 
     /// Begins to copy the lock, since the caller has taken it. No undo would delete the copies.
     pub(crate) fn taken(&self, grant: &Grant) {
+        if self.won.get().is_some_and(|confirmed| confirmed.are_all(self.request.inner.nodes.len()))
+        {
+            return;
+        }
         let lock = HeldLock {
             key: grant.key.clone(),
             owner: grant.owner.clone(),

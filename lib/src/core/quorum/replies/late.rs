@@ -35,6 +35,11 @@ impl Confirmed {
         }
     }
 
+    /// Whether each of so many nodes has confirmed. No reply is missing then, and no node needs a copy.
+    pub(crate) const fn are_all(&self, nodes: usize) -> bool {
+        self.nodes.count_ones() as usize == nodes
+    }
+
     /// A late vote as it would have counted.
     pub(crate) fn judge<'a>(&self, vote: &'a Vote, details: &Details) -> &'a Vote {
         let outdates = |known: &Arc<Generations>| known.outdates(details.generations.as_deref());

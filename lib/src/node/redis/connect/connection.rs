@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join3, try_join_all};
+use futures_util::future::join3;
 use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, RedisResult, Script, Value};
 
@@ -48,6 +48,22 @@ pub(crate) struct FirstAnswers {
     pub(crate) values: Vec<Value>,
     /// When the questions were sent, and when the answers had arrived.
     pub(crate) times: [Moment; 2],
+}
+
+/// The part of a connection that sends commands.
+pub(crate) struct Sender {
+    redis: MultiplexedConnection,
+    has_failed: Arc<AtomicBool>,
+}
+
+impl Sender {
+    /// Like [`Connection::send`].
+    pub(crate) fn send(
+        &mut self,
+        pipeline: &Pipeline,
+    ) -> impl Future<Output = RedisResult<Vec<Value>>> {
+        send(&mut self.redis, pipeline, &self.has_failed)
+    }
 }
 
 async fn send(
@@ -144,13 +160,9 @@ impl Connection {
         send(&mut self.redis, pipeline, &self.has_failed).await
     }
 
-    /// Like [`Connection::send`], with a future that does not borrow the connection.
-    pub(crate) fn send_later(
-        &self,
-        pipeline: Pipeline,
-    ) -> impl Future<Output = RedisResult<Vec<Value>>> + use<> {
-        let (mut redis, has_failed) = (self.redis.clone(), Arc::clone(&self.has_failed));
-        async move { send(&mut redis, &pipeline, &has_failed).await }
+    /// For a future that sends commands, and can't borrow the connection. It is cheaper than a clone.
+    pub(crate) fn sender(&self) -> Sender {
+        Sender { redis: self.redis.clone(), has_failed: Arc::clone(&self.has_failed) }
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -166,12 +178,18 @@ impl Connection {
         self.load_missing_scripts(&[]).await
     }
 
-    /// Loads the scripts that the server's answer in [`Connection::open_for_locks`] does not show as `present`.
+    /// Loads, in one write, the scripts that the server's answer in [`Connection::open_for_locks`] does not show as `present`.
     pub(crate) async fn load_missing_scripts(&mut self, present: &[Value]) -> RedisResult<()> {
-        let load = async |script: &Script| script.load_async(&mut self.redis.clone()).await;
         let is_missing = |(index, _): &(usize, _)| present.get(*index) != Some(&Value::Int(1));
-        let missing = scripts_of(&self.listener).enumerate().filter(is_missing);
-        try_join_all(missing.map(|(_, script)| load(script))).await?;
+        let mut write = Pipeline::new();
+        for (_, script) in scripts_of(&self.listener).enumerate().filter(is_missing) {
+            write.load_script(script);
+        }
+        if !write.is_empty() {
+            for answer in self.send(&write).await? {
+                answer.extract_error()?;
+            }
+        }
         Ok(())
     }
 }

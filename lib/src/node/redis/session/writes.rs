@@ -37,11 +37,15 @@ use crate::node::{Purpose, ReplySender};
 const INFO_AGE: Duration = Duration::from_secs(1);
 /// Acquires share no `ZADD` for this time after one was refused. So a contended lock seldom costs others a round.
 const OWN_TOKENS_FOR: Duration = Duration::from_secs(10);
+/// The memory for so many requests is kept for the next write. An idle client should not keep more.
+const FEW_REQUESTS: usize = 4;
 
 /// The answers to one write.
 pub(super) struct Answered {
     sent_at: Moment,
     requests: Vec<QueuedOp>,
+    /// The Redis commands of these requests.
+    write: Option<Pipeline>,
     batch: Batch,
     answers: RedisResult<Vec<Value>>,
     /// The marker's highest time, as it was known before the write. `None` if no answer can count.
@@ -66,6 +70,7 @@ impl Answered {
         Self {
             sent_at,
             requests: Vec::new(),
+            write: None,
             batch: Batch::default(),
             answers,
             highest_time: None,
@@ -132,7 +137,7 @@ impl Session<'_> {
         if requests.len() == 1 && requests[0].sender.purpose == Purpose::Barrier {
             let barrier = requests.pop().map(|request| request.sender.into());
             let answered = Answered { barrier, ..Answered::without_requests(Ok(Vec::new())) };
-            return self.writes.push_back(std::future::ready(answered).boxed());
+            return self.writes.begin(std::future::ready(answered).boxed());
         }
         self.warn_of_old_primary(&requests);
         let needs_marker = requests.iter().any(|request| request.op.needs_marker());
@@ -145,7 +150,8 @@ impl Session<'_> {
             self.is_idle(self.last_sent_at) && !requests.iter().any(|it| asks_for_vote(&it.op));
         let highest_time = if is_idle { WallTime::from_micros(u64::MAX) } else { highest_time };
         let together = requests.len();
-        let mut write = Pipeline::with_capacity(2 + 2 * together);
+        let spare = self.spare_write.take_if(|_| together <= FEW_REQUESTS);
+        let mut write = spare.unwrap_or_else(|| Pipeline::with_capacity(2 + 2 * together));
         if needs_marker {
             begin(&mut write, "TIME");
         }
@@ -163,13 +169,15 @@ impl Session<'_> {
         for request in &mut requests {
             request.sender.sent(together);
         }
-        let (sent_at, sending) = (self.last_sent_at, self.connection.send_later(write));
+        let (sent_at, mut sender) = (self.last_sent_at, self.connection.sender());
         let highest_time = needs_marker.then_some(highest_time);
-        let answered = async move {
-            let answers = sending.await;
+        self.overlap.sent(together);
+        self.writes.begin(Box::pin(async move {
+            let answers = sender.send(&write).await;
             Answered {
                 sent_at,
                 requests,
+                write: Some(write),
                 batch,
                 answers,
                 highest_time,
@@ -178,9 +186,7 @@ impl Session<'_> {
                 ends_with_marker,
                 barrier: None,
             }
-        };
-        self.overlap.sent(together);
-        self.begin_write(answered.boxed());
+        }));
     }
 
     /// The parts of `INFO` that this write needs.
@@ -247,11 +253,23 @@ impl Session<'_> {
             Answered::without_requests(loaded.map(|()| Vec::new()))
         };
         // The repeated commands follow in the next write.
-        self.begin_write(loaded.boxed());
+        self.writes.begin(loaded.boxed());
+    }
+
+    /// Lets the next write use the memory of a small one, whose `requests` have all been taken out.
+    fn keep_memory(&mut self, requests: Vec<QueuedOp>, write: Option<Pipeline>) {
+        if let Some(mut write) = write.filter(|_| requests.capacity() <= FEW_REQUESTS) {
+            write.clear();
+            self.spare_write = Some(write);
+            if self.task.waiting.capacity() == 0 {
+                self.task.waiting = requests;
+            }
+        }
     }
 
     pub(super) fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
-        let Answered { sent_at, requests, batch, answers, highest_time, sections, .. } = answered;
+        let Answered { sent_at, mut requests, batch, answers, highest_time, sections, .. } =
+            answered;
         self.overlap.answered(requests.len());
         if let Some(barrier) = answered.barrier {
             barrier.reply(Reply::without_clock(Vote::Pong));
@@ -307,7 +325,7 @@ impl Session<'_> {
             self.discovery.follow(self.terms_of(stored), self.connection.latest().replicates);
         }
         let (mut repeated, is_late) = (Vec::new(), !self.discovery.is_confirmed(now));
-        for (index, request) in requests.into_iter().enumerate() {
+        for (index, request) in requests.drain(..).enumerate() {
             let count = commands::count(&request.op).min(answers.len());
             let (own, others) = answers.split_at(count);
             answers = others;
@@ -341,6 +359,7 @@ impl Session<'_> {
                 request.sender.fail(not_repeated(own));
             }
         }
+        self.keep_memory(requests, answered.write);
         if !repeated.is_empty() {
             self.task.waiting.splice(..0, repeated);
         }

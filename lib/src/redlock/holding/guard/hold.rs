@@ -120,7 +120,7 @@ impl Hold {
 
     /// Whether the minimum hold is not over yet.
     pub(super) fn is_within_minimum(&self) -> bool {
-        self.age(self.since) < self.tenure.min_hold
+        !self.tenure.min_hold.is_zero() && self.age(self.since) < self.tenure.min_hold
     }
 
     /// Ends the acquisition, since this term has lost the lock. Does nothing if the term is over.
