@@ -15,6 +15,7 @@ use crate::core::members::settings::ClusterSettings;
 use crate::core::members::short_pause::short_wait;
 use crate::core::names::OwnerId;
 use crate::core::time::micros;
+use crate::core::waiting::backlog::Backlog;
 use crate::core::waiting::outage_retry::Freezes;
 use crate::entropy::{self, Entropy};
 use crate::observer::{Event, Observer, Trace};
@@ -32,6 +33,7 @@ pub(crate) struct Environment {
     /// The node's [`short_wait`] in microseconds; zero if it has none.
     pub(crate) short_wait: Arc<AtomicU64>,
     pub(crate) freezes: Arc<Mutex<Freezes>>,
+    pub(crate) backlog: Arc<Mutex<Backlog>>,
     /// Whether the client has warned of a server without a replication id.
     pub(crate) has_warned_of_hidden_failover: Arc<AtomicBool>,
 }

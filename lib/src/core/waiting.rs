@@ -1,5 +1,6 @@
 //! Decisions about requests that wait: who tries next, and when.
 
+pub(crate) mod backlog;
 pub(crate) mod fairness;
 pub(crate) mod line;
 pub(crate) mod list;

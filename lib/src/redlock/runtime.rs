@@ -1,4 +1,4 @@
-//! What a client does when the runtime of its tasks is gone.
+//! What a client does when the runtime of its tasks is gone, or is too busy to run them in time.
 //!
 //! Connections end with their runtime, and so do the requests that callers in other runtimes have under way. The nodes are
 //! healthy, and the shared thread connects again, so these requests are repeated. The child of a fork has no such remedy.
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::{Client, Inner, quorum};
 use crate::background::Background;
+use crate::clock::Moment;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::core::waiting::outage_retry::Obstacle;
 use crate::error::Error;
@@ -16,6 +17,8 @@ use crate::error::Error;
 /// Together, these give the shared thread a second.
 const MAX_REPETITIONS: u32 = 40;
 const INTERVAL: Duration = Duration::from_millis(25);
+/// A backlog gives a request so many further node timeouts.
+const MAX_REPETITIONS_IN_BACKLOG: u32 = 5;
 
 impl Client {
     /// The tasks of all groups.
@@ -52,5 +55,29 @@ impl Inner {
             tokio::time::sleep(INTERVAL).await;
         }
         request().await
+    }
+
+    /// Repeats a request that began at `started` and has got no answer, for as long as the client's own
+    /// [backlog](crate::core::waiting::backlog) may have used up its timeout. Returns whether it has succeeded.
+    pub(super) async fn repeat_in_backlog<F>(
+        &self,
+        mut started: Moment,
+        request: impl Fn() -> F,
+    ) -> bool
+    where
+        F: Future<Output = Result<(), Error>>,
+    {
+        for _ in 0..MAX_REPETITIONS_IN_BACKLOG {
+            let now = self.clock.now();
+            let has_timed_out = started + self.settings.node_timeout <= now;
+            if !has_timed_out || !self.backlog.lock().has_delayed_tasks(started, now) {
+                break;
+            }
+            started = now;
+            if request().await.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod aborted;
 mod alarms;
 mod applications;
+mod backlog;
 mod blocked_workers;
 pub(crate) mod blocking;
 mod busy_application;

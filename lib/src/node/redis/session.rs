@@ -406,6 +406,7 @@ impl<'a> Session<'a> {
         self.unchecked_ticks = self.unchecked_ticks.saturating_add(1);
         let now = self.now();
         self.note_running(now);
+        self.task.context.environment.backlog.lock().note_tick(self.ticked_at + TICK, TICK, now);
         self.ticked_at = now;
         let is_idle = self.is_idle(now);
         self.follow_maintenance(is_idle);

@@ -237,6 +237,7 @@ impl RedlockBuilder {
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),
             freezes: Arc::default(),
+            backlog: Arc::default(),
             has_warned_of_hidden_failover: Arc::default(),
         };
         let has_own_nodes = self.sources.iter().any(|source| matches!(source, Source::Ready(_)));

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 
 use super::driver::{Caller, Operation};
 use super::resolve::{Purpose, second_if_held};
+use crate::clock::Moment;
 use crate::core::holding::release::{Bounds, Outcome, Release};
 use crate::core::holding::step::{RELEASED, Step};
 use crate::core::quorum::hold_outcome::HoldOutcome;
@@ -261,12 +262,10 @@ impl Inner {
                 Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
             }
             Outcome::Failed { why, acquired_at, replies } => {
-                let error = Error::unavailable(quorum::report(&self.nodes, replies.votes()));
-                let confirm = || self.confirm_release(&operation.held, bounds);
+                let held = &operation.held;
                 if why == HoldOutcome::Unavailable
-                    && operation.held.validity().is_some()
-                    && self.is_cut_off(&error)
-                    && Box::pin(self.repeat(confirm)).await.is_ok()
+                    && has_grant
+                    && Box::pin(self.confirm_after_own_fault(held, bounds, &replies, started)).await
                 {
                     report(HoldOutcome::Done, acquired_at);
                     return Ok(Ended { held_for: age, ..Ended::default() });
@@ -278,6 +277,23 @@ impl Inner {
             Outcome::Unanswered(replies) => {
                 Err(Error::unavailable(quorum::report(&self.nodes, replies.votes())))
             }
+        }
+    }
+
+    /// Repeats the release of a grant that began at `started`, if this process is to blame for the missing `replies`, and
+    /// not the nodes. Returns whether the lock is released.
+    async fn confirm_after_own_fault(
+        self: &Arc<Self>,
+        held: &LockRef,
+        bounds: Bounds,
+        replies: &Replies,
+        started: Moment,
+    ) -> bool {
+        let confirm = || self.confirm_release(held, bounds);
+        if self.is_cut_off(&Error::unavailable(quorum::report(&self.nodes, replies.votes()))) {
+            self.repeat(confirm).await.is_ok()
+        } else {
+            self.repeat_in_backlog(started, confirm).await
         }
     }
 
