@@ -109,7 +109,9 @@ async fn load(locks: Vec<Lock>, time: Duration) -> (Histogram<u64>, Vec<Lock>) {
     let (mut all, mut locks) = (histogram(), Vec::new());
     while let Some(done) = running.join_next().await {
         let (waits, lock) = done.expect("a connection does not fail");
-        waits.into_iter().for_each(|wait| all += wait);
+        for wait in waits {
+            all += wait;
+        }
         locks.push(lock);
     }
     (all, locks)

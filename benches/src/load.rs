@@ -143,7 +143,9 @@ async fn run(
         let (of_task, time) = done.expect("a task does not fail");
         held += time;
         shares.push(of_task.len() as u64);
-        of_task.into_iter().for_each(|wait| waits += wait);
+        for wait in of_task {
+            waits += wait;
+        }
     }
     Seen { took: started.elapsed(), waits, shares, held }
 }

@@ -79,7 +79,7 @@ pub mod operator {
 /// The commands, the votes and the rules of the protocol.
 ///
 /// They are for other implementations of [`Node`](node::Node), simulations and models. Applications meet only the
-/// [`Report`](protocol::Report) in an error, which has the vote of each node.
+/// [`Report`] in an error, which has the vote of each node.
 pub mod protocol {
     pub use crate::compat::command::Command;
     #[allow(deprecated, reason = "old names")]

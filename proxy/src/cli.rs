@@ -127,7 +127,7 @@ enum Commands {
     Revoke(Box<listing::RevokeArgs>),
     /// Initialise the Redis nodes, show their state, repair them and change their limits
     #[command(subcommand)]
-    Cluster(ClusterCommands),
+    Cluster(Box<ClusterCommands>),
     /// Create and delete API keys
     #[command(subcommand)]
     Keys(KeysCommands),
@@ -185,7 +185,7 @@ enum KeysCommands {
     /// Create an API key with the secret that signs API keys
     Issue(keys::IssueArgs),
     /// Delete an API key on the Redis nodes, where all proxies see it, or all keys of an identity
-    Revoke(keys::RevokeArgs),
+    Revoke(Box<keys::RevokeArgs>),
 }
 
 /// Runs the command that the process was started with.
@@ -230,14 +230,16 @@ impl Commands {
             Self::Status(args) => args.status(matches).await,
             Self::List(args) => args.run(matches).await,
             Self::Revoke(args) => args.run(matches).await,
-            Self::Cluster(ClusterCommands::Init(args)) => args.run().await,
-            Self::Cluster(ClusterCommands::Status(args)) => args.run().await,
-            Self::Cluster(ClusterCommands::Repair(args)) => args.run().await,
-            Self::Cluster(ClusterCommands::Restored(args)) => args.run().await,
-            Self::Cluster(ClusterCommands::Resume(args)) => args.run().await,
-            Self::Cluster(ClusterCommands::Set(args)) => args.run().await,
-            Self::Cluster(ClusterCommands::Move(args)) => Box::pin(args.run()).await,
-            Self::Cluster(ClusterCommands::Upgrade(args)) => args.run().await,
+            Self::Cluster(command) => match *command {
+                ClusterCommands::Init(args) => args.run().await,
+                ClusterCommands::Status(args) => args.run().await,
+                ClusterCommands::Repair(args) => args.run().await,
+                ClusterCommands::Restored(args) => args.run().await,
+                ClusterCommands::Resume(args) => args.run().await,
+                ClusterCommands::Set(args) => args.run().await,
+                ClusterCommands::Move(args) => Box::pin(args.run()).await,
+                ClusterCommands::Upgrade(args) => args.run().await,
+            },
             Self::Keys(KeysCommands::Create(args)) => args.run().await,
             Self::Keys(KeysCommands::Delete(args)) => args.run().await,
             Self::Keys(KeysCommands::Issue(args)) => args.run(),

@@ -180,7 +180,7 @@ async fn dead_servers_with_names_are_reported_without_the_patience_for_dns() {
     let ((proxy, _), took) = timed(site.proxy()).await;
     let is_reported = async || proxy.process.output().contains("no connection in time");
     assert!(
-        eventually(2 * SLOW - took.min(2 * SLOW), is_reported).await,
+        eventually((2 * SLOW).saturating_sub(took), is_reported).await,
         "{}",
         proxy.process.output()
     );

@@ -256,6 +256,14 @@ impl Session<'_> {
         self.writes.begin(loaded.boxed());
     }
 
+    /// Notes that a write with so many commands is answered, so that the next one need not wait for it.
+    fn note_answered(&mut self, sent_at: Moment, commands: usize) {
+        self.overlap.answered(commands);
+        if sent_at == self.last_sent_at {
+            self.last_sent_at = Moment::default();
+        }
+    }
+
     /// Lets the next write use the memory of a small one, whose `requests` have all been taken out.
     fn keep_memory(&mut self, requests: Vec<QueuedOp>, write: Option<Pipeline>) {
         if let Some(mut write) = write.filter(|_| requests.capacity() <= FEW_REQUESTS) {
@@ -270,12 +278,9 @@ impl Session<'_> {
     pub(super) fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
         let Answered { sent_at, mut requests, batch, answers, highest_time, sections, .. } =
             answered;
-        self.overlap.answered(requests.len());
+        self.note_answered(sent_at, requests.len());
         if let Some(barrier) = answered.barrier {
             barrier.reply(Reply::without_clock(Vote::Pong));
-        }
-        if sent_at == self.last_sent_at {
-            self.last_sent_at = Moment::default();
         }
         let mut answers = match answers {
             Ok(answers) => answers,
