@@ -55,6 +55,8 @@ pub(super) struct Request {
     pub(super) has_missed_turn: AtomicBool,
     /// Whether it has only read the lock in place of its first attempt.
     has_looked: AtomicBool,
+    /// Whether it has waited, unless its `spec` records that.
+    has_waited: AtomicBool,
     /// Whether it has ended, and leaves its reservation to the next request of its waiter.
     pub(super) leaves_reservation: AtomicBool,
     /// Notified when the request may have the lock, or has left the queue.
@@ -97,6 +99,7 @@ impl Request {
             is_revoked: AtomicBool::new(false),
             has_missed_turn: AtomicBool::new(false),
             has_looked: AtomicBool::new(false),
+            has_waited: AtomicBool::new(false),
             leaves_reservation: AtomicBool::new(false),
             changed: Notify::new(),
             priority: OnceLock::new(),
@@ -118,13 +121,17 @@ impl Request {
 
     /// Reports that the caller waits. Only the first call of an acquire has an effect.
     pub(super) fn report_waiting(&self) {
-        if !self.spec.has_waited.swap(true, Ordering::Relaxed) {
+        if !self.waited().swap(true, Ordering::Relaxed) {
             self.inner.event(&Event::Waiting);
         }
     }
 
     pub(super) fn has_waited(&self) -> bool {
-        self.spec.has_waited.load(Ordering::Relaxed)
+        self.waited().load(Ordering::Relaxed)
+    }
+
+    fn waited(&self) -> &AtomicBool {
+        self.spec.has_waited.as_deref().unwrap_or(&self.has_waited)
     }
 
     /// The number of attempts to report: at most 1 + the caller's retries.

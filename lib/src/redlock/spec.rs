@@ -44,8 +44,8 @@ pub(crate) struct Spec {
     pub(crate) role: Role,
     /// Counts the attempts for the caller and the observer.
     pub(crate) counter: Option<AttemptCounter>,
-    /// Whether the caller has waited for any of its locks. Clones share it.
-    pub(crate) has_waited: Arc<AtomicBool>,
+    /// Whether the caller has waited for any of its locks, if its other requests or the observer must know that.
+    pub(crate) has_waited: Option<Arc<AtomicBool>>,
 }
 
 /// The locks that a request is for, by their names.
@@ -99,7 +99,7 @@ impl Spec {
             caller: Caller::Application,
             role: Role::Alone,
             counter: None,
-            has_waited: Arc::default(),
+            has_waited: None,
         }
     }
 

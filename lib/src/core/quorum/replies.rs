@@ -40,7 +40,7 @@ pub(crate) struct Details {
 pub struct Replies {
     sent: Moment,
     /// Each reply, and how far the node's clock has shifted from its baseline.
-    all: SmallVec<[Option<(Reply, Span)>; 1]>,
+    all: Vec<Option<(Reply, Span)>>,
     pending: usize,
     /// The generations of the replies that have them, with their nodes.
     generations: SmallVec<[(usize, Arc<Generations>); 3]>,

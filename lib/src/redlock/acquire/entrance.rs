@@ -24,6 +24,10 @@ impl Client {
     ) -> Result<Tentative, Error> {
         let locks = self.with_keys(locks, &spec)?;
         let reported = Reported::begin(&self.inner, &mut spec);
+        if !matches!((&locks, spec.want), (Locks::One(_), Want::Whole)) {
+            // The other ways may need several requests.
+            spec.has_waited.get_or_insert_default();
+        }
         // The boxes keep the future of a plain lock small.
         let result = match locks {
             Locks::Several(all) => Box::pin(self.acquire_several(all, spec)).await,

@@ -26,7 +26,7 @@ impl<'a> Reported<'a> {
             inner,
             started: inner.clock.now(),
             attempts: spec.counter.get_or_insert_default().clone(),
-            has_waited: Arc::clone(&spec.has_waited),
+            has_waited: Arc::clone(spec.has_waited.get_or_insert_default()),
             outcome: AcquireOutcome::Cancelled,
         })
     }

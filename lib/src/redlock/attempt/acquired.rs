@@ -18,7 +18,7 @@ impl Request {
     pub(super) fn adoptable(&self, round: &Round) -> Acquired {
         let won = Won { token: FencingToken::ZERO, valid_until: round.votes.valid_until() };
         let mut lock = self.acquired(won, round);
-        lock.source = Some(Source::Adoptable);
+        lock.source.0 = Some(Source::Adoptable);
         lock
     }
 
@@ -50,7 +50,7 @@ impl Request {
             min_validity,
             has_format_3: replies.has_format_3(),
             has_old_permits: self.counts_old_permits.load(Ordering::Relaxed),
-            source: Some(Source::Round(undo)),
+            source: Untaken(Some(Source::Round(undo))),
         }
     }
 }
@@ -64,15 +64,17 @@ pub(crate) struct Acquired {
     pub(in crate::redlock) has_format_3: bool,
     /// Whether permits of format 2 may be held beside this entry.
     pub(in crate::redlock) has_old_permits: bool,
-    /// `None` once the lock was taken.
-    source: Option<Source>,
+    source: Untaken,
 }
+
+/// Gives the lock back when it is dropped. It has `None` once the lock was taken.
+struct Untaken(Option<Source>);
 
 /// Where an acquired lock came from.
 enum Source {
     Round(Arc<Undo>),
     /// Another section of this client.
-    Section(Arc<Inner>),
+    Section(Arc<Inner>, Box<Grant>),
     /// Nowhere yet: the request has [deferred](Adoption::Deferred) its adoption.
     Adoptable,
 }
@@ -80,7 +82,8 @@ enum Source {
 impl Acquired {
     /// A lock that another section has passed on.
     pub(in crate::redlock) fn passed_on(request: &Request, grant: Grant) -> Self {
-        let source = Some(Source::Section(Arc::clone(&request.inner)));
+        let source =
+            Untaken(Some(Source::Section(Arc::clone(&request.inner), Box::new(grant.clone()))));
         Self {
             grant,
             min_validity: request.spec.min_validity,
@@ -97,21 +100,21 @@ impl Acquired {
 
     /// The id of the request that acquired the lock on the nodes.
     pub(in crate::redlock) fn request(&self) -> Option<u64> {
-        let Some(Source::Round(undo)) = &self.source else { return None };
+        let Some(Source::Round(undo)) = &self.source.0 else { return None };
         Some(undo.round_id.request())
     }
 
     /// Whether another request must adopt the lock before it can be taken.
     pub(in crate::redlock) const fn is_adoptable(&self) -> bool {
-        matches!(self.source, Some(Source::Adoptable))
+        matches!(self.source.0, Some(Source::Adoptable))
     }
 
     /// Takes the lock, which the caller must release.
     pub(in crate::redlock) fn take(mut self) -> Grant {
-        if let Some(Source::Round(round)) = self.source.take() {
+        if let Some(Source::Round(round)) = self.source.0.take() {
             round.taken(&self.grant);
         }
-        self.grant.clone()
+        self.grant
     }
 
     /// Whether the lock still has the validity that the request needs.
@@ -120,12 +123,12 @@ impl Acquired {
     }
 }
 
-impl Drop for Acquired {
+impl Drop for Untaken {
     fn drop(&mut self) {
-        match self.source.take() {
+        match self.0.take() {
             Some(Source::Round(round)) => round.send_all(true),
-            Some(Source::Section(inner)) => {
-                inner.release_in_background(&LockRef::from(&self.grant));
+            Some(Source::Section(inner, grant)) => {
+                inner.release_in_background(&LockRef::from(&*grant));
             }
             Some(Source::Adoptable) | None => {}
         }

@@ -14,7 +14,6 @@
 mod lookup;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{select_ok, try_join_all};
@@ -269,7 +268,7 @@ fn beside_gate(spec: &Spec, lease: Duration, time: Duration) -> Spec {
         wait: Wait::DEFAULT.only_within(time),
         caller: spec.caller,
         role: Role::Part { holds_other: true, adoption: Adoption::IfNeeded, renews: None },
-        has_waited: Arc::clone(&spec.has_waited),
+        has_waited: spec.has_waited.clone(),
         ..Spec::new(Want::Whole, lease)
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! Invariant: no other code below the public methods reads [`AcquireOptions`].
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Minimum, Role, Spec, Wait, check_count, check_total, checked_lease};
@@ -36,7 +35,7 @@ impl Spec {
             caller: options.caller,
             role: Role::Alone,
             counter: options.counter,
-            has_waited: Arc::default(),
+            has_waited: None,
         })
     }
 }
