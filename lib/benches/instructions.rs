@@ -70,28 +70,28 @@ const LEASE: Duration = Duration::from_secs(99);
 fn cases() -> Vec<Case> {
     let case = |name, runs, cost, of| Case { name, runs, cost, of };
     vec![
-        case("attempt won by 3 of 5", [1_000, 11_000], 1_397, Of::This(attempts)),
+        case("attempt won by 3 of 5", [1_000, 11_000], 1_373, Of::This(attempts)),
         case("release settled by 3 of 5", [1_000, 11_000], 84, Of::This(settled)),
         case("a node's rules, a lock and its release", [1_000, 11_000], 2_500, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 48_639, Of::This(memory)),
-        case("client over one server, a guard", [500, 2_500], 80_000, Of::This(released_guards)),
+        case("client over one server, a guard", [500, 2_500], 80_800, Of::This(released_guards)),
         case(
             "client over one server, a dropped guard",
             [500, 2_500],
-            80_000,
+            62_100,
             Of::This(dropped_guards),
         ),
-        case("client over five servers, a cycle", [200, 700], 216_769, Of::This(one_client)),
+        case("client over five servers, a cycle", [200, 700], 201_200, Of::This(one_client)),
         case(
             "client over five servers, one of 16 cycles at once",
             [640, 2_240],
             // Each lock has its own plain commands. This costs the client more than one script call for
             // many locks, and the nodes less.
-            80_364,
+            78_400,
             Of::This(many),
         ),
         case("a server, a cycle", [200, 700], 65_619, Of::Node(1)),
-        case("a server, one of 16 cycles at once", [960, 2_560], 46_007, Of::Node(16)),
+        case("a server, one of 16 cycles at once", [960, 2_560], 41_500, Of::Node(16)),
         case("a server, a lock that is passed on", [200, 1_200], 60_504, Of::Passing),
         case("a server, a lock that is released by its name", [200, 700], 73_068, Of::Named),
         // With the tolerance, these two may take 90,000 and 200,000.
