@@ -40,12 +40,22 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 			if !w.isMetBy(&r.Config) {
 				return nil, invalid("the proxy has ignored an option of %q: upgrade it and its nodes", w.Key)
 			}
-			w.lease = min(w.lease, cmp.Or(millis(r.Config.Lease), w.lease))
-			if until(r.validUntil) > w.lease/4 {
+			if !w.isLeaseCut {
+				w.lease = min(w.lease, cmp.Or(millis(r.Config.Lease), w.lease))
+			}
+			if until(r.validUntil) > w.firstLease()/4 {
 				return r, nil
 			}
 			// A repetition renews the lease.
 			r = &reply{err: errors.New("the response took most of the lease: choose a longer Lease")}
+			if w.isLeaseCut {
+				r.err = errors.New("the response took most of the time limit: choose a longer TimeLimit")
+			}
+		}
+		if w.isLeaseCut && !w.hasLease && r.maxLease() > 0 {
+			// The proxy's default is the maximum lease, which ends before the limit.
+			fields.Lease, w.isLeaseCut = 0, false
+			continue
 		}
 		if ctx.Err() != nil {
 			break

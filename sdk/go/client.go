@@ -24,6 +24,8 @@ var (
 	ErrUnavailable = errors.New("everlock: unavailable")
 	// ErrLost means that a lock ended before its release, so another holder may have worked at the same time.
 	ErrLost = errors.New("everlock: the lock is lost")
+	// ErrTimeLimit comes together with ErrLost if the lock has ended at its [TimeLimit].
+	ErrTimeLimit = errors.New("it has reached its time limit")
 	// ErrInvalid means that an argument or the API key is wrong. A repetition would fail, too.
 	ErrInvalid = errors.New("everlock: invalid request")
 )
@@ -70,6 +72,8 @@ type Client struct {
 	backlog   backlog
 	usage     usage
 	logger    *slog.Logger
+	// hasWarnedOfPause says that a manual lock has met a short pause.
+	hasWarnedOfPause atomic.Bool
 	// fake replaces the proxies, if it is set.
 	fake *Fake
 }
@@ -143,6 +147,7 @@ func (c *Client) obtain(ctx context.Context, wish *wish) (*Lock, error) {
 	if c.fake != nil {
 		return c.fake.lock(ctx, c, wish)
 	}
+	wish.cutLease()
 	grant, err := c.acquire(ctx, wish)
 	if err != nil {
 		return nil, err

@@ -30,7 +30,7 @@ type Fake struct {
 
 type fakeHolder struct {
 	*Lock
-	staysUntil time.Time // It is zero until the release.
+	staysUntil time.Time // It is zero until the release. For a manual lock, it is the end of the lease.
 }
 
 // Client returns a new client of these locks, which stands for one process.
@@ -62,7 +62,7 @@ func (f *Fake) Lose(name string) bool {
 	defer f.mu.Unlock()
 	holders := f.holdersOf(name)
 	for _, h := range holders {
-		f.lose(h, "the test has ended it", 0)
+		f.lose(h, errors.New("the test has ended it"), 0)
 	}
 	return len(holders) > 0
 }
@@ -111,6 +111,9 @@ func (f *Fake) release(l *Lock) error {
 			stays := l.wish.minHold
 			if err != nil {
 				stays = max(stays, time.Since(l.since)+l.wish.lease)
+				if l.limit != nil {
+					stays = min(stays, l.validUntil.Sub(l.since))
+				}
 			}
 			h.staysUntil = l.since.Add(stays)
 			f.wake()
@@ -130,7 +133,7 @@ func (f *Fake) status(ctx context.Context, name string) (Status, error) {
 		left := max(h.Remaining(), time.Until(h.staysUntil), h.wish.minHold-time.Since(h.since))
 		one := Holder{Note: h.wish.note, HeldFor: time.Since(h.since), Remaining: left, Permits: h.Permits()}
 		if h.wish.limit() == 0 {
-			s.Locked, s.Holder, s.Finished = true, one, !h.staysUntil.IsZero()
+			s.Locked, s.Holder, s.Finished = true, one, !h.staysUntil.IsZero() && !h.wish.isManual
 		} else {
 			s.Holders = append(s.Holders, one)
 		}
@@ -142,7 +145,54 @@ func (f *Fake) status(ctx context.Context, name string) (Status, error) {
 	return s, nil
 }
 
+func (f *Fake) setTimeLimit(l *Lock, d time.Duration) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, h := range f.holders {
+		if h.Lock != l || l.ctx.Err() != nil {
+			continue
+		}
+		switch {
+		case f.endAfter(h, d):
+			if f.isUnavailable {
+				return l.unconfirmed(ErrUnavailable, errors.New("the test has called SetUnavailable"))
+			}
+			return nil
+		case l.ctx.Err() == nil: // The limit is over, and its timer has yet to run.
+			f.lose(h, ErrTimeLimit, l.wish.minHold)
+		}
+	}
+	return l.whyEnded()
+}
+
 // The callers of the following methods hold the mutex.
+
+// endAfter sets the time limit of a holder, but takes back no validity. It reports false if that has ended.
+func (f *Fake) endAfter(h *fakeHolder, d time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	left := h.remaining()
+	if left == 0 {
+		return false
+	}
+	if h.timer != nil {
+		h.timer.Stop()
+	}
+	h.limit, h.validUntil = new(timeLimit), time.Now().Add(max(d, left))
+	f.watchLimit(h)
+	return true
+}
+
+func (f *Fake) watchLimit(h *fakeHolder) {
+	end := h.validUntil
+	h.timer = time.AfterFunc(time.Until(end), func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if h.ctx.Err() == nil && h.validUntil.Equal(end) {
+			f.lose(h, ErrTimeLimit, h.wish.minHold)
+		}
+	})
+}
 
 func (f *Fake) admit(name string) error {
 	if f.isUnavailable {
@@ -180,13 +230,20 @@ func (f *Fake) grant(ctx context.Context, c *Client, w *wish, permits []int) *Lo
 	}
 	grant.PermitNumbers = permits
 	h := &fakeHolder{Lock: newUnrenewedLock(ctx, c, w, grant)}
-	// Without MaxHold there is no timer, so synctest can report a deadlock.
-	if w.maxHold != forever {
+	// A lock without an end has no timer, so synctest can report a deadlock.
+	switch {
+	case w.isManual:
+		h.end(nil)
+		h.staysUntil = h.since.Add(w.lease)
+	case w.hasTimeLimit:
+		h.limit, h.validUntil = new(timeLimit), h.since.Add(w.timeLimit)
+		f.watchLimit(h)
+	case w.maxHold != forever:
 		h.timer = time.AfterFunc(max(w.maxHold, w.lease), func() {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			if h.ctx.Err() == nil {
-				f.lose(h, "MaxHold is over", w.minHold)
+				f.lose(h, errors.New("MaxHold is over"), w.minHold)
 			}
 		})
 	}
@@ -199,7 +256,7 @@ func (f *Fake) nextToken() uint64 {
 	return firstToken + f.tokens*tokenGap
 }
 
-func (f *Fake) lose(h *fakeHolder, why string, minHold time.Duration) {
+func (f *Fake) lose(h *fakeHolder, why error, minHold time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lose(why)

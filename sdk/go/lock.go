@@ -16,6 +16,8 @@ const (
 	checkEvery = time.Second
 	// The bounds of the time between a renewal that fails and the next one.
 	minPause, maxPause = 20 * time.Millisecond, time.Second
+	// A renewal that SetTimeLimit waits for is slow after this time, so that other proxies get a turn.
+	awaitedSlow = responseTimeout / 3
 )
 
 // A Lock is one acquisition. Between its renewals it has a timer, and no goroutine.
@@ -47,11 +49,17 @@ type Lock struct {
 	// The next renewal begins at most renewWithin after the start of the last one, or after the grant.
 	began       time.Time
 	renewWithin time.Duration
+
+	limit *timeLimit // nil without one
 }
 
 type renewal struct {
 	proxy      int32
 	validUntil time.Time
+	lease      time.Duration
+	// With a time limit: the limit if the lease reaches it, and the number of its moves so far.
+	covers time.Time
+	moves  int
 }
 
 func newUnrenewedLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
@@ -66,6 +74,16 @@ func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.accept(grant)
+	if w.hasTimeLimit {
+		l.limit = &timeLimit{end: grant.grantedAt.Add(w.timeLimit)}
+		if w.timeLimit <= w.lease {
+			l.limit.covered = l.limit.end
+		}
+		if l.validUntil.After(l.limit.end) {
+			l.validUntil = l.limit.end
+		}
+		l.renewAt = l.validUntil.Add(-w.firstLease() * 2 / 3)
+	}
 	l.timer = time.AfterFunc(min(l.untilRenewal(), checkEvery), l.tick)
 	return l
 }
@@ -176,6 +194,7 @@ func (l *Lock) tick() {
 	switch due := l.untilRenewal(); {
 	case time.Since(l.since) >= l.wish.maxHold:
 		l.failure = errors.New("MaxHold is over")
+	case l.limit.isTooNear(left):
 	case due > 0:
 		next = min(next, due)
 	default:
@@ -184,8 +203,12 @@ func (l *Lock) tick() {
 			l.client.leave(l.pending.proxy)
 		}
 		slow := min(max(left/3, 2*minPause), responseTimeout)
-		l.began = time.Now()
-		l.pending, l.renewAt = &renewal{l.client.current.Load(), l.validUntil}, l.began.Add(slow)
+		if l.limit.isAwaited() {
+			slow = min(slow, awaitedSlow)
+		}
+		l.began, l.pending = time.Now(), &renewal{proxy: l.client.current.Load(), validUntil: l.validUntil, lease: l.wish.lease}
+		l.renewAt = l.began.Add(slow)
+		l.limit.cut(l.pending, left)
 		next = min(next, slow, l.renewWithin)
 		go l.renew(l.pending)
 	}
@@ -195,7 +218,7 @@ func (l *Lock) tick() {
 func (l *Lock) renew(own *renewal) {
 	defer l.tick()
 	fields, sent, left := l.wish.held(), time.Now(), until(own.validUntil)
-	fields.Lease, fields.ValidFor, fields.Receipt = l.wish.lease.Milliseconds(), max(left.Milliseconds(), 1), l.grant.Receipt
+	fields.Lease, fields.ValidFor, fields.Receipt = own.lease.Milliseconds(), max(left.Milliseconds(), 1), l.grant.Receipt
 	r := l.client.post(l.ctx, "extend", fields, min(left, responseTimeout))
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -203,12 +226,23 @@ func (l *Lock) renew(own *renewal) {
 	case left == 0: // A late success does not bring it back.
 	case r.err == nil:
 		l.accept(r)
+		l.confirmLimit(own)
 	case r.isGone():
 		l.isRevoked = r.Code == "revoked"
-		l.lose(r.err.Error())
-	case l.pending == own:
+		l.lose(r.err)
+	case l.wish.isLeaseCut && r.maxLease() > 0:
+		// The acquire has asked for less than the lease, so it could not show that the maximum is lower.
+		l.wish.lease, l.pending, l.renewAt = min(l.wish.lease, r.maxLease()), nil, sent.Add(minPause)
+	default:
+		l.failLimit(own, r)
+		if l.pending != own {
+			return
+		}
 		// Several attempts must fit into a short pause.
 		l.pending, l.failure, l.renewAt = nil, r.err, sent.Add(min(max(left/8, minPause), maxPause, l.renewWithin/2))
+		if l.limit.isAwaited() {
+			l.renewAt = sent.Add(minPause)
+		}
 	}
 }
 
@@ -219,9 +253,16 @@ func (l *Lock) untilRenewal() time.Duration {
 }
 
 func (l *Lock) accept(r *reply) {
-	l.renewWithin = r.renewWithin()
-	// No more than a lease counts, and responses may arrive out of order.
-	if end := r.validUntil.Add(-max(until(r.validUntil)-l.wish.lease, 0)); end.After(l.validUntil) {
+	// With a time limit, a response may be about a shorter lease than the lock has. So it lifts no renewWithin.
+	if l.limit == nil || r.renewWithin() < l.renewWithin {
+		l.renewWithin = r.renewWithin()
+	}
+	// No more than a lease counts, nothing beyond the limit, and responses may arrive out of order.
+	end := r.validUntil.Add(-max(until(r.validUntil)-l.wish.lease, 0))
+	if l.limit != nil && end.After(l.limit.end) {
+		end = l.limit.end
+	}
+	if end.After(l.validUntil) {
 		l.validUntil, l.renewAt = end, end.Add(-l.wish.lease*2/3)
 		l.pending, l.failure = nil, nil
 	}
@@ -231,20 +272,27 @@ func (l *Lock) remaining() time.Duration {
 	if l.isZero() || l.ctx.Err() != nil {
 		return 0
 	}
+	if l.client.fake != nil && l.limit != nil {
+		return min(l.wish.lease, until(l.validUntil))
+	}
 	if l.client.fake != nil {
 		return max(min(l.wish.lease, max(l.wish.maxHold, l.wish.lease)-time.Since(l.since)), 0)
 	}
 	left := until(l.validUntil)
-	if left == 0 && l.failure != nil {
-		l.lose("its validity has ended: " + l.failure.Error())
-	} else if left == 0 {
-		l.lose("its validity has ended before a renewal succeeded")
+	switch {
+	case left > 0:
+	case l.limit.isReachedAt(l.validUntil):
+		l.lose(ErrTimeLimit)
+	case l.failure != nil:
+		l.lose(fmt.Errorf("its validity has ended: %v", l.failure))
+	default:
+		l.lose(errors.New("its validity has ended before a renewal succeeded"))
 	}
 	return left
 }
 
-func (l *Lock) lose(why string) {
-	l.end(fmt.Errorf("%w: %q: %s", ErrLost, l.wish.Key, why))
+func (l *Lock) lose(why error) {
+	l.end(fmt.Errorf("%w: %q: %w", ErrLost, l.wish.Key, why))
 	l.client.forget(l)
 	if l.endWork != nil {
 		l.endWork(context.Cause(l.ctx))

@@ -25,12 +25,16 @@ type wish struct {
 	request
 	lease, wait, minHold, maxHold time.Duration
 	note                          string
-	isSemaphore                   bool
+	isSemaphore, isManual         bool
+	timeLimit                     time.Duration
+	hasTimeLimit                  bool
+	// isLeaseCut says that the acquire asks for the time limit instead of the lease, and hasLease that Lease was given.
+	isLeaseCut, hasLease bool
 }
 
 // Lease sets how long the lock outlives a holder that dies. The default is 10 s, or the maximum lease if that is less.
 func Lease(d time.Duration) Option {
-	return func(w *wish) { w.lease, w.Lease = d, d.Milliseconds() }
+	return func(w *wish) { w.lease, w.Lease, w.hasLease = d, d.Milliseconds(), true }
 }
 
 // Wait ends the wait with [ErrHeld] after this time. By default, only the context ends it.
@@ -41,6 +45,12 @@ func MinHold(d time.Duration) Option { return func(w *wish) { w.minHold = d } }
 
 // MaxHold ends the renewals after this time, so the lock is lost within one more lease.
 func MaxHold(d time.Duration) Option { return func(w *wish) { w.maxHold = d } }
+
+// TimeLimit ends the lock this long after its grant, unless [Lock.SetTimeLimit] moves the limit. The holder gets
+// [ErrLost] with [ErrTimeLimit]. The limit may be longer than the maximum lease.
+func TimeLimit(d time.Duration) Option {
+	return func(w *wish) { w.timeLimit, w.hasTimeLimit = min(d, longestTimeLimit), true }
+}
 
 // Note sets a text that the status of the lock shows to others. The default names the host and the process, as in
 // "web-1 pid 4242". With an empty text, the lock has no note.
@@ -91,6 +101,21 @@ func (c *Client) newWish(name string, options []Option) (*wish, error) {
 
 func (w *wish) names() []string { return append([]string{w.Key}, w.Also...) }
 
+// cutLease makes the acquire ask for no lease beyond the time limit.
+func (w *wish) cutLease() {
+	if w.hasTimeLimit && w.timeLimit < w.lease {
+		w.Lease, w.isLeaseCut = w.timeLimit.Milliseconds(), true
+	}
+}
+
+// firstLease returns the lease of the grant.
+func (w *wish) firstLease() time.Duration {
+	if w.isLeaseCut {
+		return w.timeLimit
+	}
+	return w.lease
+}
+
 // lasts returns the longest time for which the lock stays without a release.
 func (w *wish) lasts() time.Duration { return max(w.lease, w.minHold) }
 
@@ -124,6 +149,10 @@ func (w *wish) check(prefix string) error {
 		return invalid("MinHold can't be combined with Permits or Shared")
 	case len(w.Also) > 0 && (w.FIFO || !isMutex):
 		return invalid("Also can't be combined with FIFO, Permits or Shared")
+	case w.hasTimeLimit && w.timeLimit >= minLease && w.minHold > w.timeLimit:
+		return invalid("TimeLimit is %v, and must be at least MinHold, %v", w.timeLimit, w.minHold)
+	case w.hasTimeLimit:
+		return checkTimeLimit(w.timeLimit, w.maxHold)
 	}
 	return nil
 }

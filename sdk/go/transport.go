@@ -94,6 +94,8 @@ type reply struct {
 	status     int   // 0 without a response
 	retryAfter time.Duration
 	validUntil time.Time
+	// grantedAt is when the proxy has answered, or when the response arrived if a load balancer has removed that time.
+	grantedAt time.Time
 	// cutAfter is set if a request has waited, and has ended early without an answer, as at the timeout of a gateway.
 	cutAfter time.Duration
 }
@@ -111,6 +113,19 @@ func (r *reply) isThrottled() bool {
 
 func (r *reply) isGone() bool {
 	return r.Code == "not_held" || r.Code == "held_by_another" || r.Code == "not_a_lock" || r.Code == "revoked"
+}
+
+// maxLease returns the maximum lease if the proxy has refused a longer one, or else 0.
+func (r *reply) maxLease() time.Duration {
+	var asked, least, most int64
+	if r.Code != "invalid_request" {
+		return 0
+	}
+	_, err := fmt.Sscanf(r.Message, "lease is %d: it takes a whole number from %d to %d", &asked, &least, &most)
+	if err != nil || asked <= most || millis(most) < minLease {
+		return 0
+	}
+	return millis(most)
 }
 
 // post sends one request. If the proxy fails, later requests go to the next one.
@@ -190,7 +205,12 @@ func (c *Client) exchange(ctx context.Context, url string, closes bool, fields r
 	}
 	if r.Validity != nil {
 		// How long the response was under way is unknown, so its arrival does not count.
-		r.validUntil = sent.Add(min(handledFor(response.Header), time.Since(sent)) + millis(*r.Validity))
+		handled, isKnown := handledFor(response.Header)
+		r.grantedAt = sent.Add(min(handled, time.Since(sent)))
+		r.validUntil = r.grantedAt.Add(millis(*r.Validity))
+		if !isKnown {
+			r.grantedAt = time.Now()
+		}
 	} else if seconds, err := strconv.Atoi(response.Header.Get("Retry-After")); err == nil {
 		r.retryAfter = time.Duration(seconds) * time.Second
 	}
@@ -198,15 +218,15 @@ func (c *Client) exchange(ctx context.Context, url string, closes bool, fields r
 }
 
 // handledFor returns the time that the proxy took, or 0 if a load balancer has removed it.
-func handledFor(header http.Header) time.Duration {
+func handledFor(header http.Header) (took time.Duration, isKnown bool) {
 	for entry := range strings.SplitSeq(strings.Join(header.Values("Server-Timing"), ","), ",") {
 		if digits, found := strings.CutPrefix(strings.TrimSpace(entry), "everlock;dur="); found {
 			if n, err := strconv.ParseInt(digits, 10, 32); err == nil {
-				return millis(n)
+				return millis(n), true
 			}
 		}
 	}
-	return 0
+	return 0, false
 }
 
 func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond }

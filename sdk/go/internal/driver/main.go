@@ -23,19 +23,32 @@ func main() {
 		log.Fatal(err)
 	}
 	fmt.Println("ready")
-	serve(context.Background(), client, bufio.NewScanner(os.Stdin))
+	serve(context.Background(), client, nil, bufio.NewScanner(os.Stdin))
 }
 
-func serve(ctx context.Context, client *everlock.Client, input *bufio.Scanner) {
+func serve(ctx context.Context, client *everlock.Client, innermost *everlock.Lock, input *bufio.Scanner) {
 	for input.Scan() && input.Text() != "release" {
 		var millis time.Duration
 		if _, err := fmt.Sscanf(input.Text(), "backlog %d", &millis); err == nil {
 			fmt.Println("turns", backlog(millis*time.Millisecond))
 			continue
 		}
+		if _, err := fmt.Sscanf(input.Text(), "limit %d", &millis); err == nil {
+			if err := innermost.SetTimeLimit(ctx, millis*time.Millisecond); err != nil {
+				fmt.Println(outcome(err), err)
+			} else {
+				fmt.Println("moved", innermost.Remaining().Milliseconds())
+			}
+			continue
+		}
+		if input.Text() == "hang" {
+			<-innermost.Context().Done()
+			fmt.Println("told", reason(context.Cause(innermost.Context())))
+			continue
+		}
 		var name, kind string
-		var wait, lease, minHold time.Duration
-		if _, err := fmt.Sscan(input.Text(), &name, &kind, &wait, &lease, &minHold); err != nil {
+		var wait, lease, minHold, limit time.Duration
+		if count, err := fmt.Sscan(input.Text(), &name, &kind, &wait, &lease, &minHold, &limit); count < 5 {
 			log.Fatal(err)
 		}
 		options := []everlock.Option{everlock.MinHold(minHold * time.Millisecond)}
@@ -53,13 +66,40 @@ func serve(ctx context.Context, client *everlock.Client, input *bufio.Scanner) {
 		if lease > 0 {
 			options = append(options, everlock.Lease(lease*time.Millisecond))
 		}
-		err := client.Do(ctx, name, func(ctx context.Context, _ uint64) error {
+		work := func(ctx context.Context, lock *everlock.Lock) {
 			fmt.Println("held")
-			serve(ctx, client, input)
-			return nil
-		}, options...)
+			serve(ctx, client, lock, input)
+		}
+		var err error
+		if limit > 0 {
+			err = doWithLock(ctx, client, name, work, append(options, everlock.TimeLimit(limit*time.Millisecond)))
+		} else {
+			err = client.Do(ctx, name, func(ctx context.Context, _ uint64) error {
+				work(ctx, nil)
+				return nil
+			}, options...)
+		}
 		fmt.Println(outcome(err), err)
 	}
+}
+
+// doWithLock is like Do, whose work does not get the Lock.
+func doWithLock(
+	ctx context.Context, client *everlock.Client, name string, work func(context.Context, *everlock.Lock), options []everlock.Option,
+) error {
+	lock, err := client.Lock(ctx, name, options...)
+	if err != nil {
+		return err
+	}
+	work(ctx, lock)
+	return lock.Unlock(ctx)
+}
+
+func reason(loss error) string {
+	if errors.Is(loss, everlock.ErrTimeLimit) {
+		return "time_limit"
+	}
+	return "other"
 }
 
 // backlog fills the queue of the only processor. The runtime would preempt a turn of more than 10 ms.
