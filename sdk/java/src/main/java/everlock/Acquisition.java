@@ -24,12 +24,24 @@ final class Acquisition {
     private long allowed = LONGEST_REQUEST;
     private int failures;
     private boolean mayHold;
+    /** While the requests ask for the time limit instead of a longer lease: that lease, or 0 for the default. */
+    private Long uncutLease;
 
     Acquisition(ProxyService client, JsonObject request, long wait) {
         this.client = client;
         this.transport = client.transport();
         this.request = request;
         this.wait = wait;
+    }
+
+    /** Asks for no lease beyond the time limit. */
+    Acquisition within(HoldTimes times) {
+        long lease = Json.number(request, "lease");
+        if (times.hasTimeLimit() && times.timeLimit() < (lease > 0 ? lease : Lock.DEFAULT_LEASE)) {
+            uncutLease = lease;
+            request.addProperty("lease", times.timeLimit());
+        }
+        return this;
     }
 
     /** Returns the grant, and adds its lease to the request. After a failure, it releases what it may have taken. */
@@ -81,10 +93,20 @@ final class Acquisition {
                     request.addProperty("lease", Json.number(config, "lease"));
                 }
                 if (reply.validUntil().left() > Json.number(request, "lease") / 4) {
+                    if (uncutLease != null) {
+                        request.addProperty("lease", uncutLease > 0 ? uncutLease : Lock.DEFAULT_LEASE);
+                    }
                     return reply;
                 }
                 // A repetition renews the lease.
-                reply = Reply.unknown(0, "the response took most of the lease: choose a longer one");
+                String time = uncutLease == null ? "lease" : "time limit";
+                reply = Reply.unknown(0, "the response took most of the " + time + ": choose a longer one");
+            }
+            if (uncutLease != null && uncutLease == 0 && reply.maxLease() > 0) {
+                // The proxy's default is the maximum lease, which ends before the limit.
+                uncutLease = null;
+                request.remove("lease");
+                continue;
             }
             long pause = pauseAfter(reply, asked, asked == left);
             if (pause == GIVE_UP) {

@@ -44,6 +44,11 @@ public final class Everlock implements AutoCloseable {
         return mutex(name);
     }
 
+    /** The calls for a mutex that another process releases. */
+    public ManualLocks manual() {
+        return new ManualLocks(this);
+    }
+
     /**
      * Reads the state of a lock of any kind, and changes nothing. The lock may change before the result arrives, so use
      * {@link Lock#tryAcquire()} to decide who works.

@@ -6,7 +6,7 @@ import java.time.Duration;
  * Locks in memory, for the unit tests of an application. Pass {@link #client} to the code under test.
  *
  * <p>It opens no socket and starts no thread. Its time stands still, except in {@link #advance}, and in a wait that
- * outlasts a minimum or maximum hold. It refuses what every proxy refuses, but does not know the limits of your
+ * outlasts a lock with a known end. It refuses what every proxy refuses, but does not know the limits of your
  * deployment, such as the maximum lease. All threads may share an instance.
  */
 public final class FakeEverlock {
@@ -48,7 +48,10 @@ public final class FakeEverlock {
         service.lose(Arguments.text("name", name, 1, Lock.MAX_NAME_BYTES)).forEach(Runnable::run);
     }
 
-    /** Lets time pass for minimum and maximum holds, for both times of ShedLock, and for waits with a limit. */
+    /**
+     * Lets time pass for minimum and maximum holds, time limits, the leases of manual locks, both times of ShedLock,
+     * and waits with a limit.
+     */
     public void advance(Duration time) {
         service.advance(Arguments.millis("time", time, 0)).forEach(Runnable::run);
     }

@@ -6,7 +6,7 @@ import java.util.Collections;
 import java.util.Set;
 
 /** A request to a {@link FakeService}, with the rules that a proxy applies to it. Times are in milliseconds. */
-record FakeRequest(JsonObject fields, long maxHold) {
+record FakeRequest(JsonObject fields, HoldTimes times) {
     /** No deployment has a higher maximum lease. */
     private static final long LONGEST_LEASE = Duration.ofHours(12).toMillis();
     private static final int MAX_NAMES = 100;
@@ -25,10 +25,13 @@ record FakeRequest(JsonObject fields, long maxHold) {
         return fields.has("lease") ? Json.number(fields, "lease") : Lock.DEFAULT_LEASE;
     }
 
-    /** The lock ends one lease after its last renewal. A client renews after each third of the lease. */
+    /** Without a time limit, the lock ends one lease after its last renewal. One follows each third of the lease. */
     long lasts() {
+        if (times.hasTimeLimit()) {
+            return times.timeLimit();
+        }
         long interval = lease() / 3;
-        return (maxHold - 1) / interval * interval + lease();
+        return (times.maxHold() - 1) / interval * interval + lease();
     }
 
     /** The number of permits that it allows. A mutex shares its name with nobody, and has none. */

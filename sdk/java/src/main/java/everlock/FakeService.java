@@ -9,6 +9,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.function.Function;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 
@@ -54,25 +55,25 @@ final class FakeService implements Service {
             throw new IllegalStateException("\"" + name + "\" is not held: call lose while your code has the lock");
         }
         grants.removeAll(held);
-        return loseAll(held, "the test has ended it");
+        return loseAll(held, grant -> "the test has ended it");
     }
 
     synchronized List<Runnable> advance(long time) {
         now += time;
-        return loseAll(grants.stream().filter(grant -> now >= grant.validUntil).toList(), "maxHold is over");
+        return loseAll(grants.stream().filter(grant -> now >= grant.validUntil).toList(), Grant::whyOver);
     }
 
     @Override
-    public Grant acquire(JsonObject request, long wait, long maxHold) throws InterruptedException {
-        try (var waiter = new Waiter(new FakeRequest(request, maxHold), wait)) {
+    public Grant acquire(JsonObject request, long wait, HoldTimes times) throws InterruptedException {
+        try (var waiter = new Waiter(new FakeRequest(request, times), wait)) {
             return waiter.await();
         }
     }
 
     @Override
-    public Holding acquireUninterruptibly(JsonObject request, long wait, long maxHold) {
+    public Holding acquireUninterruptibly(JsonObject request, long wait, HoldTimes times) {
         boolean interrupted = false;
-        try (var waiter = new Waiter(new FakeRequest(request, maxHold), wait)) {
+        try (var waiter = new Waiter(new FakeRequest(request, times), wait)) {
             while (true) {
                 try {
                     return waiter.await();
@@ -89,10 +90,15 @@ final class FakeService implements Service {
 
     @Override
     public synchronized JobHolding acquireJob(JsonObject request) throws InterruptedException {
-        Grant grant = acquire(request, 0, Arguments.FOREVER);
+        Grant grant = acquire(request, 0, HoldTimes.NONE);
         heldLocks.remove(grant);
         grant.extend(Json.number(request, "minHold"));
         return grant;
+    }
+
+    @Override
+    public ManualCalls manual() {
+        return new Manual();
     }
 
     @Override
@@ -121,9 +127,9 @@ final class FakeService implements Service {
         heldLocks.warnOfAll();
     }
 
-    private List<Runnable> loseAll(List<Grant> lost, String reason) {
+    private List<Runnable> loseAll(List<Grant> lost, Function<Grant, String> reason) {
         var actions = new ArrayList<Runnable>();
-        lost.forEach(grant -> actions.addAll(grant.lose(reason)));
+        lost.forEach(grant -> actions.addAll(grant.lose(reason.apply(grant))));
         removeEnded();
         return actions;
     }
@@ -154,6 +160,45 @@ final class FakeService implements Service {
                 .limit(request.take()).boxed().toList();
     }
 
+    /** A manual lock is a grant whose validity only an extension moves, and which no thread has. */
+    private final class Manual implements ManualCalls {
+        @Override
+        public ManualGrant acquire(JsonObject request, long wait) throws InterruptedException {
+            try (var waiter = new Waiter(new FakeRequest(request, HoldTimes.NONE), wait)) {
+                waiter.isManual = true;
+                long token = waiter.await().token();
+                return new ManualGrant(Json.text(request, "uuid"), token, Json.number(request, "lease"));
+            }
+        }
+
+        @Override
+        public long extend(JsonObject fields) throws InterruptedException {
+            if (Thread.interrupted()) {
+                throw new InterruptedException();
+            }
+            long lease = new FakeRequest(fields, HoldTimes.NONE).lease();
+            synchronized (FakeService.this) {
+                Grant grant = owned(fields);
+                grant.validUntil = Math.max(grant.validUntil, now + lease);
+                return grant.validUntil - now;
+            }
+        }
+
+        @Override
+        public void release(JsonObject fields) {
+            synchronized (FakeService.this) {
+                owned(fields).unlock(0);
+            }
+        }
+
+        private Grant owned(JsonObject fields) {
+            requireAvailable(Json.text(fields, "key"));
+            return grantsOf(Json.names(fields)).stream()
+                    .filter(grant -> grant.request.fields().get("uuid").equals(fields.get("uuid"))).findAny()
+                    .orElseThrow(() -> LockLostException.of(fields, "this owner does not hold the lock"));
+        }
+    }
+
     /** A request from its arrival to its result. */
     private final class Waiter implements AutoCloseable {
         private final FakeRequest request;
@@ -162,6 +207,7 @@ final class FakeService implements Service {
         private final Moment realStart = Moment.now();
         private final long closings = heldLocks.closings();
         private final long start;
+        private boolean isManual;
 
         Waiter(FakeRequest request, long limit) {
             this.request = request;
@@ -182,8 +228,13 @@ final class FakeService implements Service {
                     if (!isBusy() && hasTurn(!others.isEmpty()) && fits(request, others)) {
                         var grant = new Grant(request, freePermits(request, others));
                         grants.add(grant);
-                        holders.add(grant);
-                        heldLocks.add(grant, request.fields(), closings);
+                        if (isManual) {
+                            grant.isManual = true;
+                            grant.validUntil = now + request.lease();
+                        } else {
+                            holders.add(grant);
+                            heldLocks.add(grant, request.fields(), closings);
+                        }
                         return grant;
                     }
                     actions = passTime(others);
@@ -245,6 +296,8 @@ final class FakeService implements Service {
         private long keptUntil;
         private String loss;
         private boolean isClosed;
+        private boolean isManual;
+        private boolean hasTimeLimit;
 
         Grant(FakeRequest request, List<Integer> numbers) {
             this.request = request;
@@ -254,6 +307,7 @@ final class FakeService implements Service {
                 tokens.put(name, nextToken);
                 nextToken += TOKEN_GAP;
             }
+            hasTimeLimit = request.times().hasTimeLimit();
             validUntil = since + request.lasts();
             keptUntil = since + Json.number(request.fields(), "minHold");
         }
@@ -276,7 +330,32 @@ final class FakeService implements Service {
         @Override
         public long left() {
             synchronized (FakeService.this) {
-                return isOver() ? 0 : Math.min(request.lease(), validUntil - now);
+                return isOver() ? 0 : Math.min(isManual ? Long.MAX_VALUE : request.lease(), validUntil - now);
+            }
+        }
+
+        @Override
+        public void setTimeLimit(long time) {
+            synchronized (FakeService.this) {
+                request.times().checkMove(time, since + Json.number(request.fields(), "minHold") - now);
+                if (isOver()) {
+                    throw loss != null ? LockLostException.of(request.fields(), loss)
+                            : new IllegalStateException(request.fields().get("key") + ": the lock is released");
+                }
+                validUntil = now + Math.max(time, left());
+                hasTimeLimit = true;
+                FakeService.this.notifyAll();
+                if (isUnavailable) {
+                    String why = "the test has made the service unavailable";
+                    throw new UnavailableException(TimeLimit.unconfirmed(request.fields(), why));
+                }
+            }
+        }
+
+        @Override
+        public boolean hasReachedTimeLimit() {
+            synchronized (FakeService.this) {
+                return TimeLimit.REACHED.equals(loss);
             }
         }
 
@@ -297,7 +376,7 @@ final class FakeService implements Service {
                 boolean wasClosed = isClosed;
                 unlock(keptUntil - since);
                 if (loss != null && !wasClosed) {
-                    throw new LockLostException(request.fields().get("key") + ": the lock is lost: " + loss);
+                    throw LockLostException.of(request.fields(), loss);
                 }
             }
         }
@@ -333,6 +412,10 @@ final class FakeService implements Service {
         /** When time next changes this grant. */
         private long end() {
             return isOver() ? keptUntil : validUntil;
+        }
+
+        private String whyOver() {
+            return hasTimeLimit ? TimeLimit.REACHED : "maxHold is over";
         }
 
         private boolean isOver() {

@@ -39,6 +39,29 @@ public final class Held implements AutoCloseable {
         return Duration.ofMillis(holding.left());
     }
 
+    /**
+     * Moves the {@link Lock#timeLimit} to this time from now, or gives the lock one. It renews the lock, and returns
+     * when the servers have confirmed that. A limit that is moved closer does not shorten {@link #remaining}, so the
+     * lock then ends with its present lease.
+     *
+     * @throws LockLostException if the lock is lost
+     * @throws UnavailableException if no renewal has succeeded. The limit has moved, and the renewals go on towards it,
+     *     as they do after an interruption of the wait
+     * @throws IllegalStateException if the lock is released
+     */
+    public void setTimeLimit(Duration time) throws InterruptedException {
+        long millis = Arguments.millis("timeLimit", time, Lock.MIN_LEASE);
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        holding.setTimeLimit(millis);
+    }
+
+    /** Whether the lock was lost at its time limit, and not for another reason. It asks no server. */
+    public boolean hasReachedTimeLimit() {
+        return holding.hasReachedTimeLimit();
+    }
+
     /** Runs the action on another thread when the lock is lost, also if that has happened already. */
     public void onLost(Runnable action) {
         Arguments.require(action != null, "action must not be null");

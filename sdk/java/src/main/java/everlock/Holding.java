@@ -14,6 +14,10 @@ interface Holding {
     /** The rest of the validity in milliseconds. It is 0 after a loss or the release. */
     long left();
 
+    void setTimeLimit(long time) throws InterruptedException;
+
+    boolean hasReachedTimeLimit();
+
     void onLost(Runnable action);
 
     void close();

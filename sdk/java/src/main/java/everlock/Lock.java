@@ -20,13 +20,14 @@ public final class Lock {
     /** The fields of an acquire, as in the HTTP API. */
     private final JsonObject fields;
     private final String note;
-    private final long maxHold;
+    private final HoldTimes times;
 
-    private Lock(Everlock client, JsonObject fields, String note, long maxHold) {
+    private Lock(Everlock client, JsonObject fields, String note, HoldTimes times) {
+        times.requireRoomFor(Json.number(fields, "minHold"));
         this.client = client;
         this.fields = fields;
         this.note = note;
-        this.maxHold = maxHold;
+        this.times = times;
     }
 
     static Lock named(Everlock client, String name, String... also) {
@@ -39,7 +40,7 @@ public final class Lock {
         if (!others.isEmpty()) {
             fields.add("also", others);
         }
-        return new Lock(client, fields, client.processNote().ofLock(), Arguments.FOREVER);
+        return new Lock(client, fields, client.processNote().ofLock(), HoldTimes.NONE);
     }
 
     Lock permits(int permits) {
@@ -64,7 +65,16 @@ public final class Lock {
 
     /** Ends the renewals after this time, so the lock is lost within one more lease. */
     public Lock maxHold(Duration time) {
-        return new Lock(client, fields, note, Arguments.millis("maxHold", time, 1));
+        return new Lock(client, fields, note, new HoldTimes(Arguments.millis("maxHold", time, 1), times.timeLimit()));
+    }
+
+    /**
+     * Ends the lock this long after its grant, unless {@link Held#setTimeLimit} moves the limit. The holder is told as
+     * of any loss. The limit may be longer than the maximum lease.
+     */
+    public Lock timeLimit(Duration time) {
+        long limit = Arguments.millis("timeLimit", time, MIN_LEASE);
+        return new Lock(client, fields, note, new HoldTimes(times.maxHold(), limit));
     }
 
     /** How many permits of a semaphore the holder gets. The default is 1. */
@@ -85,7 +95,7 @@ public final class Lock {
      * {@link Everlock.Builder#processNote}.
      */
     public Lock note(String text) {
-        return new Lock(client, fields, Arguments.text("note", text, 0, MAX_NOTE_BYTES), maxHold);
+        return new Lock(client, fields, Arguments.text("note", text, 0, MAX_NOTE_BYTES), times);
     }
 
     /** Waits for the lock. It throws {@link UnavailableException} if no proxy has answered for 30 s. */
@@ -125,11 +135,11 @@ public final class Lock {
     }
 
     Held acquire(long wait) throws InterruptedException {
-        return new Held(client.service().acquire(request(), wait, maxHold), client.prefix());
+        return new Held(client.service().acquire(request(), wait, times), client.prefix());
     }
 
     Held acquireUninterruptibly(long wait) {
-        return new Held(client.service().acquireUninterruptibly(request(), wait, maxHold), client.prefix());
+        return new Held(client.service().acquireUninterruptibly(request(), wait, times), client.prefix());
     }
 
     /** The fields of a new acquisition. */
@@ -142,6 +152,6 @@ public final class Lock {
     private Lock with(String field, JsonPrimitive value) {
         JsonObject copy = fields.deepCopy();
         copy.add(field, value);
-        return new Lock(client, copy, note, maxHold);
+        return new Lock(client, copy, note, times);
     }
 }

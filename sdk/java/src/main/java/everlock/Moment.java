@@ -10,6 +10,15 @@ record Moment(long nanos, long wallMillis) {
         return new Moment(nanos + millis * 1_000_000, wallMillis + millis);
     }
 
+    Moment back(long byNanos) {
+        return new Moment(nanos - byNanos, wallMillis - byNanos / 1_000_000);
+    }
+
+    /** Compares by the monotonic clock. */
+    boolean isBefore(Moment other) {
+        return nanos - other.nanos < 0;
+    }
+
     /** The milliseconds until then by the clock that is further on, or 0. */
     long left() {
         return Math.max(Math.min(-elapsed(), wallMillis - System.currentTimeMillis()), 0);

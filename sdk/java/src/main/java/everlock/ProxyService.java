@@ -10,6 +10,7 @@ final class ProxyService implements Service {
     private final Releases releases;
     private final Holders holders = new Holders();
     private final HeldLocks heldLocks = new HeldLocks();
+    private final ManualCalls manual = new ProxyManualCalls(this);
     private final Set<Job> runningJobs = ConcurrentHashMap.newKeySet();
 
     ProxyService(Transport transport) {
@@ -18,16 +19,17 @@ final class ProxyService implements Service {
     }
 
     @Override
-    public Holding acquire(JsonObject request, long wait, long maxHold) throws InterruptedException {
+    public Holding acquire(JsonObject request, long wait, HoldTimes times) throws InterruptedException {
         long closings = heldLocks.closings();
-        return RenewedLock.begin(this, request, new Acquisition(this, request, wait).run(), maxHold, closings);
+        Reply grant = new Acquisition(this, request, wait).within(times).run();
+        return RenewedLock.begin(this, request, grant, times, closings);
     }
 
     @Override
-    public Holding acquireUninterruptibly(JsonObject request, long wait, long maxHold) {
+    public Holding acquireUninterruptibly(JsonObject request, long wait, HoldTimes times) {
         long closings = heldLocks.closings();
-        Reply grant = new Acquisition(this, request, wait).runUninterruptibly();
-        return RenewedLock.begin(this, request, grant, maxHold, closings);
+        Reply grant = new Acquisition(this, request, wait).within(times).runUninterruptibly();
+        return RenewedLock.begin(this, request, grant, times, closings);
     }
 
     @Override
@@ -36,20 +38,30 @@ final class ProxyService implements Service {
         return new Job(this, request, new Acquisition(this, request, 0).run(), began);
     }
 
-    /** The proxies share one timeout. Each gets a request, and one a second: its connection may have been stale. */
+    @Override
+    public ManualCalls manual() {
+        return manual;
+    }
+
     @Override
     public LockStatus status(String name) throws InterruptedException {
         var request = new JsonObject();
         request.addProperty("key", name);
+        Reply reply = askEach("status", request);
+        if (!reply.isSuccess()) {
+            throw reply.exception(request);
+        }
+        return new LockStatus(reply.body());
+    }
+
+    /** The proxies share one timeout. Each gets a request, and one a second: its connection may have been stale. */
+    Reply askEach(String operation, JsonObject request) throws InterruptedException {
         Moment began = Moment.now();
         for (int untried = transport.proxies(); true; untried--) {
             long timeout = (Transport.RESPONSE_TIMEOUT - began.elapsed()) / Math.max(untried, 1);
-            Reply reply = transport.post("status", request, Math.max(timeout, 1));
-            if (reply.isSuccess()) {
-                return new LockStatus(reply.body());
-            }
+            Reply reply = transport.post(operation, request, Math.max(timeout, 1));
             if (!reply.isUnknown() || untried == 0 || began.elapsed() >= Transport.RESPONSE_TIMEOUT) {
-                throw reply.exception(request);
+                return reply;
             }
         }
     }

@@ -33,6 +33,17 @@ final class Releases {
      * @param shortens whether it would shorten a minimum hold
      */
     String release(JsonObject fields, long within, long rest, boolean shortens) {
+        Reply reply = send(fields, within);
+        if (!reply.isSuccess() && !reply.isGone()) {
+            failed(fields, reply, rest, shortens && reply.isTransient());
+        } else if (Json.flag(reply.body(), "minHoldLost")) {
+            Warnings.log(fields, "the minimum hold is lost with the data of the nodes, so the job can run again");
+        }
+        return reply.isGone() ? reply.failure() : null;
+    }
+
+    /** Sends the requests of a release, and returns its outcome. */
+    Reply send(JsonObject fields, long within) {
         // The JDK's client sends nothing while this flag is set.
         boolean interrupted = Thread.interrupted();
         Moment began = Moment.now();
@@ -50,13 +61,8 @@ final class Releases {
         if (interrupted) {
             Thread.currentThread().interrupt();
         }
-        if (!reply.isSuccess() && !reply.isGone()) {
-            failed(fields, reply, rest, shortens && reply.isTransient());
-        } else if (Json.flag(reply.body(), "minHoldLost")) {
-            Warnings.log(fields, "the minimum hold is lost with the data of the nodes, so the job can run again");
-        }
         // After a repetition, the first request may have released it.
-        return reply.isGone() && tries == 1 ? reply.failure() : null;
+        return reply.isGone() && tries > 1 ? Reply.RELEASED : reply;
     }
 
     private void failed(JsonObject fields, Reply reply, long rest, boolean isRepeated) {

@@ -20,6 +20,13 @@ final class RenewalLimit {
         within = stated > 0 ? Math.max(stated, SHORTEST) : Long.MAX_VALUE;
     }
 
+    /** Takes the limit of a successful response only if it is lower. */
+    void tighten(Reply success) {
+        long before = within;
+        follow(success);
+        within = Math.min(within, before);
+    }
+
     /** Notes the start of a renewal. */
     void begin() {
         began = Moment.now();

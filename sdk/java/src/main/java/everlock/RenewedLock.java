@@ -7,7 +7,10 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.stream.StreamSupport;
 
 /** A lock that a proxy has granted. The shared timer renews it until it is closed. */
@@ -22,8 +25,7 @@ final class RenewedLock implements Holding {
     private final ProxyService client;
     private final JsonObject request;
     private final JsonObject grant;
-    private final long lease;
-    private final long maxHold;
+    private final HoldTimes times;
     private final Moment since = Moment.now();
     /** Has the reason of a loss. */
     private final CompletableFuture<String> lost = new CompletableFuture<>();
@@ -31,6 +33,9 @@ final class RenewedLock implements Holding {
     /** Guards the following fields. It is private, so that the application can't block the timer. */
     private final Object state = new Object();
     private final RenewalLimit limit = new RenewalLimit();
+    private long lease;
+    /** Null without one. */
+    private TimeLimit timeLimit;
     private Moment validUntil;
     /** Null while no renewal is planned. */
     private Moment renewAt;
@@ -42,25 +47,29 @@ final class RenewedLock implements Holding {
     private boolean isRevoked;
     private boolean isClosed;
 
-    private record Renewal(int proxy, Moment sent) {
+    private record Renewal(int proxy, Moment sent, TimeLimit.Plan plan) {
     }
 
-    private RenewedLock(ProxyService client, JsonObject request, JsonObject grant, long maxHold) {
+    private RenewedLock(ProxyService client, JsonObject request, JsonObject grant, HoldTimes times) {
         this.client = client;
         this.request = request;
         this.grant = grant;
         this.lease = Json.number(request, "lease");
-        this.maxHold = maxHold;
+        this.times = times;
     }
 
-    static RenewedLock begin(ProxyService client, JsonObject request, Reply grant, long maxHold, long closingsBefore) {
-        var held = new RenewedLock(client, request, grant.body(), maxHold);
+    static RenewedLock begin(ProxyService client, JsonObject request, Reply grant, HoldTimes times,
+            long closingsBefore) {
+        var held = new RenewedLock(client, request, grant.body(), times);
         client.holders().add(held);
         client.transport().connections().keepFor(held);
         client.heldLocks().add(held, request, closingsBefore);
         held.lost.thenRun(held::leaveClient);
         synchronized (held.state) {
             held.accept(grant);
+            if (times.hasTimeLimit()) {
+                held.beginTimeLimit(grant);
+            }
             held.tick();
         }
         return held;
@@ -88,6 +97,29 @@ final class RenewedLock implements Holding {
     }
 
     @Override
+    public void setTimeLimit(long time) throws InterruptedException {
+        times.checkMove(time, Json.number(request, "minHold") - since.elapsed());
+        CompletableFuture<Reply> result = moveTimeLimit(time);
+        Reply reply;
+        try {
+            reply = result.get(Transport.RESPONSE_TIMEOUT, TimeUnit.MILLISECONDS);
+        } catch (TimeoutException | ExecutionException e) {
+            reply = Reply.unknown(0, "no response in time");
+        } finally {
+            result.cancel(false);
+        }
+        requireHeld();
+        if (!reply.isSuccess()) {
+            throw reply.exception(TimeLimit.unconfirmed(request, reply.failure()));
+        }
+    }
+
+    @Override
+    public boolean hasReachedTimeLimit() {
+        return left() == 0 && TimeLimit.REACHED.equals(lost.getNow(null));
+    }
+
+    @Override
     public void onLost(Runnable action) {
         lost.thenRun(Threads.forAction(action)::start);
     }
@@ -96,24 +128,57 @@ final class RenewedLock implements Holding {
     public void close() {
         long minHold = Json.number(request, "minHold");
         long within;
+        long rest;
         JsonObject fields;
         synchronized (state) {
             within = isRevoked ? Releases.WITHIN : left();
             fields = Json.held(request, isRevoked ? 0 : minHold);
+            rest = Math.max(lease, minHold - since.elapsed());
         }
         if (stop()) {
             leaveClient();
-            long rest = Math.max(lease, minHold - since.elapsed());
             boolean shortens = Json.number(fields, "minHold") < minHold;
             // A lost lock may still be on the nodes.
             String reason = lost.getNow(client.releases().release(fields, within, rest, shortens));
             if (reason != null) {
-                throw new LockLostException(request.get("key") + ": the lock is lost: " + reason);
+                throw LockLostException.of(request, reason);
             }
         }
     }
 
+    private void beginTimeLimit(Reply granted) {
+        timeLimit = new TimeLimit(granted.grantedAt().plus(times.timeLimit()), times.timeLimit() <= lease);
+        validUntil = timeLimit.cap(validUntil);
+        renewAt = validUntil.plus(-Math.min(lease, times.timeLimit()) * 2 / 3);
+    }
+
+    /** Makes a renewal due. One that is under way is followed by another as soon as it ends, or is slow. */
+    private CompletableFuture<Reply> moveTimeLimit(long time) {
+        synchronized (state) {
+            requireHeld();
+            timeLimit = timeLimit == null ? new TimeLimit(since, false) : timeLimit;
+            // Each proxy gets a request, and one gets a second: its connection may have been stale.
+            CompletableFuture<Reply> result = timeLimit.move(time, client.transport().proxies() + 1);
+            renewAt = pending == null || renewAt == null ? Moment.now() : renewAt;
+            tick();
+            return result;
+        }
+    }
+
+    private void requireHeld() {
+        if (left() > 0) {
+            return;
+        }
+        throw lost.isDone() ? LockLostException.of(request, lost.join())
+                : new IllegalStateException(request.get("key") + ": the lock is released");
+    }
+
     private void leaveClient() {
+        synchronized (state) {
+            if (timeLimit != null) {
+                timeLimit.endWaits(Reply.unknown(0, "the lock has ended"));
+            }
+        }
         client.holders().remove(this);
         client.heldLocks().remove(this);
         client.transport().connections().forget(this);
@@ -139,7 +204,8 @@ final class RenewedLock implements Holding {
         synchronized (state) {
             long left = isClosed || lost.isDone() ? 0 : validUntil.left();
             if (left == 0 && !isClosed) {
-                lost.complete("its validity has ended: " + failure);
+                boolean isTimeLimit = timeLimit != null && timeLimit.isReachedAt(validUntil);
+                lost.complete(isTimeLimit ? TimeLimit.REACHED : "its validity has ended: " + failure);
             }
             return left;
         }
@@ -149,9 +215,12 @@ final class RenewedLock implements Holding {
     private void tick() {
         synchronized (state) {
             long left = left();
-            if (since.elapsed() >= maxHold) {
+            if (since.elapsed() >= times.maxHold()) {
                 renewAt = null;
                 failure = "maxHold is over";
+            }
+            if (timeLimit != null && timeLimit.isTooNear(left)) {
+                renewAt = null;
             }
             if (left > 0 && untilRenewal() == 0) {
                 renew(left);
@@ -168,9 +237,9 @@ final class RenewedLock implements Holding {
         return renewAt == null ? Long.MAX_VALUE : Math.min(renewAt.left(), limit.left());
     }
 
-    private JsonObject extension() {
+    private JsonObject extension(long asked) {
         JsonObject fields = Json.held(request, Json.number(request, "minHold"));
-        fields.addProperty("lease", lease);
+        fields.addProperty("lease", asked);
         fields.addProperty("validFor", Math.max(left(), 1));
         fields.add("receipt", grant.get("receipt"));
         return fields;
@@ -181,12 +250,13 @@ final class RenewedLock implements Holding {
         if (pending != null) {
             client.transport().leave(pending.proxy);
         }
-        var own = new Renewal(client.transport().current(), Moment.now());
+        var plan = timeLimit == null ? new TimeLimit.Plan(lease, null, 0) : timeLimit.plan(lease, left);
+        var own = new Renewal(client.transport().current(), Moment.now(), plan);
         long timeout = Math.min(left, Transport.RESPONSE_TIMEOUT);
         pending = own;
         limit.begin();
         renewAt = own.sent.plus(Math.max(timeout / 3, 2 * MIN_PAUSE));
-        CompletableFuture<Reply> reply = client.transport().postAsync("extend", extension(), timeout);
+        CompletableFuture<Reply> reply = client.transport().postAsync("extend", extension(plan.lease()), timeout);
         renewal = reply;
         reply.thenAccept(result -> renewed(result, own));
     }
@@ -200,24 +270,61 @@ final class RenewedLock implements Holding {
             }
             if (reply.isSuccess()) {
                 accept(reply);
+                confirmTimeLimit(reply, own);
             } else if (reply.isGone()) {
                 isRevoked = reply.is("revoked");
                 lost.complete(reply.failure());
-            } else if (pending == own) {
+            } else if (times.hasTimeLimit() && reply.maxLease() > 0) {
+                // The acquire has asked for less than the lease, so it could not show that the maximum is lower.
+                lease = Math.min(lease, reply.maxLease());
                 pending = null;
-                failure = reply.failure();
-                long pause = Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE);
-                renewAt = own.sent.plus(Math.min(pause, limit.afterFailure()));
+                renewAt = own.sent.plus(MIN_PAUSE);
+            } else {
+                failed(reply, own, left);
             }
             tick();
         }
     }
 
+    private void failed(Reply reply, Renewal own, long left) {
+        if (timeLimit != null) {
+            timeLimit.follow(own.plan, reply);
+        }
+        if (pending == own) {
+            pending = null;
+            failure = reply.failure();
+            boolean isAwaited = timeLimit != null && timeLimit.isAwaited();
+            long pause = isAwaited ? MIN_PAUSE : Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE);
+            renewAt = own.sent.plus(Math.min(pause, limit.afterFailure()));
+        }
+    }
+
+    private void confirmTimeLimit(Reply success, Renewal own) {
+        if (timeLimit == null) {
+            return;
+        }
+        timeLimit.follow(own.plan, success);
+        if (timeLimit.isAwaited()) {
+            renewAt = Moment.now();
+        } else if (timeLimit.isReachedAt(validUntil)) {
+            // Further renewals gain no time. They notice a revocation, and store the lock again after a restart.
+            renewAt = Moment.now().plus(lease / 3);
+        }
+    }
+
     private void accept(Reply reply) {
-        limit.follow(reply);
-        // No more than a lease counts, and responses may arrive out of order.
+        // No more than a lease counts, nothing beyond the time limit, and responses may arrive out of order.
         Moment until = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
-        validUntil = validUntil == null || until.left() > validUntil.left() ? until : validUntil;
+        if (timeLimit == null) {
+            limit.follow(reply);
+        } else {
+            // This response may be about a shorter lease than the lock has.
+            limit.tighten(reply);
+            until = timeLimit.cap(until);
+        }
+        boolean isLater = validUntil == null || until.left() > validUntil.left()
+                || timeLimit != null && validUntil.isBefore(until);
+        validUntil = isLater ? until : validUntil;
         pending = null;
         renewAt = validUntil.plus(-lease * 2 / 3);
         failure = "no renewal has succeeded in time";

@@ -14,14 +14,20 @@ import java.util.regex.Pattern;
  * @param body empty unless it is the API's
  * @param failure null only after a success
  * @param retryAfter in milliseconds
+ * @param grantedAt when the proxy has answered, or when the response arrived if a load balancer has removed that time
  */
-record Reply(int status, JsonObject body, String failure, long retryAfter, Moment validUntil) {
+record Reply(int status, JsonObject body, String failure, long retryAfter, Moment validUntil, Moment grantedAt) {
+    /** Stands for a release whose response was lost. */
+    static final Reply RELEASED = new Reply(200, new JsonObject(), null, 0, null, null);
+
+    private static final Pattern MAX_LEASE =
+            Pattern.compile("lease is \\d+: it takes a whole number from \\d+ to (\\d{2,9})\\b");
     private static final Pattern HANDLED = Pattern.compile("(?:^|,)\\s*everlock;dur=(\\d{1,9})\\s*(?:,|$)");
     private static final Pattern DIGITS = Pattern.compile("^(\\d{1,9})$");
     private static final Set<String> GONE = Set.of("not_held", "held_by_another", "not_a_lock", "revoked");
 
     static Reply unknown(int status, String failure) {
-        return new Reply(status, new JsonObject(), failure, 0, null);
+        return new Reply(status, new JsonObject(), failure, 0, null, null);
     }
 
     static Reply read(String operation, String uuid, Moment sent, HttpResponse.ResponseInfo response, String text) {
@@ -29,16 +35,18 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
         int status = response.statusCode();
         if (status == 200 && confirms(body, operation, uuid)) {
             // How long the response was under way is unknown, so its arrival does not count.
-            long handled = Math.min(number(response, "Server-Timing", HANDLED), sent.elapsed());
-            return new Reply(status, body, null, 0, sent.plus(handled + Json.number(body, "validity")));
+            long handled = number(response, "Server-Timing", HANDLED);
+            Moment answered = sent.plus(Math.min(Math.max(handled, 0), sent.elapsed()));
+            Moment validUntil = answered.plus(Json.number(body, "validity"));
+            return new Reply(status, body, null, 0, validUntil, handled < 0 ? Moment.now() : answered);
         }
-        long retryAfter = 1_000 * number(response, "Retry-After", DIGITS);
+        long retryAfter = 1_000 * Math.max(number(response, "Retry-After", DIGITS), 0);
         if (status < 400 || Json.text(body, "code").isEmpty()) {
             String failure = "the server answers with status " + status + ", but not as everlock: check urls";
-            return new Reply(status, new JsonObject(), failure, retryAfter, null);
+            return new Reply(status, new JsonObject(), failure, retryAfter, null, null);
         }
         String failure = Json.text(body, "message") + " (" + Json.text(body, "code") + ")";
-        return new Reply(status, body, failure, retryAfter, null);
+        return new Reply(status, body, failure, retryAfter, null, null);
     }
 
     /** Whether the body says that this very request has succeeded. */
@@ -53,13 +61,14 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
         };
     }
 
+    /** Returns -1 if the header lacks the number. */
     private static long number(HttpResponse.ResponseInfo response, String header, Pattern pattern) {
         Matcher found = pattern.matcher(String.join(",", response.headers().allValues(header)));
-        return found.find() ? Long.parseLong(found.group(1)) : 0;
+        return found.find() ? Long.parseLong(found.group(1)) : -1;
     }
 
     Reply withHint(String hint) {
-        return new Reply(status, body, failure + hint, retryAfter, validUntil);
+        return new Reply(status, body, failure + hint, retryAfter, validUntil, grantedAt);
     }
 
     boolean isSuccess() {
@@ -93,12 +102,21 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
         return is("unavailable") && retryAfter > 1_000 ? retryAfter : 0;
     }
 
+    /** The maximum lease if the proxy has refused a longer one, or else 0. */
+    long maxLease() {
+        Matcher found = MAX_LEASE.matcher(Json.text(body, "message"));
+        return is("invalid_request") && found.lookingAt() ? Long.parseLong(found.group(1)) : 0;
+    }
+
     boolean isGone() {
         return GONE.contains(Json.text(body, "code"));
     }
 
     RuntimeException exception(JsonObject request) {
-        String message = request.get("key") + ": " + failure;
+        return exception(request.get("key") + ": " + failure);
+    }
+
+    RuntimeException exception(String message) {
         if (is("contended") || is("queue_full") || is("revoked")) {
             return new ContendedException(message);
         }

@@ -4,13 +4,15 @@ import com.google.gson.JsonObject;
 
 /** Grants the locks of a client. A request comes from {@link Lock#request}. Times are in milliseconds. */
 interface Service {
-    Holding acquire(JsonObject request, long wait, long maxHold) throws InterruptedException;
+    Holding acquire(JsonObject request, long wait, HoldTimes times) throws InterruptedException;
 
     /** Goes on after an interruption, and sets the thread's flag in the end. */
-    Holding acquireUninterruptibly(JsonObject request, long wait, long maxHold);
+    Holding acquireUninterruptibly(JsonObject request, long wait, HoldTimes times);
 
     /** Tries once. The request's minimum hold is the job's lockAtMostFor. */
     JobHolding acquireJob(JsonObject request) throws InterruptedException;
+
+    ManualCalls manual();
 
     LockStatus status(String name) throws InterruptedException;
 

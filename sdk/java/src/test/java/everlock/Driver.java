@@ -22,19 +22,28 @@ final class Driver {
         Everlock locks = Everlock.builder().urls(Arrays.copyOfRange(arguments, 1, arguments.length))
                 .apiKey(System.getenv("API_KEY")).prefix(System.getenv("NAME_PREFIX")).build();
         System.out.println("ready");
-        serve(locks, new Scanner(System.in));
+        serve(locks, null, new Scanner(System.in));
     }
 
-    private static void serve(Everlock locks, Scanner input) throws InterruptedException {
+    private static void serve(Everlock locks, Held innermost, Scanner input) throws InterruptedException {
         for (String name = input.next(); !name.equals("release"); name = input.next()) {
             if (name.equals("backlog")) {
                 System.out.println("turns " + backlog(input.nextLong()));
+                continue;
+            }
+            if (name.equals("limit")) {
+                System.out.println(moveLimit(innermost, Duration.ofMillis(input.nextLong())));
+                continue;
+            }
+            if (name.equals("hang")) {
+                System.out.println("told " + awaitLoss(innermost));
                 continue;
             }
             String kind = input.next();
             Duration wait = Duration.ofMillis(input.nextLong());
             Duration lease = Duration.ofMillis(input.nextLong());
             Duration minHold = Duration.ofMillis(input.nextLong());
+            String limit = input.nextLine().strip();
             if (kind.endsWith("job")) {
                 runJob(locks, input, new LockConfiguration(Instant.now(), name, lease, minHold), kind);
                 continue;
@@ -46,10 +55,11 @@ final class Driver {
                 default -> locks.writeLock(name).minHold(minHold);
             };
             lock = lease.isZero() ? lock : lock.lease(lease);
+            lock = limit.isEmpty() ? lock : lock.timeLimit(Duration.ofMillis(Long.parseLong(limit)));
             String outcome = "done";
             try (Held held = wait.isNegative() ? lock.acquire() : lock.acquire(wait)) {
                 System.out.println("held " + held.token());
-                serve(locks, input);
+                serve(locks, held, input);
             } catch (ContendedException e) {
                 outcome = "busy " + e.getMessage();
             } catch (UnavailableException e) {
@@ -59,6 +69,24 @@ final class Driver {
             }
             System.out.println(outcome);
         }
+    }
+
+    private static String moveLimit(Held held, Duration time) throws InterruptedException {
+        try {
+            held.setTimeLimit(time);
+            return "moved " + held.remaining().toMillis();
+        } catch (UnavailableException e) {
+            return "unavailable " + e.getMessage();
+        } catch (LockLostException e) {
+            return "lost " + e.getMessage();
+        }
+    }
+
+    private static String awaitLoss(Held held) throws InterruptedException {
+        var lost = new CountDownLatch(1);
+        held.onLost(lost::countDown);
+        lost.await();
+        return held.hasReachedTimeLimit() ? "time_limit" : "other";
     }
 
     private static int backlog(long millis) throws InterruptedException {
@@ -83,7 +111,7 @@ final class Driver {
         var provider = new EverlockLockProvider(locks);
         var lock = (kind.equals("job") ? provider : new KeepAliveLockProvider(provider, timer)).lock(job).orElseThrow();
         System.out.println("held");
-        serve(locks, input);
+        serve(locks, null, input);
         lock.unlock();
         timer.shutdownNow();
         System.out.println("done");

@@ -1,0 +1,30 @@
+package everlock;
+
+/** The maximum hold and the time limit of a lock, in milliseconds. A time limit of 0 stands for none. */
+record HoldTimes(long maxHold, long timeLimit) {
+    static final HoldTimes NONE = new HoldTimes(Arguments.FOREVER, 0);
+
+    HoldTimes {
+        Arguments.require(maxHold == Arguments.FOREVER || timeLimit == 0,
+                "timeLimit can't be combined with maxHold: remove maxHold");
+    }
+
+    boolean hasTimeLimit() {
+        return timeLimit > 0;
+    }
+
+    void requireRoomFor(long minHold) {
+        if (hasTimeLimit() && minHold > timeLimit) {
+            throw new IllegalArgumentException(
+                    "timeLimit is " + timeLimit + " ms, and must be at least minHold, " + minHold + " ms");
+        }
+    }
+
+    /** Checks a new time limit for a held lock, whose minimum hold lasts for this much longer. */
+    void checkMove(long time, long restOfMinHold) {
+        if (new HoldTimes(maxHold, time).timeLimit < restOfMinHold) {
+            throw new IllegalArgumentException("timeLimit is " + time + " ms, and must be at least the rest of "
+                    + "minHold, " + restOfMinHold + " ms");
+        }
+    }
+}

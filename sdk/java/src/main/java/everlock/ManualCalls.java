@@ -1,0 +1,13 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+
+/** What {@link ManualLocks} needs from the proxies or the test double. Times are in milliseconds. */
+interface ManualCalls {
+    ManualGrant acquire(JsonObject request, long wait) throws InterruptedException;
+
+    /** Returns the validity. */
+    long extend(JsonObject fields) throws InterruptedException;
+
+    void release(JsonObject fields);
+}

@@ -1,0 +1,57 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/** Sends the requests of {@link ManualLocks} to the proxies. */
+final class ProxyManualCalls implements ManualCalls {
+    private final ProxyService client;
+    private final AtomicBoolean hasWarned = new AtomicBoolean();
+
+    ProxyManualCalls(ProxyService client) {
+        this.client = client;
+    }
+
+    @Override
+    public ManualGrant acquire(JsonObject request, long wait) throws InterruptedException {
+        Reply grant = new Acquisition(client, request, wait).run();
+        warnOfShortPause(request, grant);
+        long token = Json.number(grant.body(), "fencingToken");
+        return new ManualGrant(Json.text(request, "uuid"), token, grant.validUntil().left());
+    }
+
+    @Override
+    public long extend(JsonObject fields) throws InterruptedException {
+        Reply reply = client.askEach("extend", fields);
+        requireSuccess(fields, reply);
+        warnOfShortPause(fields, reply);
+        long validity = reply.validUntil().left();
+        if (validity == 0) {
+            throw new UnavailableException(
+                    fields.get("key") + ": the response took longer than the lease: choose a longer one");
+        }
+        return validity;
+    }
+
+    @Override
+    public void release(JsonObject fields) {
+        requireSuccess(fields, client.releases().send(fields, Releases.WITHIN));
+    }
+
+    private static void requireSuccess(JsonObject fields, Reply reply) {
+        if (reply.isGone()) {
+            throw LockLostException.of(fields, reply.failure());
+        }
+        if (!reply.isSuccess()) {
+            throw reply.exception(fields);
+        }
+    }
+
+    private void warnOfShortPause(JsonObject fields, Reply success) {
+        if (Json.number(success.body(), "renewWithin") > 0 && !hasWarned.getAndSet(true)) {
+            Warnings.log(fields, "the server has a short pause, and nothing renews a manual lock. If the server loses "
+                    + "its data, the lock can get a second holder. Remove pause from the server's URL, or use a lock "
+                    + "that is renewed");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * The time limit of a held lock, and the calls that wait for the servers to confirm its moves.
+ *
+ * <p>Times are in milliseconds. The owner of an instance synchronises the calls.
+ */
+final class TimeLimit {
+    /** The reason of a loss. */
+    static final String REACHED = "it has reached its time limit";
+
+    private final List<Waiter> waiters = new ArrayList<>();
+    private Moment end;
+    /** The latest limit up to which the servers have confirmed a lease, or null. */
+    private Moment covered;
+    /** Only a renewal that began after a move confirms it. */
+    private long moves;
+
+    /** What one renewal asks for. {@code covers} is the limit if the lease reaches it, and otherwise null. */
+    record Plan(long lease, Moment covers, long moves) {
+    }
+
+    /** The grant covers a limit that is no longer than the lease. */
+    TimeLimit(Moment end, boolean isCovered) {
+        this.end = end;
+        this.covered = isCovered ? end : null;
+    }
+
+    /** The message for a move that no renewal has confirmed. */
+    static String unconfirmed(JsonObject request, String why) {
+        return request.get("key") + ": the time limit has moved, but no renewal has confirmed it yet: " + why;
+    }
+
+    /** The result is a success, or the last of so many failures. */
+    CompletableFuture<Reply> move(long time, int tries) {
+        end = Moment.now().plus(time);
+        var waiter = new Waiter(++moves, tries);
+        waiters.add(waiter);
+        return waiter.result;
+    }
+
+    /** Ends all waits with this reply. */
+    void endWaits(Reply reply) {
+        waiters.forEach(waiter -> waiter.result.complete(reply));
+        waiters.clear();
+    }
+
+    /** Answers the calls that this renewal confirms, or for which it was the last try. */
+    void follow(Plan plan, Reply reply) {
+        if (reply.isSuccess() && plan.covers != null && (covered == null || covered.isBefore(plan.covers))) {
+            covered = plan.covers;
+        }
+        for (Waiter waiter : waiters) {
+            if (waiter.move <= plan.moves && (!reply.isUnknown() || --waiter.triesLeft == 0)) {
+                waiter.result.complete(reply);
+            }
+        }
+    }
+
+    boolean isAwaited() {
+        waiters.removeIf(waiter -> waiter.result.isDone());
+        return !waiters.isEmpty();
+    }
+
+    /**
+     * Shortens the lease of a renewal to the limit. It still covers the rest of the validity, since a server that has
+     * lost the lock stores it again for this time.
+     */
+    Plan plan(long lease, long left) {
+        long rest = -end.elapsed();
+        long cut = Math.min(Math.max(Math.max(rest, left), Lock.MIN_LEASE), lease);
+        return new Plan(cut, rest <= lease ? end : null, moves);
+    }
+
+    /** Whether the shortest lease would outlast both the limit and the validity. */
+    boolean isTooNear(long left) {
+        return !isAwaited() && Math.max(-end.elapsed(), left) < Lock.MIN_LEASE;
+    }
+
+    /** The part of a validity that lies within the limit. */
+    Moment cap(Moment validUntil) {
+        return end.isBefore(validUntil) ? validUntil.back(validUntil.nanos() - end.nanos()) : validUntil;
+    }
+
+    /** Whether a validity with this end lacks nothing but the reserve for clock drift. */
+    boolean isReachedAt(Moment validUntil) {
+        return covered != null && !covered.isBefore(end) || !validUntil.isBefore(end);
+    }
+
+    private static final class Waiter {
+        private final CompletableFuture<Reply> result = new CompletableFuture<>();
+        private final long move;
+        private int triesLeft;
+
+        Waiter(long move, int tries) {
+            this.move = move;
+            this.triesLeft = tries;
+        }
+    }
+}
