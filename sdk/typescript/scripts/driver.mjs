@@ -1,5 +1,6 @@
 // The TypeScript client of testing/scenarios, whose README describes its lines.
 
+import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
@@ -10,17 +11,23 @@ const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
 const kinds = { fifo: { fifo: true }, read: { shared: true }, permit: { permits: 2 } };
 const words = Object.entries({ busy: ContendedError, unavailable: UnavailableError, lost: LockLostError, error: Error });
 
-async function serve(greeting) {
+async function serve(greeting, lock) {
   console.log(greeting);
   const { value = "release" } = await lines.next();
   if (value.startsWith("backlog ")) {
     const end = performance.now() + Number(value.split(" ")[1]);
-    await serve(`turns ${Math.max(...await Promise.all(Array.from({ length: 12 }, () => turnsUntil(end))))}`);
+    await serve(`turns ${Math.max(...await Promise.all(Array.from({ length: 12 }, () => turnsUntil(end))))}`, lock);
+  } else if (value.startsWith("limit ")) {
+    const moved = lock.setTimeLimit(Number(value.split(" ")[1]));
+    await serve(await moved.then(() => `moved ${Math.floor(lock.remainingMs)}`, describe), lock);
+  } else if (value === "hang") {
+    await (lock.signal.aborted || once(lock.signal, "abort"));
+    await serve(`told ${lock.signal.reason.reason ?? "other"}`, lock);
   } else if (value !== "release") {
     const [key, kind, ...times] = value.split(" ");
-    const [wait, lease, minHold] = times.map(Number);
-    const options = { key, ...kinds[kind], wait: wait < 0 ? Infinity : wait, lease: lease || undefined, minHold };
-    await serve(await everlock.withLock(options, () => serve("held")).then(() => "done", describe));
+    const [wait, lease, minHold, timeLimit] = times.map(Number);
+    const options = { key, ...kinds[kind], wait: wait < 0 ? Infinity : wait, lease: lease || undefined, minHold, timeLimit };
+    await serve(await everlock.withLock(options, (held) => serve("held", held)).then(() => "done", describe), lock);
   }
 }
 

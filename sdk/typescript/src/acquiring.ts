@@ -5,9 +5,10 @@ import { ContendedError, type EverlockError, InvalidRequestError, NotHeldError, 
 import { Hold } from "./hold.js";
 import { isGiven } from "./names.js";
 import type { Operations } from "./operations.js";
+import { TimeLimit, maxLeaseOf } from "./time-limit.js";
 import type { Reply } from "./transport.js";
 import type { Acquired, LockOptions } from "./types.js";
-import { remaining, validityOf } from "./validity.js";
+import { answeredAt, remaining, validityOf } from "./validity.js";
 import { longestWaitOf } from "./waiting.js";
 
 /** The server's default for `lease`, in milliseconds. */
@@ -16,19 +17,32 @@ export const DEFAULT_LEASE = 10_000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 export async function acquireHold(
   operations: Operations,
-  options: LockOptions,
+  given: LockOptions,
   uuid: string,
   onReleaseFailure: ((error: EverlockError) => void) | undefined,
 ): Promise<Hold> {
   const started = now();
-  const first = await operations.acquire(options, uuid);
+  const [wanted, timeLimit] = [given.lease ?? DEFAULT_LEASE, given.timeLimit ?? Infinity];
+  let options = timeLimit < wanted ? { ...given, lease: timeLimit } : given;
+  let first: Reply<Acquired>;
+  try {
+    first = await operations.acquire(options, uuid);
+  } catch (error) {
+    if (options === given || isGiven(given.lease) || maxLeaseOf(error) === undefined) {
+      throw error;
+    }
+    // The server's default is the maximum lease, which ends before the limit.
+    options = given;
+    first = await operations.acquire(options, uuid);
+  }
   const { renew = true, minHold = 0 } = options;
   // Renewals need not cover `minHold` again.
-  const lease = Math.min(first.body.config.lease, options.lease ?? DEFAULT_LEASE);
+  const lease = options === given ? Math.min(first.body.config.lease, wanted) : wanted;
   try {
     const fresh = await valid(operations, options, first, () => Math.floor(longestWaitOf(options) - elapsedSince(started)));
+    const limit = timeLimit === Infinity ? undefined : new TimeLimit(answeredAt(fresh) + timeLimit, timeLimit <= Math.max(lease, renew ? 0 : minHold));
     const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
-    return new Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure });
+    return new Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure }, limit);
   } catch (error) {
     if (!isGiven(options.uuid)) {
       operations.undo(first.body.config);

@@ -13,6 +13,7 @@ import { withOneLockPerOwner } from "./owners.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE, type Service } from "./service.js";
+import { MIN_LEASE, checkTimeLimit } from "./time-limit.js";
 import { type Transport, fetchTransport, withoutCache } from "./transport.js";
 import type {
   AcquireOptions,
@@ -36,9 +37,6 @@ import { type Call, Warnings } from "./warnings.js";
 
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
 const DEFAULT_TIMEOUT_MS = 10_000;
-
-/** The server's minimum for `lease`, in milliseconds. */
-const MIN_LEASE = 10;
 
 /** The errors that are results with `softFail`: those of the lock, not of the request. */
 const SOFT_CODES: ReadonlySet<string> = new Set([
@@ -256,7 +254,7 @@ export class Everlock {
       await releaseAcquisition(lock);
     } catch (error) {
       if (error instanceof LockLostError) {
-        throw new LockLostError(error.message, error.cause, result);
+        throw new LockLostError(error.message, error.cause, result, error.reason);
       }
       if (!(error instanceof EverlockError)) {
         throw error;
@@ -325,9 +323,9 @@ function ownerOf(options: AcquireOptions, defaultNote?: string): string {
 }
 
 /** Checks the times that the server may not see, or only after the lock was acquired. */
-function checkHold({ lease, minHold, maxHold }: LockOptions): void {
+function checkHold({ lease, minHold, maxHold, timeLimit }: LockOptions): void {
   const times = [
-    ["lease", minHold ? lease : undefined, MIN_LEASE],
+    ["lease", minHold || isGiven(timeLimit) ? lease : undefined, MIN_LEASE],
     ["minHold", minHold, 0],
     ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
   ] as const;
@@ -335,6 +333,9 @@ function checkHold({ lease, minHold, maxHold }: LockOptions): void {
     if (isGiven(value) && !(Number.isInteger(value) && Number(value) >= least)) {
       throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
     }
+  }
+  if (isGiven(timeLimit)) {
+    checkTimeLimit(timeLimit as number, { minHold, maxHold }, "minHold");
   }
 }
 

@@ -149,16 +149,22 @@ export class NotHeldError extends EverlockError {
   }
 }
 
-/** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
+/**
+ * A lock was lost while it was in use: its renewal failed, it was revoked, another client released it, or it
+ * reached its time limit.
+ */
 export class LockLostError extends EverlockError {
   static { brand(this, "LockLostError"); }
   override readonly name = "LockLostError";
   /** The result of the routine of `withLock`, if it ended without an error. */
   readonly result: unknown;
+  /** `"time_limit"` if the lock has ended at its `timeLimit`. Later releases may name other reasons. */
+  readonly reason?: "time_limit" | (string & {}) | undefined;
   /** @internal */
-  constructor(message: string, cause: unknown, result?: unknown) {
+  constructor(message: string, cause: unknown, result?: unknown, reason?: string) {
     super("lost", message, { cause });
     this.result = result;
+    this.reason = reason;
   }
 }
 

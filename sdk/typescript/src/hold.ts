@@ -13,10 +13,11 @@
  */
 
 import { elapsedSince, timer, untilAborted } from "./clock.js";
-import { EverlockError, InvalidRequestError, LockLostError, NotHeldError } from "./errors.js";
+import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import { type Operations, endsWithin } from "./operations.js";
 import { Renewals, renewWithinOf } from "./renewals.js";
 import { isTransient } from "./retry.js";
+import { MIN_LEASE, type Plan, REACHED, TimeLimit, checkTimeLimit, lossOf, maxLeaseOf, unconfirmed } from "./time-limit.js";
 import type { Reply } from "./transport.js";
 import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock } from "./types.js";
 import { type Validity, remaining, validityOf } from "./validity.js";
@@ -28,8 +29,6 @@ import { type Validity, remaining, validityOf } from "./validity.js";
 const CHECK_EVERY = 1_000;
 /** A release with this step changes nothing, and gets the present step. */
 const NO_STEP = "0";
-/** The server's minimum for `lease`, in milliseconds. An extension to it changes nothing. */
-const MIN_LEASE = 10;
 /** How long a release within `minHold` waits to learn of a revocation, in milliseconds. */
 const ASK_WITHIN = 2_000;
 /** The reason of the private signals, which no caller sees. The default is a new exception, with a costly stack trace. */
@@ -75,6 +74,9 @@ export class Hold {
   readonly #lost = new AbortController();
   /** Aborted when the lock is released or lost. */
   readonly #ended = new AbortController();
+  /** The lease of renewals. */
+  #lease: number;
+  #limit: TimeLimit | undefined;
   #term: Term;
   #cancelCheck: () => void = () => {};
   #upgrading: Promise<unknown> = Promise.resolve();
@@ -85,12 +87,14 @@ export class Hold {
   #isAbandoned = false;
   #onEnd: () => void = () => {};
 
-  constructor(operations: Operations, granted: Reply<Acquired>, options: HoldOptions) {
+  constructor(operations: Operations, granted: Reply<Acquired>, options: HoldOptions, limit: TimeLimit | undefined) {
+    this.#lease = options.lease;
+    this.#limit = limit;
     this.#operations = operations;
     this.#options = options;
     this.#staysUntil = performance.now() + options.minHold;
     this.#renewsUntil = performance.now() + options.maxHold;
-    this.#term = this.#termOf(granted);
+    this.#term = this.#termOf(granted, 0);
     this.#begin();
   }
 
@@ -115,8 +119,10 @@ export class Hold {
   async extend(term: Term, lease: number, { signal }: Abortable): Promise<void> {
     this.#require(term);
     try {
-      const reply = await this.#sendExtension(term, lease, either(term.over.signal, signal));
-      this.#extended(term, reply, lease);
+      let plan = this.#plan(term, lease);
+      const leaseNow = this.#limit && ((): number => (plan = this.#plan(term, lease)).lease);
+      const reply = await this.#sendExtension(term, plan.lease, either(term.over.signal, signal), undefined, leaseNow);
+      this.#extended(term, reply, plan);
       // Only a renewal lifts the limit: this response may be about a shorter lease than the lock has.
       if (this.#options.renew && renewWithinOf(reply.body) < term.renewWithin) {
         term.renewWithin = renewWithinOf(reply.body);
@@ -126,6 +132,30 @@ export class Hold {
       this.#require(term);
       this.#loseIfGone(error);
       throw error;
+    }
+    this.signal.throwIfAborted();
+  }
+
+  /** Moves the time limit to this time from now, and waits for an extension that confirms it. */
+  async setTimeLimit(term: Term, time: number, { signal }: Abortable): Promise<void> {
+    checkTimeLimit(time, { minHold: this.#staysUntil - performance.now(), maxHold: this.#options.maxHold }, "the rest of minHold");
+    signal?.throwIfAborted();
+    this.#require(term);
+    const limit = (this.#limit ??= new TimeLimit(0, false));
+    limit.move(time);
+    try {
+      if (this.#options.renew) {
+        const { tries, timeoutMs } = this.#operations.patience;
+        const confirmed = limit.confirmation(tries, timeoutMs, either(term.over.signal, signal));
+        term.renewals.hurry();
+        await confirmed;
+      } else {
+        await this.#extendOnce(term, { signal });
+      }
+    } catch (error) {
+      this.#require(term);
+      signal?.throwIfAborted();
+      throw unconfirmed(error);
     }
     this.signal.throwIfAborted();
   }
@@ -203,7 +233,8 @@ export class Hold {
     }
   }
 
-  #termOf(granted: Reply<Acquired>): Term {
+  /** The new term lasts for `promised` milliseconds, even if the time limit is closer. */
+  #termOf(granted: Reply<Acquired>, promised: number): Term {
     const { key, uuid, also, permits, minHold, lease } = granted.body.config;
     const lock = { key, uuid, also, permits, minHold };
     const term: Term = {
@@ -211,14 +242,15 @@ export class Hold {
       lock,
       over: new AbortController(),
       renewals: new Renewals({
-        lease: this.#options.lease,
-        remainingMs: () => (performance.now() < this.#renewsUntil ? this.remainingMs(term) : 0),
+        lease: () => this.#lease,
+        isAwaited: () => this.#limit?.isAwaited === true,
+        remainingMs: () => (this.#mayRenew(term) ? this.remainingMs(term) : 0),
         withinMs: () => term.renewWithin,
         renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
       }),
       isAcquiredAgain: this.#operations.releases.watch(lock),
       step: granted.body.step,
-      validity: validityOf(granted, lease, this.#longestValidity()),
+      validity: validityOf(granted, lease, Math.min(this.#longestValidity(), Math.max(this.#limit?.rest ?? Infinity, promised))),
       renewWithin: renewWithinOf(granted.body),
     };
     return term;
@@ -226,7 +258,34 @@ export class Hold {
 
   /** A lease that covers `minHold` must not put off the loss after `maxHold`. */
   #longestValidity(): number {
-    return Math.max(this.#options.lease, this.#renewsUntil - performance.now());
+    return Math.max(this.#lease, this.#renewsUntil - performance.now());
+  }
+
+  #mayRenew(term: Term): boolean {
+    return performance.now() < this.#renewsUntil && this.#limit?.isTooNear(remaining(term.validity)) !== true;
+  }
+
+  #plan(term: Term, lease: number): Plan {
+    return this.#limit?.plan(lease, remaining(term.validity)) ?? { lease, covers: -Infinity, moves: 0 };
+  }
+
+  /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
+  #adoptsMaxLease(error: unknown): boolean {
+    const maxLease = this.#limit && maxLeaseOf(error);
+    this.#lease = Math.min(this.#lease, maxLease ?? Infinity);
+    return maxLease !== undefined;
+  }
+
+  /** Gives a lock without renewals one more lease. */
+  async #extendOnce(term: Term, options: Abortable): Promise<void> {
+    try {
+      await this.extend(term, this.#lease, options);
+    } catch (error) {
+      if (!this.#adoptsMaxLease(error)) {
+        throw error;
+      }
+      await this.extend(term, this.#lease, options);
+    }
   }
 
   #begin(): void {
@@ -240,7 +299,7 @@ export class Hold {
   #convert(granted: Reply<Acquired>): Term {
     this.#term.over.abort();
     this.#term.renewals.cancel();
-    this.#term = this.#termOf(granted);
+    this.#term = this.#termOf(granted, remaining(this.#term.validity));
     this.#begin();
     return this.#term;
   }
@@ -254,7 +313,7 @@ export class Hold {
     let granted: Reply<Acquired>;
     try {
       granted = await this.#sendConversion(term, { ...request, wait });
-      if (remaining(validityOf(granted, granted.body.config.lease)) < this.#options.lease / 2) {
+      if (remaining(validityOf(granted, granted.body.config.lease)) < this.#plan(term, this.#lease).lease / 2) {
         // The response was slow, or did not say how long the server waited. A repetition renews the lease.
         granted = await this.#sendConversion(term, { ...request, wait: 0 });
       }
@@ -293,56 +352,59 @@ export class Hold {
   #sendConversion(term: Term, options: Omit<AcquireOptions, "key">): Promise<Reply<Acquired>> {
     const { key, uuid } = term.lock;
     // If the response is lost, the new lock must last as long as the old one.
-    const lease = Math.max(this.#options.lease, Math.ceil(remaining(term.validity)));
+    const lease = Math.max(this.#plan(term, this.#lease).lease, Math.ceil(remaining(term.validity)));
     const covered = term.lock.minHold === undefined ? Math.ceil(this.#staysUntil - performance.now()) : 0;
     const longest = Math.max(lease, Math.min(covered, term.grant.config.lease));
     return this.#operations.convert({ ...options, key, uuid, lease: longest }, () => term.step);
   }
 
-  /** Extends the lease to its full length from now. Returns the time that this took, if it succeeded. */
+  /** Extends the lease to its full length from now, or to the time limit. Returns what `Renewable.renew` does. */
   async #renew(term: Term, signal: AbortSignal, slowMs: number): Promise<number | undefined> {
-    const { lease } = this.#options;
+    const plan = this.#plan(term, this.#lease);
     try {
-      const reply = await this.#sendExtension(term, lease, signal, slowMs);
-      this.#extended(term, reply, lease, this.#longestValidity());
-      term.renewWithin = renewWithinOf(reply.body);
-      return elapsedSince(reply.sentAt);
+      const reply = await this.#sendExtension(term, plan.lease, signal, slowMs);
+      this.#extended(term, reply, plan, this.#longestValidity());
+      // With a time limit, a response may be about a shorter lease than the lock has. So it lifts no `renewWithin`.
+      term.renewWithin = Math.min(renewWithinOf(reply.body), this.#limit ? term.renewWithin : Infinity);
+      return this.#limit?.hasMovedSince(plan) ? undefined : elapsedSince(reply.sentAt);
     } catch (error) {
-      if (!term.over.signal.aborted) {
+      if (!term.over.signal.aborted && !this.#adoptsMaxLease(error)) {
         this.#failure = error;
         this.#loseIfGone(error);
+        this.#limit?.failed(plan, error);
       }
       return undefined;
     }
   }
 
   /** With `slowMs`, the request is not repeated, and may take as long as the lock is valid. */
-  async #sendExtension(term: Term, lease: number, signal: AbortSignal, slowMs?: number): Promise<Reply<Extended>> {
+  async #sendExtension(term: Term, lease: number, signal: AbortSignal, slowMs?: number, leaseNow?: () => number): Promise<Reply<Extended>> {
     const validFor = Math.ceil(remaining(term.validity));
     const once = slowMs === undefined ? undefined : { slowMs, timeoutMs: validFor };
     try {
       const { receipt } = term.grant;
-      return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once);
+      return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once, leaseNow);
     } catch (error) {
       if (term.perhaps === undefined || term.over.signal.aborted || !isAbsent(error)) {
         throw error;
       }
       // After an upgrade, servers of earlier releases extend only the write lock. Its step and its validity
       // are unknown.
-      return this.#operations.extend({ ...term.perhaps, lease, signal }, once);
+      return this.#operations.extend({ ...term.perhaps, lease, signal }, once, leaseNow);
     }
   }
 
-  #extended(term: Term, reply: Reply<Extended>, lease: number, longest?: number): void {
+  #extended(term: Term, reply: Reply<Extended>, plan: Plan, longest: number = Infinity): void {
     term.step = reply.body.step ?? term.step;
     // The lock may have expired here before the response arrived. It stays lost.
     if (this.remainingMs(term) > 0) {
       this.#failure = undefined;
-      const validity = validityOf(reply, lease, longest);
+      const validity = validityOf(reply, plan.lease, Math.min(longest, this.#limit?.rest ?? Infinity));
       // Responses may arrive out of order, and an extension never shortens the lease.
       if (remaining(validity) > remaining(term.validity)) {
         term.validity = validity;
       }
+      this.#limit?.succeeded(plan);
     }
   }
 
@@ -357,7 +419,7 @@ export class Hold {
     this.#loseIfGone(error);
     this.#lost.signal.throwIfAborted();
     if (error instanceof EverlockError) {
-      const rest = Math.max(this.#options.lease, remaining(term.validity), this.#staysUntil - performance.now());
+      const rest = Math.max(this.#lease, remaining(term.validity), this.#staysUntil - performance.now());
       error.message += `. The release has failed, and the lock ${endsWithin(rest)}`;
     }
     if (error !== undefined) {
@@ -384,7 +446,7 @@ export class Hold {
     return perhaps === undefined ? [first] : [first, await send({ ...perhaps, step: NO_STEP })];
   }
 
-  /** Asks whether a lock that gets no release was revoked after its last renewal. */
+  /** Asks whether a lock that gets no release was revoked after its last renewal. The shortest lease changes nothing. */
   #wasRevoked(lock: HeldLock): Promise<boolean> {
     return this.#operations.extend({ ...lock, lease: MIN_LEASE }, { timeoutMs: ASK_WITHIN, slowMs: ASK_WITHIN }).then(
       () => false,
@@ -423,6 +485,11 @@ export class Hold {
   /** Notices that the lock has expired. */
   #check(): void {
     if (!this.#ended.signal.aborted && remaining(this.#term.validity) === 0) {
+      const { since, millis } = this.#term.validity;
+      if (this.#limit?.isReachedAt(since.monotonic + millis)) {
+        this.#lose(REACHED, undefined);
+        return;
+      }
       const ended = performance.now() >= this.#renewsUntil ? "it was held for longer than maxHold" : "its lease ended";
       const reason = this.#failure === undefined ? ended : "it could not be renewed before its lease ended";
       this.#lose(reason, this.#failure);
@@ -440,9 +507,8 @@ export class Hold {
   #lose(reason: string, cause: unknown): void {
     this.#end();
     this.#term.renewals.cancel();
-    const key = JSON.stringify(String(this.#term.lock.key));
     // Only the first reason counts.
-    this.#lost.abort(new LockLostError(`the lock was lost: ${reason}${reason.includes(key) ? "" : ` (key ${key})`}`, cause));
+    this.#lost.abort(lossOf(reason, String(this.#term.lock.key), cause));
   }
 
   #end(): void {

@@ -125,8 +125,13 @@ export class Operations {
     }
   }
 
-  /** Extends a lock. */
-  async extend(options: ExtendOptions, once?: Once): Promise<Reply<Extended>> {
+  /** How many requests a caller waits for, and for how long in all. One proxy gets two: its connection may be stale. */
+  get patience(): { tries: number; timeoutMs: number } {
+    return { tries: this.#target.endpoints.count + 1, timeoutMs: this.#timeoutMs };
+  }
+
+  /** Extends a lock. With `leaseNow`, each repetition asks for the lease that suits its time. */
+  async extend(options: ExtendOptions, once?: Once, leaseNow?: () => number): Promise<Reply<Extended>> {
     const { lease, extendBy, validFor, receipt, signal } = options;
     const fields = { ...heldLock(options), validFor, receipt, ...(extendBy === undefined ? { lease } : { extendBy }) };
     if (once !== undefined) {
@@ -135,7 +140,9 @@ export class Operations {
     // A repeated request with `extendBy` might add its time twice.
     const mayRetry = (error: unknown): error is EverlockError =>
       isTransient(error) && !(error.ambiguous && extendBy !== undefined);
-    return retrying(this.#retry, signal, mayRetry, () => this.#post("extend", fields, this.#timeoutMs, signal));
+    const send = (): Promise<Reply<Extended>> =>
+      this.#post("extend", leaseNow ? { ...fields, lease: leaseNow() } : fields, this.#timeoutMs, signal);
+    return retrying(this.#retry, signal, mayRetry, send);
   }
 
   /** Extends a lock that was just granted. Returns the grant as it is then. */

@@ -44,6 +44,7 @@ export interface Acquisition {
   readonly signal: AbortSignal;
   remainingMs(term: Granted): number;
   extend(term: Granted, lease: number, options: Abortable): Promise<void>;
+  setTimeLimit(term: Granted, time: number, options: Abortable): Promise<void>;
   upgrade(term: Granted, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted>;
   downgrade(term: Granted): Promise<Granted>;
   release(): Promise<void>;

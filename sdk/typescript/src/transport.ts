@@ -44,8 +44,8 @@ export interface Reply<T> {
   readonly body: T;
   /** When the request was sent. */
   readonly sentAt: Moment;
-  /** The milliseconds that the server took to handle the request, if it sent them; else 0. */
-  readonly handledMs: number;
+  /** The milliseconds that the server took to handle the request, if it sent them. */
+  readonly handledMs: number | undefined;
 }
 
 /**
@@ -179,7 +179,7 @@ function isControlFlow(error: unknown): boolean {
 }
 
 /** The proxy's own duration in the header `Server-Timing`, which may contain others. */
-function handledMs(headers: Answer["headers"]): number {
+function handledMs(headers: Answer["headers"]): number | undefined {
   const found = /(?:^|,)\s*everlock\s*;\s*dur=([0-9]+)\s*(?:,|$)/.exec(headers.get("server-timing") ?? "");
-  return Number(found?.[1] ?? 0);
+  return found === null ? undefined : Number(found[1]);
 }

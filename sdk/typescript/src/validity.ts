@@ -20,9 +20,14 @@ export interface Validity {
  * @param longest - The most that counts of it, from now.
  */
 export function validityOf(reply: Reply<{ validity?: number }>, lease: number, longest: number = Infinity): Validity {
-  const { body, sentAt, handledMs } = reply;
+  const { body, sentAt, handledMs = 0 } = reply;
   const [validity, elapsed] = [body.validity ?? lease * (1 - DRIFT), elapsedSince(sentAt)];
   return { since: sentAt, millis: Math.min(validity + Math.min(handledMs, elapsed), elapsed + longest) };
+}
+
+/** When the server has answered, on the monotonic clock. It is the present if a load balancer has removed that time. */
+export function answeredAt({ sentAt, handledMs = Infinity }: Reply<unknown>): number {
+  return Math.min(sentAt.monotonic + handledMs, performance.now());
 }
 
 /** The milliseconds until a validity ends. */

@@ -51,7 +51,12 @@ const ACQUIRE: Synonyms<AcquireOptions> = {
   keepPrecedence: "",
   precedence: "",
 };
-const LOCK: Synonyms<LockOptions> = { ...ACQUIRE, renew: "autorenew autoextend", maxHold: "holdatmost maxduration" };
+const LOCK: Synonyms<LockOptions> = {
+  ...ACQUIRE,
+  renew: "autorenew autoextend",
+  maxHold: "holdatmost maxduration",
+  timeLimit: "deadline",
+};
 const CLIENT: Synonyms<ClientOptions> = {
   endpoint: "url baseurl host",
   apiKey: "key token",

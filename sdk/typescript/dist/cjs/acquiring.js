@@ -7,21 +7,36 @@ const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
 const hold_js_1 = require("./hold.js");
 const names_js_1 = require("./names.js");
+const time_limit_js_1 = require("./time-limit.js");
 const validity_js_1 = require("./validity.js");
 const waiting_js_1 = require("./waiting.js");
 /** The server's default for `lease`, in milliseconds. */
 exports.DEFAULT_LEASE = 10_000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
-async function acquireHold(operations, options, uuid, onReleaseFailure) {
+async function acquireHold(operations, given, uuid, onReleaseFailure) {
     const started = (0, clock_js_1.now)();
-    const first = await operations.acquire(options, uuid);
+    const [wanted, timeLimit] = [given.lease ?? exports.DEFAULT_LEASE, given.timeLimit ?? Infinity];
+    let options = timeLimit < wanted ? { ...given, lease: timeLimit } : given;
+    let first;
+    try {
+        first = await operations.acquire(options, uuid);
+    }
+    catch (error) {
+        if (options === given || (0, names_js_1.isGiven)(given.lease) || (0, time_limit_js_1.maxLeaseOf)(error) === undefined) {
+            throw error;
+        }
+        // The server's default is the maximum lease, which ends before the limit.
+        options = given;
+        first = await operations.acquire(options, uuid);
+    }
     const { renew = true, minHold = 0 } = options;
     // Renewals need not cover `minHold` again.
-    const lease = Math.min(first.body.config.lease, options.lease ?? exports.DEFAULT_LEASE);
+    const lease = options === given ? Math.min(first.body.config.lease, wanted) : wanted;
     try {
         const fresh = await valid(operations, options, first, () => Math.floor((0, waiting_js_1.longestWaitOf)(options) - (0, clock_js_1.elapsedSince)(started)));
+        const limit = timeLimit === Infinity ? undefined : new time_limit_js_1.TimeLimit((0, validity_js_1.answeredAt)(fresh) + timeLimit, timeLimit <= Math.max(lease, renew ? 0 : minHold));
         const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
-        return new hold_js_1.Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure });
+        return new hold_js_1.Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure }, limit);
     }
     catch (error) {
         if (!(0, names_js_1.isGiven)(options.uuid)) {

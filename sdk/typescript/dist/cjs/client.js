@@ -14,13 +14,12 @@ const owners_js_1 = require("./owners.js");
 const process_note_js_1 = require("./process-note.js");
 const retry_js_1 = require("./retry.js");
 const service_js_1 = require("./service.js");
+const time_limit_js_1 = require("./time-limit.js");
 const transport_js_1 = require("./transport.js");
 const uuid_js_1 = require("./uuid.js");
 const warnings_js_1 = require("./warnings.js");
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
 const DEFAULT_TIMEOUT_MS = 10_000;
-/** The server's minimum for `lease`, in milliseconds. */
-const MIN_LEASE = 10;
 /** The errors that are results with `softFail`: those of the lock, not of the request. */
 const SOFT_CODES = new Set([
     "contended",
@@ -196,7 +195,7 @@ class Everlock {
         }
         catch (error) {
             if (error instanceof errors_js_1.LockLostError) {
-                throw new errors_js_1.LockLostError(error.message, error.cause, result);
+                throw new errors_js_1.LockLostError(error.message, error.cause, result, error.reason);
             }
             if (!(error instanceof errors_js_1.EverlockError)) {
                 throw error;
@@ -261,9 +260,9 @@ function ownerOf(options, defaultNote) {
     return (0, names_js_1.isGiven)(note) ? `${uuid}#${note}` : uuid;
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
-function checkHold({ lease, minHold, maxHold }) {
+function checkHold({ lease, minHold, maxHold, timeLimit }) {
     const times = [
-        ["lease", minHold ? lease : undefined, MIN_LEASE],
+        ["lease", minHold || (0, names_js_1.isGiven)(timeLimit) ? lease : undefined, time_limit_js_1.MIN_LEASE],
         ["minHold", minHold, 0],
         ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
     ];
@@ -271,6 +270,9 @@ function checkHold({ lease, minHold, maxHold }) {
         if ((0, names_js_1.isGiven)(value) && !(Number.isInteger(value) && Number(value) >= least)) {
             throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
         }
+    }
+    if ((0, names_js_1.isGiven)(timeLimit)) {
+        (0, time_limit_js_1.checkTimeLimit)(timeLimit, { minHold, maxHold }, "minHold");
     }
 }
 /** Returns the response of the server if the error is a result with `softFail`; else throws it. */

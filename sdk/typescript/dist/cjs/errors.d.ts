@@ -77,13 +77,18 @@ export declare class NotHeldError extends EverlockError {
     /** Whether another owner holds the lock. */
     get heldByAnother(): boolean;
 }
-/** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
+/**
+ * A lock was lost while it was in use: its renewal failed, it was revoked, another client released it, or it
+ * reached its time limit.
+ */
 export declare class LockLostError extends EverlockError {
     readonly name = "LockLostError";
     /** The result of the routine of `withLock`, if it ended without an error. */
     readonly result: unknown;
+    /** `"time_limit"` if the lock has ended at its `timeLimit`. Later releases may name other reasons. */
+    readonly reason?: "time_limit" | (string & {}) | undefined;
     /** @internal */
-    constructor(message: string, cause: unknown, result?: unknown);
+    constructor(message: string, cause: unknown, result?: unknown, reason?: string);
 }
 /** The server, or a quorum of its nodes, was not available, also after the retries. */
 export declare class UnavailableError extends EverlockError {

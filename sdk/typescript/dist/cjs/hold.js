@@ -19,6 +19,7 @@ const errors_js_1 = require("./errors.js");
 const operations_js_1 = require("./operations.js");
 const renewals_js_1 = require("./renewals.js");
 const retry_js_1 = require("./retry.js");
+const time_limit_js_1 = require("./time-limit.js");
 const validity_js_1 = require("./validity.js");
 /**
  * The longest time between two checks whether the lock has expired, in milliseconds. A timer may stop
@@ -27,8 +28,6 @@ const validity_js_1 = require("./validity.js");
 const CHECK_EVERY = 1_000;
 /** A release with this step changes nothing, and gets the present step. */
 const NO_STEP = "0";
-/** The server's minimum for `lease`, in milliseconds. An extension to it changes nothing. */
-const MIN_LEASE = 10;
 /** How long a release within `minHold` waits to learn of a revocation, in milliseconds. */
 const ASK_WITHIN = 2_000;
 /** The reason of the private signals, which no caller sees. The default is a new exception, with a costly stack trace. */
@@ -44,6 +43,9 @@ class Hold {
     #lost = new AbortController();
     /** Aborted when the lock is released or lost. */
     #ended = new AbortController();
+    /** The lease of renewals. */
+    #lease;
+    #limit;
     #term;
     #cancelCheck = () => { };
     #upgrading = Promise.resolve();
@@ -53,12 +55,14 @@ class Hold {
     #isRevoked = false;
     #isAbandoned = false;
     #onEnd = () => { };
-    constructor(operations, granted, options) {
+    constructor(operations, granted, options, limit) {
+        this.#lease = options.lease;
+        this.#limit = limit;
         this.#operations = operations;
         this.#options = options;
         this.#staysUntil = performance.now() + options.minHold;
         this.#renewsUntil = performance.now() + options.maxHold;
-        this.#term = this.#termOf(granted);
+        this.#term = this.#termOf(granted, 0);
         this.#begin();
     }
     /** The present term, or the last one. */
@@ -79,8 +83,10 @@ class Hold {
     async extend(term, lease, { signal }) {
         this.#require(term);
         try {
-            const reply = await this.#sendExtension(term, lease, either(term.over.signal, signal));
-            this.#extended(term, reply, lease);
+            let plan = this.#plan(term, lease);
+            const leaseNow = this.#limit && (() => (plan = this.#plan(term, lease)).lease);
+            const reply = await this.#sendExtension(term, plan.lease, either(term.over.signal, signal), undefined, leaseNow);
+            this.#extended(term, reply, plan);
             // Only a renewal lifts the limit: this response may be about a shorter lease than the lock has.
             if (this.#options.renew && (0, renewals_js_1.renewWithinOf)(reply.body) < term.renewWithin) {
                 term.renewWithin = (0, renewals_js_1.renewWithinOf)(reply.body);
@@ -91,6 +97,31 @@ class Hold {
             this.#require(term);
             this.#loseIfGone(error);
             throw error;
+        }
+        this.signal.throwIfAborted();
+    }
+    /** Moves the time limit to this time from now, and waits for an extension that confirms it. */
+    async setTimeLimit(term, time, { signal }) {
+        (0, time_limit_js_1.checkTimeLimit)(time, { minHold: this.#staysUntil - performance.now(), maxHold: this.#options.maxHold }, "the rest of minHold");
+        signal?.throwIfAborted();
+        this.#require(term);
+        const limit = (this.#limit ??= new time_limit_js_1.TimeLimit(0, false));
+        limit.move(time);
+        try {
+            if (this.#options.renew) {
+                const { tries, timeoutMs } = this.#operations.patience;
+                const confirmed = limit.confirmation(tries, timeoutMs, either(term.over.signal, signal));
+                term.renewals.hurry();
+                await confirmed;
+            }
+            else {
+                await this.#extendOnce(term, { signal });
+            }
+        }
+        catch (error) {
+            this.#require(term);
+            signal?.throwIfAborted();
+            throw (0, time_limit_js_1.unconfirmed)(error);
         }
         this.signal.throwIfAborted();
     }
@@ -162,7 +193,8 @@ class Hold {
             callback();
         }
     }
-    #termOf(granted) {
+    /** The new term lasts for `promised` milliseconds, even if the time limit is closer. */
+    #termOf(granted, promised) {
         const { key, uuid, also, permits, minHold, lease } = granted.body.config;
         const lock = { key, uuid, also, permits, minHold };
         const term = {
@@ -170,21 +202,46 @@ class Hold {
             lock,
             over: new AbortController(),
             renewals: new renewals_js_1.Renewals({
-                lease: this.#options.lease,
-                remainingMs: () => (performance.now() < this.#renewsUntil ? this.remainingMs(term) : 0),
+                lease: () => this.#lease,
+                isAwaited: () => this.#limit?.isAwaited === true,
+                remainingMs: () => (this.#mayRenew(term) ? this.remainingMs(term) : 0),
                 withinMs: () => term.renewWithin,
                 renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
             }),
             isAcquiredAgain: this.#operations.releases.watch(lock),
             step: granted.body.step,
-            validity: (0, validity_js_1.validityOf)(granted, lease, this.#longestValidity()),
+            validity: (0, validity_js_1.validityOf)(granted, lease, Math.min(this.#longestValidity(), Math.max(this.#limit?.rest ?? Infinity, promised))),
             renewWithin: (0, renewals_js_1.renewWithinOf)(granted.body),
         };
         return term;
     }
     /** A lease that covers `minHold` must not put off the loss after `maxHold`. */
     #longestValidity() {
-        return Math.max(this.#options.lease, this.#renewsUntil - performance.now());
+        return Math.max(this.#lease, this.#renewsUntil - performance.now());
+    }
+    #mayRenew(term) {
+        return performance.now() < this.#renewsUntil && this.#limit?.isTooNear((0, validity_js_1.remaining)(term.validity)) !== true;
+    }
+    #plan(term, lease) {
+        return this.#limit?.plan(lease, (0, validity_js_1.remaining)(term.validity)) ?? { lease, covers: -Infinity, moves: 0 };
+    }
+    /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
+    #adoptsMaxLease(error) {
+        const maxLease = this.#limit && (0, time_limit_js_1.maxLeaseOf)(error);
+        this.#lease = Math.min(this.#lease, maxLease ?? Infinity);
+        return maxLease !== undefined;
+    }
+    /** Gives a lock without renewals one more lease. */
+    async #extendOnce(term, options) {
+        try {
+            await this.extend(term, this.#lease, options);
+        }
+        catch (error) {
+            if (!this.#adoptsMaxLease(error)) {
+                throw error;
+            }
+            await this.extend(term, this.#lease, options);
+        }
     }
     #begin() {
         this.#failure = undefined;
@@ -196,7 +253,7 @@ class Hold {
     #convert(granted) {
         this.#term.over.abort();
         this.#term.renewals.cancel();
-        this.#term = this.#termOf(granted);
+        this.#term = this.#termOf(granted, (0, validity_js_1.remaining)(this.#term.validity));
         this.#begin();
         return this.#term;
     }
@@ -209,7 +266,7 @@ class Hold {
         let granted;
         try {
             granted = await this.#sendConversion(term, { ...request, wait });
-            if ((0, validity_js_1.remaining)((0, validity_js_1.validityOf)(granted, granted.body.config.lease)) < this.#options.lease / 2) {
+            if ((0, validity_js_1.remaining)((0, validity_js_1.validityOf)(granted, granted.body.config.lease)) < this.#plan(term, this.#lease).lease / 2) {
                 // The response was slow, or did not say how long the server waited. A repetition renews the lease.
                 granted = await this.#sendConversion(term, { ...request, wait: 0 });
             }
@@ -248,35 +305,37 @@ class Hold {
     #sendConversion(term, options) {
         const { key, uuid } = term.lock;
         // If the response is lost, the new lock must last as long as the old one.
-        const lease = Math.max(this.#options.lease, Math.ceil((0, validity_js_1.remaining)(term.validity)));
+        const lease = Math.max(this.#plan(term, this.#lease).lease, Math.ceil((0, validity_js_1.remaining)(term.validity)));
         const covered = term.lock.minHold === undefined ? Math.ceil(this.#staysUntil - performance.now()) : 0;
         const longest = Math.max(lease, Math.min(covered, term.grant.config.lease));
         return this.#operations.convert({ ...options, key, uuid, lease: longest }, () => term.step);
     }
-    /** Extends the lease to its full length from now. Returns the time that this took, if it succeeded. */
+    /** Extends the lease to its full length from now, or to the time limit. Returns what `Renewable.renew` does. */
     async #renew(term, signal, slowMs) {
-        const { lease } = this.#options;
+        const plan = this.#plan(term, this.#lease);
         try {
-            const reply = await this.#sendExtension(term, lease, signal, slowMs);
-            this.#extended(term, reply, lease, this.#longestValidity());
-            term.renewWithin = (0, renewals_js_1.renewWithinOf)(reply.body);
-            return (0, clock_js_1.elapsedSince)(reply.sentAt);
+            const reply = await this.#sendExtension(term, plan.lease, signal, slowMs);
+            this.#extended(term, reply, plan, this.#longestValidity());
+            // With a time limit, a response may be about a shorter lease than the lock has. So it lifts no `renewWithin`.
+            term.renewWithin = Math.min((0, renewals_js_1.renewWithinOf)(reply.body), this.#limit ? term.renewWithin : Infinity);
+            return this.#limit?.hasMovedSince(plan) ? undefined : (0, clock_js_1.elapsedSince)(reply.sentAt);
         }
         catch (error) {
-            if (!term.over.signal.aborted) {
+            if (!term.over.signal.aborted && !this.#adoptsMaxLease(error)) {
                 this.#failure = error;
                 this.#loseIfGone(error);
+                this.#limit?.failed(plan, error);
             }
             return undefined;
         }
     }
     /** With `slowMs`, the request is not repeated, and may take as long as the lock is valid. */
-    async #sendExtension(term, lease, signal, slowMs) {
+    async #sendExtension(term, lease, signal, slowMs, leaseNow) {
         const validFor = Math.ceil((0, validity_js_1.remaining)(term.validity));
         const once = slowMs === undefined ? undefined : { slowMs, timeoutMs: validFor };
         try {
             const { receipt } = term.grant;
-            return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once);
+            return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once, leaseNow);
         }
         catch (error) {
             if (term.perhaps === undefined || term.over.signal.aborted || !isAbsent(error)) {
@@ -284,19 +343,20 @@ class Hold {
             }
             // After an upgrade, servers of earlier releases extend only the write lock. Its step and its validity
             // are unknown.
-            return this.#operations.extend({ ...term.perhaps, lease, signal }, once);
+            return this.#operations.extend({ ...term.perhaps, lease, signal }, once, leaseNow);
         }
     }
-    #extended(term, reply, lease, longest) {
+    #extended(term, reply, plan, longest = Infinity) {
         term.step = reply.body.step ?? term.step;
         // The lock may have expired here before the response arrived. It stays lost.
         if (this.remainingMs(term) > 0) {
             this.#failure = undefined;
-            const validity = (0, validity_js_1.validityOf)(reply, lease, longest);
+            const validity = (0, validity_js_1.validityOf)(reply, plan.lease, Math.min(longest, this.#limit?.rest ?? Infinity));
             // Responses may arrive out of order, and an extension never shortens the lease.
             if ((0, validity_js_1.remaining)(validity) > (0, validity_js_1.remaining)(term.validity)) {
                 term.validity = validity;
             }
+            this.#limit?.succeeded(plan);
         }
     }
     async #release(hasSuccessor) {
@@ -310,7 +370,7 @@ class Hold {
         this.#loseIfGone(error);
         this.#lost.signal.throwIfAborted();
         if (error instanceof errors_js_1.EverlockError) {
-            const rest = Math.max(this.#options.lease, (0, validity_js_1.remaining)(term.validity), this.#staysUntil - performance.now());
+            const rest = Math.max(this.#lease, (0, validity_js_1.remaining)(term.validity), this.#staysUntil - performance.now());
             error.message += `. The release has failed, and the lock ${(0, operations_js_1.endsWithin)(rest)}`;
         }
         if (error !== undefined) {
@@ -335,9 +395,9 @@ class Hold {
         }
         return perhaps === undefined ? [first] : [first, await send({ ...perhaps, step: NO_STEP })];
     }
-    /** Asks whether a lock that gets no release was revoked after its last renewal. */
+    /** Asks whether a lock that gets no release was revoked after its last renewal. The shortest lease changes nothing. */
     #wasRevoked(lock) {
-        return this.#operations.extend({ ...lock, lease: MIN_LEASE }, { timeoutMs: ASK_WITHIN, slowMs: ASK_WITHIN }).then(() => false, (error) => error instanceof errors_js_1.EverlockError && error.code === "revoked");
+        return this.#operations.extend({ ...lock, lease: time_limit_js_1.MIN_LEASE }, { timeoutMs: ASK_WITHIN, slowMs: ASK_WITHIN }).then(() => false, (error) => error instanceof errors_js_1.EverlockError && error.code === "revoked");
     }
     #require(term) {
         this.#requireUnended();
@@ -366,6 +426,11 @@ class Hold {
     /** Notices that the lock has expired. */
     #check() {
         if (!this.#ended.signal.aborted && (0, validity_js_1.remaining)(this.#term.validity) === 0) {
+            const { since, millis } = this.#term.validity;
+            if (this.#limit?.isReachedAt(since.monotonic + millis)) {
+                this.#lose(time_limit_js_1.REACHED, undefined);
+                return;
+            }
             const ended = performance.now() >= this.#renewsUntil ? "it was held for longer than maxHold" : "its lease ended";
             const reason = this.#failure === undefined ? ended : "it could not be renewed before its lease ended";
             this.#lose(reason, this.#failure);
@@ -381,9 +446,8 @@ class Hold {
     #lose(reason, cause) {
         this.#end();
         this.#term.renewals.cancel();
-        const key = JSON.stringify(String(this.#term.lock.key));
         // Only the first reason counts.
-        this.#lost.abort(new errors_js_1.LockLostError(`the lock was lost: ${reason}${reason.includes(key) ? "" : ` (key ${key})`}`, cause));
+        this.#lost.abort((0, time_limit_js_1.lossOf)(reason, String(this.#term.lock.key), cause));
     }
     #end() {
         this.#cancelCheck();

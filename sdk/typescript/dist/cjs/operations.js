@@ -89,8 +89,12 @@ class Operations {
             }
         }
     }
-    /** Extends a lock. */
-    async extend(options, once) {
+    /** How many requests a caller waits for, and for how long in all. One proxy gets two: its connection may be stale. */
+    get patience() {
+        return { tries: this.#target.endpoints.count + 1, timeoutMs: this.#timeoutMs };
+    }
+    /** Extends a lock. With `leaseNow`, each repetition asks for the lease that suits its time. */
+    async extend(options, once, leaseNow) {
         const { lease, extendBy, validFor, receipt, signal } = options;
         const fields = { ...heldLock(options), validFor, receipt, ...(extendBy === undefined ? { lease } : { extendBy }) };
         if (once !== undefined) {
@@ -98,7 +102,8 @@ class Operations {
         }
         // A repeated request with `extendBy` might add its time twice.
         const mayRetry = (error) => (0, retry_js_1.isTransient)(error) && !(error.ambiguous && extendBy !== undefined);
-        return (0, retry_js_1.retrying)(this.#retry, signal, mayRetry, () => this.#post("extend", fields, this.#timeoutMs, signal));
+        const send = () => this.#post("extend", leaseNow ? { ...fields, lease: leaseNow() } : fields, this.#timeoutMs, signal);
+        return (0, retry_js_1.retrying)(this.#retry, signal, mayRetry, send);
     }
     /** Extends a lock that was just granted. Returns the grant as it is then. */
     async prolong(granted, lease, signal) {

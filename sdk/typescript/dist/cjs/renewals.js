@@ -19,6 +19,8 @@ const SLOW_AFTER = 1 / 2;
 const MIN_PAUSE = 20;
 /** The shortest time after which a renewal is slow, in milliseconds. */
 const MIN_SLOW = 50;
+/** A renewal that a caller waits for is slow after this many milliseconds, so that other servers get a turn. */
+const AWAITED_SLOW = 3_000;
 /** A lower `renewWithin` counts as this many milliseconds. No proxy sends one. */
 const MIN_WITHIN = 100;
 /** After a failure, this fraction of `renewWithin` is the limit, so that several attempts fit into a short pause. */
@@ -43,10 +45,10 @@ class Renewals {
     }
     /** Renews the lock from now on. */
     start() {
-        const { lease } = this.#lock;
+        const lease = this.#lock.lease();
         this.#schedule(Math.max(Math.min(lease * RENEW_AFTER, this.#lock.remainingMs() * SLOW_AFTER), MIN_PAUSE));
     }
-    /** Renews the lock at once, after its `withinMs` has fallen. */
+    /** Renews the lock at once, after its `withinMs` has fallen or its time limit has moved. */
     hurry() {
         this.#schedule(0);
     }
@@ -84,7 +86,8 @@ class Renewals {
     #renew() {
         const remainingMs = this.#lock.remainingMs();
         if (remainingMs > 0) {
-            const slowMs = Math.min(Math.max(remainingMs * SLOW_AFTER, MIN_SLOW), this.#lock.withinMs());
+            const longest = Math.min(this.#lock.withinMs(), this.#lock.isAwaited() ? AWAITED_SLOW : Infinity);
+            const slowMs = Math.min(Math.max(remainingMs * SLOW_AFTER, MIN_SLOW), longest);
             const renewal = this.#lock.renew(this.#cancelled.signal, slowMs).then((tookMs) => {
                 this.#inProgress.delete(renewal);
                 return this.#ended(tookMs);
@@ -95,11 +98,14 @@ class Renewals {
         }
     }
     #ended(tookMs) {
-        if (tookMs === undefined) {
+        if (this.#lock.isAwaited()) {
+            this.#schedule(MIN_PAUSE);
+        }
+        else if (tookMs === undefined) {
             this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE), this.#lock.withinMs() * RETRY_WITHIN);
         }
         else {
-            this.#schedule(Math.max(this.#lock.lease * RENEW_AFTER, MIN_PAUSE) - tookMs);
+            this.#schedule(Math.max(this.#lock.lease() * RENEW_AFTER, MIN_PAUSE) - tookMs);
         }
     }
 }

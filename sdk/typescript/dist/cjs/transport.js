@@ -133,5 +133,5 @@ function isControlFlow(error) {
 /** The proxy's own duration in the header `Server-Timing`, which may contain others. */
 function handledMs(headers) {
     const found = /(?:^|,)\s*everlock\s*;\s*dur=([0-9]+)\s*(?:,|$)/.exec(headers.get("server-timing") ?? "");
-    return Number(found?.[1] ?? 0);
+    return found === null ? undefined : Number(found[1]);
 }

@@ -16,5 +16,7 @@ export interface Validity {
 export declare function validityOf(reply: Reply<{
     validity?: number;
 }>, lease: number, longest?: number): Validity;
+/** When the server has answered, on the monotonic clock. It is the present if a load balancer has removed that time. */
+export declare function answeredAt({ sentAt, handledMs }: Reply<unknown>): number;
 /** The milliseconds until a validity ends. */
 export declare function remaining({ since, millis }: Validity): number;

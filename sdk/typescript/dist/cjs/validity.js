@@ -2,6 +2,7 @@
 /** The time for which a lock is valid after a response. */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.validityOf = validityOf;
+exports.answeredAt = answeredAt;
 exports.remaining = remaining;
 const clock_js_1 = require("./clock.js");
 /** The fraction of a lease that is reserved for clock drift if the server does not send `validity`. */
@@ -14,9 +15,13 @@ const DRIFT = 0.01;
  * @param longest - The most that counts of it, from now.
  */
 function validityOf(reply, lease, longest = Infinity) {
-    const { body, sentAt, handledMs } = reply;
+    const { body, sentAt, handledMs = 0 } = reply;
     const [validity, elapsed] = [body.validity ?? lease * (1 - DRIFT), (0, clock_js_1.elapsedSince)(sentAt)];
     return { since: sentAt, millis: Math.min(validity + Math.min(handledMs, elapsed), elapsed + longest) };
+}
+/** When the server has answered, on the monotonic clock. It is the present if a load balancer has removed that time. */
+function answeredAt({ sentAt, handledMs = Infinity }) {
+    return Math.min(sentAt.monotonic + handledMs, performance.now());
 }
 /** The milliseconds until a validity ends. */
 function remaining({ since, millis }) {

@@ -6,4 +6,4 @@ import type { LockOptions } from "./types.js";
 /** The server's default for `lease`, in milliseconds. */
 export declare const DEFAULT_LEASE = 10000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
-export declare function acquireHold(operations: Operations, options: LockOptions, uuid: string, onReleaseFailure: ((error: EverlockError) => void) | undefined): Promise<Hold>;
+export declare function acquireHold(operations: Operations, given: LockOptions, uuid: string, onReleaseFailure: ((error: EverlockError) => void) | undefined): Promise<Hold>;

@@ -11,13 +11,12 @@ import { withOneLockPerOwner } from "./owners.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE } from "./service.js";
+import { MIN_LEASE, checkTimeLimit } from "./time-limit.js";
 import { fetchTransport, withoutCache } from "./transport.js";
 import { uuidv7 } from "./uuid.js";
 import { Warnings } from "./warnings.js";
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
 const DEFAULT_TIMEOUT_MS = 10_000;
-/** The server's minimum for `lease`, in milliseconds. */
-const MIN_LEASE = 10;
 /** The errors that are results with `softFail`: those of the lock, not of the request. */
 const SOFT_CODES = new Set([
     "contended",
@@ -193,7 +192,7 @@ export class Everlock {
         }
         catch (error) {
             if (error instanceof LockLostError) {
-                throw new LockLostError(error.message, error.cause, result);
+                throw new LockLostError(error.message, error.cause, result, error.reason);
             }
             if (!(error instanceof EverlockError)) {
                 throw error;
@@ -256,9 +255,9 @@ function ownerOf(options, defaultNote) {
     return isGiven(note) ? `${uuid}#${note}` : uuid;
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
-function checkHold({ lease, minHold, maxHold }) {
+function checkHold({ lease, minHold, maxHold, timeLimit }) {
     const times = [
-        ["lease", minHold ? lease : undefined, MIN_LEASE],
+        ["lease", minHold || isGiven(timeLimit) ? lease : undefined, MIN_LEASE],
         ["minHold", minHold, 0],
         ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
     ];
@@ -266,6 +265,9 @@ function checkHold({ lease, minHold, maxHold }) {
         if (isGiven(value) && !(Number.isInteger(value) && Number(value) >= least)) {
             throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
         }
+    }
+    if (isGiven(timeLimit)) {
+        checkTimeLimit(timeLimit, { minHold, maxHold }, "minHold");
     }
 }
 /** Returns the response of the server if the error is a result with `softFail`; else throws it. */

@@ -82,16 +82,22 @@ export class NotHeldError extends EverlockError {
         return this.code === "held_by_another";
     }
 }
-/** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
+/**
+ * A lock was lost while it was in use: its renewal failed, it was revoked, another client released it, or it
+ * reached its time limit.
+ */
 export class LockLostError extends EverlockError {
     static { brand(this, "LockLostError"); }
     name = "LockLostError";
     /** The result of the routine of `withLock`, if it ended without an error. */
     result;
+    /** `"time_limit"` if the lock has ended at its `timeLimit`. Later releases may name other reasons. */
+    reason;
     /** @internal */
-    constructor(message, cause, result) {
+    constructor(message, cause, result, reason) {
         super("lost", message, { cause });
         this.result = result;
+        this.reason = reason;
     }
 }
 /** The server, or a quorum of its nodes, was not available, also after the retries. */

@@ -14,6 +14,7 @@
 import { EverlockError } from "./errors.js";
 import { type Operations } from "./operations.js";
 import { Renewals } from "./renewals.js";
+import { TimeLimit } from "./time-limit.js";
 import type { Reply } from "./transport.js";
 import type { Abortable, AcquireOptions, Acquired, HeldLock } from "./types.js";
 import { type Validity } from "./validity.js";
@@ -47,7 +48,7 @@ export interface Term {
 /** One acquisition. Its methods that take a term work only with the present one. */
 export declare class Hold {
     #private;
-    constructor(operations: Operations, granted: Reply<Acquired>, options: HoldOptions);
+    constructor(operations: Operations, granted: Reply<Acquired>, options: HoldOptions, limit: TimeLimit | undefined);
     /** The present term, or the last one. */
     get term(): Term;
     /** Aborted when the lock is lost. */
@@ -56,6 +57,8 @@ export declare class Hold {
     remainingMs(term: Term): number;
     /** Extends the lease to at least this time from now. */
     extend(term: Term, lease: number, { signal }: Abortable): Promise<void>;
+    /** Moves the time limit to this time from now, and waits for an extension that confirms it. */
+    setTimeLimit(term: Term, time: number, { signal }: Abortable): Promise<void>;
     /** Makes the reader the writer. If this fails, the reader goes on: a lock that the server has granted covers it. */
     upgrade(term: Term, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Term>;
     /** Makes the writer a reader. If this fails, the lock is released. */

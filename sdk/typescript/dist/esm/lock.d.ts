@@ -39,9 +39,18 @@ export declare class Lock implements AsyncDisposable {
     /**
      * Extends the lease. This is necessary only with `renew: false`.
      *
-     * @param lease - Milliseconds for which the lock lasts from now, at least.
+     * @param lease - Milliseconds for which the lock lasts from now, at least. A time limit shortens them.
      */
     extend(lease: number, options?: Abortable): Promise<void>;
+    /**
+     * Moves the `timeLimit` to this many milliseconds from now, or gives the lock one. It renews the lock, and resolves
+     * when the servers have confirmed that. A limit that is moved closer does not shorten `remainingMs`, so the lock then
+     * ends with its present lease.
+     *
+     * Rejects with a `LockLostError` if the lock is lost. After an `UnavailableError`, or if the signal ends the wait, the
+     * limit has moved, and the renewals go on towards it.
+     */
+    setTimeLimit(time: number, options?: Abortable): Promise<void>;
     /**
      * Waits until the other readers have left, and makes this `upgradable` reader the writer. No other
      * writer gets in between. The result replaces this lock, and has a higher fencing token.

@@ -64,10 +64,21 @@ export class Lock {
     /**
      * Extends the lease. This is necessary only with `renew: false`.
      *
-     * @param lease - Milliseconds for which the lock lasts from now, at least.
+     * @param lease - Milliseconds for which the lock lasts from now, at least. A time limit shortens them.
      */
     async extend(lease, options = {}) {
         await this.#hold.extend(this.#term, lease, options);
+    }
+    /**
+     * Moves the `timeLimit` to this many milliseconds from now, or gives the lock one. It renews the lock, and resolves
+     * when the servers have confirmed that. A limit that is moved closer does not shorten `remainingMs`, so the lock then
+     * ends with its present lease.
+     *
+     * Rejects with a `LockLostError` if the lock is lost. After an `UnavailableError`, or if the signal ends the wait, the
+     * limit has moved, and the renewals go on towards it.
+     */
+    async setTimeLimit(time, options = {}) {
+        await this.#hold.setTimeLimit(this.#term, time, options);
     }
     /**
      * Waits until the other readers have left, and makes this `upgradable` reader the writer. No other

@@ -27,8 +27,13 @@ export declare class Operations {
     acquire(options: AcquireOptions, uuid: string): Promise<Reply<Acquired>>;
     /** Upgrades or downgrades a lock, also if the owner has a later step. Whatever the outcome, it releases nothing. */
     convert(options: AcquireOptions & HeldLock, step: () => string | undefined): Promise<Reply<Acquired>>;
-    /** Extends a lock. */
-    extend(options: ExtendOptions, once?: Once): Promise<Reply<Extended>>;
+    /** How many requests a caller waits for, and for how long in all. One proxy gets two: its connection may be stale. */
+    get patience(): {
+        tries: number;
+        timeoutMs: number;
+    };
+    /** Extends a lock. With `leaseNow`, each repetition asks for the lease that suits its time. */
+    extend(options: ExtendOptions, once?: Once, leaseNow?: () => number): Promise<Reply<Extended>>;
     /** Extends a lock that was just granted. Returns the grant as it is then. */
     prolong(granted: Reply<Acquired>, lease: number, signal?: AbortSignal): Promise<Reply<Acquired>>;
     /** Releases a lock. The signal ends the caller's wait for the response. The release then goes on for one spell. */

@@ -6,12 +6,14 @@
  */
 /** A lock to renew. Times are in milliseconds. */
 export interface Renewable {
-    readonly lease: number;
+    lease(): number;
+    /** Whether a caller waits for a renewal. */
+    isAwaited(): boolean;
     /** The time for which the lock is valid, or 0 if it must not be renewed any more. */
     remainingMs(): number;
     /** The longest time between the starts of two renewals. */
     withinMs(): number;
-    /** Sends one renewal. Resolves with the time that it took, or with `undefined` if it failed. */
+    /** Sends one renewal. Resolves with the time that it took, or with `undefined` if another must follow soon. */
     renew(signal: AbortSignal, slowMs: number): Promise<number | undefined>;
 }
 /** The longest time between the starts of two renewals that a response allows, in milliseconds. */
@@ -24,7 +26,7 @@ export declare class Renewals {
     constructor(lock: Renewable);
     /** Renews the lock from now on. */
     start(): void;
-    /** Renews the lock at once, after its `withinMs` has fallen. */
+    /** Renews the lock at once, after its `withinMs` has fallen or its time limit has moved. */
     hurry(): void;
     /** Sends no more renewals, and gives those in progress a moment to end. */
     finish(): Promise<void>;

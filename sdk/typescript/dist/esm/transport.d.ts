@@ -33,8 +33,8 @@ export interface Reply<T> {
     readonly body: T;
     /** When the request was sent. */
     readonly sentAt: Moment;
-    /** The milliseconds that the server took to handle the request, if it sent them; else 0. */
-    readonly handledMs: number;
+    /** The milliseconds that the server took to handle the request, if it sent them. */
+    readonly handledMs: number | undefined;
 }
 /**
  * Sends a request. Rejects with the signal's reason if the signal is aborted, and with an

@@ -174,6 +174,11 @@ export interface LockOptions extends AcquireOptions {
      * Milliseconds after which the lock is not renewed any more. It is lost when its lease ends. Default no limit.
      */
     readonly maxHold?: number | undefined;
+    /**
+     * Milliseconds after the grant at which the lock is lost, unless `setTimeLimit` moves the limit. It may be longer
+     * than the maximum lease. Default no limit.
+     */
+    readonly timeLimit?: number | undefined;
     /** Whether the lease is extended as long as the lock is held. Default true. */
     readonly renew?: boolean | undefined;
 }

@@ -10,9 +10,13 @@ const DRIFT = 0.01;
  * @param longest - The most that counts of it, from now.
  */
 export function validityOf(reply, lease, longest = Infinity) {
-    const { body, sentAt, handledMs } = reply;
+    const { body, sentAt, handledMs = 0 } = reply;
     const [validity, elapsed] = [body.validity ?? lease * (1 - DRIFT), elapsedSince(sentAt)];
     return { since: sentAt, millis: Math.min(validity + Math.min(handledMs, elapsed), elapsed + longest) };
+}
+/** When the server has answered, on the monotonic clock. It is the present if a load balancer has removed that time. */
+export function answeredAt({ sentAt, handledMs = Infinity }) {
+    return Math.min(sentAt.monotonic + handledMs, performance.now());
 }
 /** The milliseconds until a validity ends. */
 export function remaining({ since, millis }) {

@@ -43,7 +43,12 @@ const ACQUIRE = {
     keepPrecedence: "",
     precedence: "",
 };
-const LOCK = { ...ACQUIRE, renew: "autorenew autoextend", maxHold: "holdatmost maxduration" };
+const LOCK = {
+    ...ACQUIRE,
+    renew: "autorenew autoextend",
+    maxHold: "holdatmost maxduration",
+    timeLimit: "deadline",
+};
 const CLIENT = {
     endpoint: "url baseurl host",
     apiKey: "key token",

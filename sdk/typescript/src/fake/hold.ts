@@ -1,8 +1,12 @@
-/** An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`. */
+/**
+ * An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`
+ * or at the time limit.
+ */
 
 import { type EverlockError, NotHeldError } from "../errors.js";
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
-import type { Abortable, AcquireOptions, Acquired } from "../types.js";
+import { checkTimeLimit, unconfirmed } from "../time-limit.js";
+import type { Abortable, AcquireOptions, LockOptions } from "../types.js";
 import { grantOf } from "./answers.js";
 import type { Limits } from "./limits.js";
 import { type Holder, type Holders, type Table, tell } from "./table.js";
@@ -10,6 +14,7 @@ import { type Holder, type Holders, type Table, tell } from "./table.js";
 /** What a `Lock` of the test double refers to. */
 export class FakeHold implements Acquisition {
   term: Granted;
+  readonly #options: Pick<LockOptions, "renew" | "maxHold">;
   readonly #table: Table;
   readonly #limits: Limits;
   readonly #holders: Holders;
@@ -20,8 +25,9 @@ export class FakeHold implements Acquisition {
   #extendedUntil = 0;
   #releasing: Promise<void> | undefined;
 
-  constructor(table: Table, limits: Limits, holders: Holders, lost: AbortController, grant: Acquired, onReleaseFailure: OnReleaseFailure) {
-    this.term = { grant };
+  constructor(table: Table, limits: Limits, holders: Holders, lost: AbortController, options: LockOptions, onReleaseFailure: OnReleaseFailure) {
+    this.term = { grant: grantOf(holders, options) };
+    this.#options = { renew: options.renew, maxHold: options.maxHold };
     this.#table = table;
     this.#limits = limits;
     this.#holders = holders;
@@ -46,7 +52,25 @@ export class FakeHold implements Acquisition {
     this.#limits.extend({ ...term.grant.config, lease });
     this.#table.admit({ key: term.grant.config.key, signal });
     this.#extendedUntil = Math.max(this.#extendedUntil, Date.now() + lease);
-    this.#holders.forEach((holder) => this.#table.endAt(holder, Math.max(holder.endsAt, this.#extendedUntil)));
+    this.#holders.forEach((holder) => this.#table.extendTo(holder, this.#extendedUntil));
+  }
+
+  async setTimeLimit(term: Granted, time: number, { signal }: Abortable): Promise<void> {
+    const { renew, maxHold } = this.#options;
+    checkTimeLimit(time, { minHold: this.#holder.staysUntil - Date.now(), maxHold }, "the rest of minHold");
+    signal?.throwIfAborted();
+    this.#require(term);
+    const promised = Date.now() + this.remainingMs(term);
+    const once = this.#table.isUnavailable ? 0 : term.grant.config.lease;
+    for (const holder of this.#holders) {
+      holder.limitAt = Date.now() + time;
+      this.#table.endAt(holder, Math.max(promised, Date.now() + Math.min(time, renew === false ? once : Infinity)));
+    }
+    try {
+      this.#table.admit(term.grant.config);
+    } catch (error) {
+      throw unconfirmed(error);
+    }
   }
 
   upgrade(term: Granted, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted> {

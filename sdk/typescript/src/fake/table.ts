@@ -6,8 +6,9 @@
 
 import { DEFAULT_LEASE } from "../acquiring.js";
 import { MAX_DELAY, timer } from "../clock.js";
-import { ContendedError, type EverlockError, LockLostError, NotHeldError, UnavailableError } from "../errors.js";
+import { ContendedError, type EverlockError, NotHeldError, UnavailableError } from "../errors.js";
 import { stepOf } from "../operations.js";
+import { REACHED, lossOf } from "../time-limit.js";
 import type { AcquireOptions, HeldLock } from "../types.js";
 import { longestWaitOf } from "../waiting.js";
 import { configOf, permitsOf, refusal } from "./answers.js";
@@ -37,6 +38,8 @@ export interface Holder {
   isRevoked: boolean;
   /** `Infinity` while it is renewed without a limit. */
   endsAt: number;
+  /** The time limit, if it has one. */
+  limitAt?: number | undefined;
   cancelTimer?: (() => void) | undefined;
 }
 
@@ -99,7 +102,7 @@ export class Table {
   }
 
   /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-  take(options: AcquireOptions, uuid: string, lastsMs: number, lost: AbortController = new AbortController()): Promise<Holders> {
+  take(options: AcquireOptions, uuid: string, lastsMs: number, lost: AbortController = new AbortController(), timeLimit?: number): Promise<Holders> {
     this.holders();
     return new Promise((resolve, reject) => {
       const wait = longestWaitOf(options);
@@ -109,7 +112,10 @@ export class Table {
           this.admit(options);
           const holders = this.#grant(options, uuid, lost, retry);
           if (holders !== undefined) {
-            holders.forEach((holder) => this.endAt(holder, Math.max(holder.endsAt, Date.now() + lastsMs)));
+            for (const holder of holders) {
+              holder.limitAt = timeLimit === undefined ? holder.limitAt : Date.now() + timeLimit;
+              this.extendTo(holder, Date.now() + lastsMs);
+            }
             resolve(holders);
           } else if (isLast) {
             reject(this.#contended(options, uuid));
@@ -137,6 +143,11 @@ export class Table {
         this.wake();
       }
     });
+  }
+
+  /** Makes a lease last until this time at least, or until its time limit. */
+  extendTo(holder: Holder, endsAt: number): void {
+    this.endAt(holder, Math.max(holder.endsAt, Math.min(endsAt, holder.limitAt ?? Infinity)));
   }
 
   /** Sets the end of a lease. */
@@ -191,7 +202,7 @@ export class Table {
   }
 
   #expire(holder: Holder): void {
-    this.lose(holder, "its lease ended", holder.isFinished ? 0 : holder.staysUntil);
+    this.lose(holder, holder.endsAt >= (holder.limitAt ?? Infinity) ? REACHED : "its lease ended", holder.isFinished ? 0 : holder.staysUntil);
   }
 
   #present(keys: readonly string[]): Holder[] {
@@ -268,7 +279,7 @@ export function checkUnrevoked(holders: readonly Holder[]): void {
 
 /** Aborts the signal of an acquisition. */
 export function tell({ lost, key }: Pick<Holder, "lost" | "key">, reason: string): void {
-  lost.abort(new LockLostError(`the lock was lost: ${reason} (key ${JSON.stringify(key)})`, undefined));
+  lost.abort(lossOf(reason, key));
 }
 
 /** The holders that an acquire repeats or converts. Otherwise, the owner's lock of another kind is in its way. */

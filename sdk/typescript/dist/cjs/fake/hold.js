@@ -1,13 +1,18 @@
 "use strict";
-/** An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`. */
+/**
+ * An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`
+ * or at the time limit.
+ */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.FakeHold = void 0;
 const errors_js_1 = require("../errors.js");
+const time_limit_js_1 = require("../time-limit.js");
 const answers_js_1 = require("./answers.js");
 const table_js_1 = require("./table.js");
 /** What a `Lock` of the test double refers to. */
 class FakeHold {
     term;
+    #options;
     #table;
     #limits;
     #holders;
@@ -17,8 +22,9 @@ class FakeHold {
     #onEnd = () => { };
     #extendedUntil = 0;
     #releasing;
-    constructor(table, limits, holders, lost, grant, onReleaseFailure) {
-        this.term = { grant };
+    constructor(table, limits, holders, lost, options, onReleaseFailure) {
+        this.term = { grant: (0, answers_js_1.grantOf)(holders, options) };
+        this.#options = { renew: options.renew, maxHold: options.maxHold };
         this.#table = table;
         this.#limits = limits;
         this.#holders = holders;
@@ -40,7 +46,25 @@ class FakeHold {
         this.#limits.extend({ ...term.grant.config, lease });
         this.#table.admit({ key: term.grant.config.key, signal });
         this.#extendedUntil = Math.max(this.#extendedUntil, Date.now() + lease);
-        this.#holders.forEach((holder) => this.#table.endAt(holder, Math.max(holder.endsAt, this.#extendedUntil)));
+        this.#holders.forEach((holder) => this.#table.extendTo(holder, this.#extendedUntil));
+    }
+    async setTimeLimit(term, time, { signal }) {
+        const { renew, maxHold } = this.#options;
+        (0, time_limit_js_1.checkTimeLimit)(time, { minHold: this.#holder.staysUntil - Date.now(), maxHold }, "the rest of minHold");
+        signal?.throwIfAborted();
+        this.#require(term);
+        const promised = Date.now() + this.remainingMs(term);
+        const once = this.#table.isUnavailable ? 0 : term.grant.config.lease;
+        for (const holder of this.#holders) {
+            holder.limitAt = Date.now() + time;
+            this.#table.endAt(holder, Math.max(promised, Date.now() + Math.min(time, renew === false ? once : Infinity)));
+        }
+        try {
+            this.#table.admit(term.grant.config);
+        }
+        catch (error) {
+            throw (0, time_limit_js_1.unconfirmed)(error);
+        }
     }
     upgrade(term, options) {
         return this.#convert(term, { ...options, upgrade: true });

@@ -16,15 +16,15 @@ function serviceOf(table, limits) {
         async acquire(options, uuid) {
             limits.acquire(options, uuid);
             const lease = options.lease ?? acquiring_js_1.DEFAULT_LEASE;
-            return (0, answers_js_1.grantOf)(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0)), options);
+            return (0, answers_js_1.grantOf)(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
         },
         async hold(options, uuid, onReleaseFailure) {
             limits.acquire(options, uuid);
             const lease = options.lease ?? acquiring_js_1.DEFAULT_LEASE;
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
             const lost = new AbortController();
-            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost);
-            return new hold_js_1.FakeHold(table, limits, holders, lost, (0, answers_js_1.grantOf)(holders, options), onReleaseFailure);
+            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
+            return new hold_js_1.FakeHold(table, limits, holders, lost, options, onReleaseFailure);
         },
         async extend(options) {
             limits.extend(options);

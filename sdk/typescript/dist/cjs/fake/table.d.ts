@@ -26,6 +26,8 @@ export interface Holder {
     isRevoked: boolean;
     /** `Infinity` while it is renewed without a limit. */
     endsAt: number;
+    /** The time limit, if it has one. */
+    limitAt?: number | undefined;
     cancelTimer?: (() => void) | undefined;
 }
 /** Those of one acquire, beginning with that of its `key`. */
@@ -51,7 +53,9 @@ export declare class Table {
     /** The error for a key without the holder that a request has named. */
     notHeld(key: string): EverlockError;
     /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-    take(options: AcquireOptions, uuid: string, lastsMs: number, lost?: AbortController): Promise<Holders>;
+    take(options: AcquireOptions, uuid: string, lastsMs: number, lost?: AbortController, timeLimit?: number): Promise<Holders>;
+    /** Makes a lease last until this time at least, or until its time limit. */
+    extendTo(holder: Holder, endsAt: number): void;
     /** Sets the end of a lease. */
     endAt(holder: Holder, endsAt: number): void;
     /** Ends a holder's work. Its lock stays until the given time. */

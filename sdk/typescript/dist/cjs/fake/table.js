@@ -14,6 +14,7 @@ const acquiring_js_1 = require("../acquiring.js");
 const clock_js_1 = require("../clock.js");
 const errors_js_1 = require("../errors.js");
 const operations_js_1 = require("../operations.js");
+const time_limit_js_1 = require("../time-limit.js");
 const waiting_js_1 = require("../waiting.js");
 const answers_js_1 = require("./answers.js");
 /** Real tokens and steps are about the microseconds since 1970, and have gaps. */
@@ -67,7 +68,7 @@ class Table {
         return (0, answers_js_1.refusal)(errors_js_1.NotHeldError, this.holders(key).length > 0 ? "held_by_another" : "not_held", "this owner does not hold the lock", key);
     }
     /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-    take(options, uuid, lastsMs, lost = new AbortController()) {
+    take(options, uuid, lastsMs, lost = new AbortController(), timeLimit) {
         this.holders();
         return new Promise((resolve, reject) => {
             const wait = (0, waiting_js_1.longestWaitOf)(options);
@@ -77,7 +78,10 @@ class Table {
                     this.admit(options);
                     const holders = this.#grant(options, uuid, lost, retry);
                     if (holders !== undefined) {
-                        holders.forEach((holder) => this.endAt(holder, Math.max(holder.endsAt, Date.now() + lastsMs)));
+                        for (const holder of holders) {
+                            holder.limitAt = timeLimit === undefined ? holder.limitAt : Date.now() + timeLimit;
+                            this.extendTo(holder, Date.now() + lastsMs);
+                        }
                         resolve(holders);
                     }
                     else if (isLast) {
@@ -108,6 +112,10 @@ class Table {
                 this.wake();
             }
         });
+    }
+    /** Makes a lease last until this time at least, or until its time limit. */
+    extendTo(holder, endsAt) {
+        this.endAt(holder, Math.max(holder.endsAt, Math.min(endsAt, holder.limitAt ?? Infinity)));
     }
     /** Sets the end of a lease. */
     endAt(holder, endsAt) {
@@ -158,7 +166,7 @@ class Table {
         }
     }
     #expire(holder) {
-        this.lose(holder, "its lease ended", holder.isFinished ? 0 : holder.staysUntil);
+        this.lose(holder, holder.endsAt >= (holder.limitAt ?? Infinity) ? time_limit_js_1.REACHED : "its lease ended", holder.isFinished ? 0 : holder.staysUntil);
     }
     #present(keys) {
         return [...this.#holders].filter(({ key }) => keys.includes(key));
@@ -229,7 +237,7 @@ function checkUnrevoked(holders) {
 }
 /** Aborts the signal of an acquisition. */
 function tell({ lost, key }, reason) {
-    lost.abort(new errors_js_1.LockLostError(`the lock was lost: ${reason} (key ${JSON.stringify(key)})`, undefined));
+    lost.abort((0, time_limit_js_1.lossOf)(reason, key));
 }
 /** The holders that an acquire repeats or converts. Otherwise, the owner's lock of another kind is in its way. */
 function ownAmong(present, options, uuid) {

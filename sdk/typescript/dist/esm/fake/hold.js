@@ -1,10 +1,15 @@
-/** An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`. */
+/**
+ * An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`
+ * or at the time limit.
+ */
 import { NotHeldError } from "../errors.js";
+import { checkTimeLimit, unconfirmed } from "../time-limit.js";
 import { grantOf } from "./answers.js";
 import { tell } from "./table.js";
 /** What a `Lock` of the test double refers to. */
 export class FakeHold {
     term;
+    #options;
     #table;
     #limits;
     #holders;
@@ -14,8 +19,9 @@ export class FakeHold {
     #onEnd = () => { };
     #extendedUntil = 0;
     #releasing;
-    constructor(table, limits, holders, lost, grant, onReleaseFailure) {
-        this.term = { grant };
+    constructor(table, limits, holders, lost, options, onReleaseFailure) {
+        this.term = { grant: grantOf(holders, options) };
+        this.#options = { renew: options.renew, maxHold: options.maxHold };
         this.#table = table;
         this.#limits = limits;
         this.#holders = holders;
@@ -37,7 +43,25 @@ export class FakeHold {
         this.#limits.extend({ ...term.grant.config, lease });
         this.#table.admit({ key: term.grant.config.key, signal });
         this.#extendedUntil = Math.max(this.#extendedUntil, Date.now() + lease);
-        this.#holders.forEach((holder) => this.#table.endAt(holder, Math.max(holder.endsAt, this.#extendedUntil)));
+        this.#holders.forEach((holder) => this.#table.extendTo(holder, this.#extendedUntil));
+    }
+    async setTimeLimit(term, time, { signal }) {
+        const { renew, maxHold } = this.#options;
+        checkTimeLimit(time, { minHold: this.#holder.staysUntil - Date.now(), maxHold }, "the rest of minHold");
+        signal?.throwIfAborted();
+        this.#require(term);
+        const promised = Date.now() + this.remainingMs(term);
+        const once = this.#table.isUnavailable ? 0 : term.grant.config.lease;
+        for (const holder of this.#holders) {
+            holder.limitAt = Date.now() + time;
+            this.#table.endAt(holder, Math.max(promised, Date.now() + Math.min(time, renew === false ? once : Infinity)));
+        }
+        try {
+            this.#table.admit(term.grant.config);
+        }
+        catch (error) {
+            throw unconfirmed(error);
+        }
     }
     upgrade(term, options) {
         return this.#convert(term, { ...options, upgrade: true });

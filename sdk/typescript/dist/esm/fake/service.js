@@ -13,15 +13,15 @@ export function serviceOf(table, limits) {
         async acquire(options, uuid) {
             limits.acquire(options, uuid);
             const lease = options.lease ?? DEFAULT_LEASE;
-            return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0)), options);
+            return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
         },
         async hold(options, uuid, onReleaseFailure) {
             limits.acquire(options, uuid);
             const lease = options.lease ?? DEFAULT_LEASE;
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
             const lost = new AbortController();
-            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost);
-            return new FakeHold(table, limits, holders, lost, grantOf(holders, options), onReleaseFailure);
+            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
+            return new FakeHold(table, limits, holders, lost, options, onReleaseFailure);
         },
         async extend(options) {
             limits.extend(options);

@@ -5,8 +5,9 @@
  */
 import { DEFAULT_LEASE } from "../acquiring.js";
 import { MAX_DELAY, timer } from "../clock.js";
-import { ContendedError, LockLostError, NotHeldError, UnavailableError } from "../errors.js";
+import { ContendedError, NotHeldError, UnavailableError } from "../errors.js";
 import { stepOf } from "../operations.js";
+import { REACHED, lossOf } from "../time-limit.js";
 import { longestWaitOf } from "../waiting.js";
 import { configOf, permitsOf, refusal } from "./answers.js";
 /** Real tokens and steps are about the microseconds since 1970, and have gaps. */
@@ -60,7 +61,7 @@ export class Table {
         return refusal(NotHeldError, this.holders(key).length > 0 ? "held_by_another" : "not_held", "this owner does not hold the lock", key);
     }
     /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-    take(options, uuid, lastsMs, lost = new AbortController()) {
+    take(options, uuid, lastsMs, lost = new AbortController(), timeLimit) {
         this.holders();
         return new Promise((resolve, reject) => {
             const wait = longestWaitOf(options);
@@ -70,7 +71,10 @@ export class Table {
                     this.admit(options);
                     const holders = this.#grant(options, uuid, lost, retry);
                     if (holders !== undefined) {
-                        holders.forEach((holder) => this.endAt(holder, Math.max(holder.endsAt, Date.now() + lastsMs)));
+                        for (const holder of holders) {
+                            holder.limitAt = timeLimit === undefined ? holder.limitAt : Date.now() + timeLimit;
+                            this.extendTo(holder, Date.now() + lastsMs);
+                        }
                         resolve(holders);
                     }
                     else if (isLast) {
@@ -101,6 +105,10 @@ export class Table {
                 this.wake();
             }
         });
+    }
+    /** Makes a lease last until this time at least, or until its time limit. */
+    extendTo(holder, endsAt) {
+        this.endAt(holder, Math.max(holder.endsAt, Math.min(endsAt, holder.limitAt ?? Infinity)));
     }
     /** Sets the end of a lease. */
     endAt(holder, endsAt) {
@@ -151,7 +159,7 @@ export class Table {
         }
     }
     #expire(holder) {
-        this.lose(holder, "its lease ended", holder.isFinished ? 0 : holder.staysUntil);
+        this.lose(holder, holder.endsAt >= (holder.limitAt ?? Infinity) ? REACHED : "its lease ended", holder.isFinished ? 0 : holder.staysUntil);
     }
     #present(keys) {
         return [...this.#holders].filter(({ key }) => keys.includes(key));
@@ -221,7 +229,7 @@ export function checkUnrevoked(holders) {
 }
 /** Aborts the signal of an acquisition. */
 export function tell({ lost, key }, reason) {
-    lost.abort(new LockLostError(`the lock was lost: ${reason} (key ${JSON.stringify(key)})`, undefined));
+    lost.abort(lossOf(reason, key));
 }
 /** The holders that an acquire repeats or converts. Otherwise, the owner's lock of another kind is in its way. */
 function ownAmong(present, options, uuid) {

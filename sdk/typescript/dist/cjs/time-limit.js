@@ -1,0 +1,139 @@
+"use strict";
+/**
+ * The time limit of a held lock, and the calls that wait for the servers to confirm its moves.
+ *
+ * Times are in milliseconds, and points in time are on the monotonic clock.
+ */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.TimeLimit = exports.REACHED = exports.MIN_LEASE = void 0;
+exports.checkTimeLimit = checkTimeLimit;
+exports.maxLeaseOf = maxLeaseOf;
+exports.unconfirmed = unconfirmed;
+exports.lossOf = lossOf;
+const clock_js_1 = require("./clock.js");
+const errors_js_1 = require("./errors.js");
+const names_js_1 = require("./names.js");
+/** The server's minimum for `lease`. */
+exports.MIN_LEASE = 10;
+/** The reason of a loss. */
+exports.REACHED = "it has reached its time limit";
+/** Throws unless a lock with these options can have this limit. `minimum` is the name of its `minHold`. */
+function checkTimeLimit(limit, { minHold = 0, maxHold }, minimum) {
+    let problem;
+    if (!(limit === Infinity || Number.isInteger(limit)) || limit < exports.MIN_LEASE) {
+        problem = `is ${limit}: it takes an integer of at least ${exports.MIN_LEASE}`;
+    }
+    else if ((0, names_js_1.isGiven)(maxHold) && maxHold !== Infinity) {
+        problem = "can't be combined with maxHold: remove maxHold";
+    }
+    else if (limit < minHold) {
+        problem = `is ${limit} ms, and must be at least ${minimum}, ${Math.ceil(minHold)} ms`;
+    }
+    if (problem !== undefined) {
+        throw new errors_js_1.InvalidRequestError("invalid_request", `timeLimit ${problem}`);
+    }
+}
+/** The maximum lease, if the server has refused a longer one. */
+function maxLeaseOf(error) {
+    const found = error instanceof errors_js_1.InvalidRequestError && /^lease is \d+: it takes a whole number from \d+ to (\d\d+)/.exec(error.message);
+    return found ? Number(found[1]) : undefined;
+}
+/** Says in the error of a renewal what has become of the limit. The background renewal keeps its own error. */
+function unconfirmed(error) {
+    if (!(error instanceof errors_js_1.UnavailableError)) {
+        return error;
+    }
+    const { code, message, status, requestId, retryAfterMs, body, ambiguous } = error;
+    const details = { status, requestId, retryAfterMs, body, ambiguous, cause: error };
+    return new errors_js_1.UnavailableError(code, `the time limit has moved, but no renewal has confirmed it yet: ${message}`, details);
+}
+/** The error for a lock that was lost for this reason. */
+function lossOf(reason, key, cause) {
+    const name = JSON.stringify(key);
+    const message = `the lock was lost: ${reason}${reason.includes(name) ? "" : ` (key ${name})`}`;
+    return new errors_js_1.LockLostError(message, cause, undefined, reason === exports.REACHED ? "time_limit" : undefined);
+}
+/** The limit of one acquisition. It stays through its conversions. */
+class TimeLimit {
+    #waiters = new Set();
+    #end;
+    /** The latest limit up to which the servers have confirmed a lease. */
+    #covered;
+    #moves = 0;
+    /** The grant covers a limit that is no longer than the lease. */
+    constructor(end, isCovered) {
+        this.#end = end;
+        this.#covered = isCovered ? end : -Infinity;
+    }
+    /** The time until the limit, which may be negative. */
+    get rest() {
+        return this.#end - performance.now();
+    }
+    /** Whether a call waits for a renewal. */
+    get isAwaited() {
+        return this.#waiters.size > 0;
+    }
+    /** Moves the limit to this time from now. */
+    move(time) {
+        this.#end = performance.now() + time;
+        this.#moves += 1;
+    }
+    /** Waits for a renewal that begins after the last move. Rejects after so many failures, or after the timeout. */
+    async confirmation(tries, timeoutMs, signal) {
+        let waiter;
+        const result = new Promise((resolve, reject) => {
+            waiter = { move: this.#moves, triesLeft: tries, resolve, reject };
+        });
+        const cancelTimer = (0, clock_js_1.timer)(timeoutMs, true, () => waiter.reject(new errors_js_1.TimeoutError(timeoutMs)));
+        this.#waiters.add(waiter);
+        try {
+            await (0, clock_js_1.untilAborted)(result, signal);
+        }
+        finally {
+            cancelTimer();
+            this.#waiters.delete(waiter);
+        }
+    }
+    /**
+     * Shortens a lease to the limit. It still covers the rest of the validity, since a server that has lost the lock
+     * stores it again for this time.
+     */
+    plan(lease, left) {
+        const { rest } = this;
+        const cut = Math.min(Math.max(Math.floor(rest), Math.ceil(left), exports.MIN_LEASE), lease);
+        return { lease: cut, covers: rest <= lease ? this.#end : -Infinity, moves: this.#moves };
+    }
+    /** Whether the limit has moved since this plan was made. */
+    hasMovedSince({ moves }) {
+        return moves < this.#moves;
+    }
+    /** Whether the shortest lease would outlast both the limit and the validity. */
+    isTooNear(left) {
+        return !this.isAwaited && Math.max(this.rest, left) < exports.MIN_LEASE;
+    }
+    /** Whether a validity with this end lacks nothing but the reserve for clock drift. Sums of times are not exact. */
+    isReachedAt(validUntil) {
+        return Math.max(this.#covered, validUntil + 1) >= this.#end;
+    }
+    /** Answers the calls that this extension confirms. */
+    succeeded({ covers, moves }) {
+        this.#covered = Math.max(this.#covered, covers);
+        for (const waiter of this.#waiters) {
+            if (waiter.move <= moves) {
+                this.#waiters.delete(waiter);
+                waiter.resolve();
+            }
+        }
+    }
+    /** Answers the calls that have had their last try with this renewal. */
+    failed({ moves }, error) {
+        const mayRetry = error instanceof errors_js_1.UnavailableError || (error instanceof errors_js_1.EverlockError && error.ambiguous);
+        for (const waiter of this.#waiters) {
+            if (waiter.move <= moves && (!mayRetry || (waiter.triesLeft -= 1) === 0)) {
+                this.#waiters.delete(waiter);
+                waiter.reject(error);
+            }
+        }
+    }
+}
+exports.TimeLimit = TimeLimit;

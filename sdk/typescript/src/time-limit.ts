@@ -1,0 +1,163 @@
+/**
+ * The time limit of a held lock, and the calls that wait for the servers to confirm its moves.
+ *
+ * Times are in milliseconds, and points in time are on the monotonic clock.
+ */
+
+import { timer, untilAborted } from "./clock.js";
+import { EverlockError, InvalidRequestError, LockLostError, TimeoutError, UnavailableError } from "./errors.js";
+import { isGiven } from "./names.js";
+import type { LockOptions } from "./types.js";
+
+/** The server's minimum for `lease`. */
+export const MIN_LEASE = 10;
+/** The reason of a loss. */
+export const REACHED = "it has reached its time limit";
+
+/** What one extension asks for. */
+export interface Plan {
+  readonly lease: number;
+  /** The limit if the lease reaches it. */
+  readonly covers: number;
+  /** The number of moves so far. An extension confirms only these. */
+  readonly moves: number;
+}
+
+interface Waiter {
+  readonly move: number;
+  triesLeft: number;
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** Throws unless a lock with these options can have this limit. `minimum` is the name of its `minHold`. */
+export function checkTimeLimit(limit: number, { minHold = 0, maxHold }: Pick<LockOptions, "minHold" | "maxHold">, minimum: string): void {
+  let problem: string | undefined;
+  if (!(limit === Infinity || Number.isInteger(limit)) || limit < MIN_LEASE) {
+    problem = `is ${limit}: it takes an integer of at least ${MIN_LEASE}`;
+  } else if (isGiven(maxHold) && maxHold !== Infinity) {
+    problem = "can't be combined with maxHold: remove maxHold";
+  } else if (limit < minHold) {
+    problem = `is ${limit} ms, and must be at least ${minimum}, ${Math.ceil(minHold)} ms`;
+  }
+  if (problem !== undefined) {
+    throw new InvalidRequestError("invalid_request", `timeLimit ${problem}`);
+  }
+}
+
+/** The maximum lease, if the server has refused a longer one. */
+export function maxLeaseOf(error: unknown): number | undefined {
+  const found = error instanceof InvalidRequestError && /^lease is \d+: it takes a whole number from \d+ to (\d\d+)/.exec(error.message);
+  return found ? Number(found[1]) : undefined;
+}
+
+/** Says in the error of a renewal what has become of the limit. The background renewal keeps its own error. */
+export function unconfirmed(error: unknown): unknown {
+  if (!(error instanceof UnavailableError)) {
+    return error;
+  }
+  const { code, message, status, requestId, retryAfterMs, body, ambiguous } = error;
+  const details = { status, requestId, retryAfterMs, body, ambiguous, cause: error };
+  return new UnavailableError(code, `the time limit has moved, but no renewal has confirmed it yet: ${message}`, details);
+}
+
+/** The error for a lock that was lost for this reason. */
+export function lossOf(reason: string, key: string, cause?: unknown): LockLostError {
+  const name = JSON.stringify(key);
+  const message = `the lock was lost: ${reason}${reason.includes(name) ? "" : ` (key ${name})`}`;
+  return new LockLostError(message, cause, undefined, reason === REACHED ? "time_limit" : undefined);
+}
+
+/** The limit of one acquisition. It stays through its conversions. */
+export class TimeLimit {
+  readonly #waiters = new Set<Waiter>();
+  #end: number;
+  /** The latest limit up to which the servers have confirmed a lease. */
+  #covered: number;
+  #moves = 0;
+
+  /** The grant covers a limit that is no longer than the lease. */
+  constructor(end: number, isCovered: boolean) {
+    this.#end = end;
+    this.#covered = isCovered ? end : -Infinity;
+  }
+
+  /** The time until the limit, which may be negative. */
+  get rest(): number {
+    return this.#end - performance.now();
+  }
+
+  /** Whether a call waits for a renewal. */
+  get isAwaited(): boolean {
+    return this.#waiters.size > 0;
+  }
+
+  /** Moves the limit to this time from now. */
+  move(time: number): void {
+    this.#end = performance.now() + time;
+    this.#moves += 1;
+  }
+
+  /** Waits for a renewal that begins after the last move. Rejects after so many failures, or after the timeout. */
+  async confirmation(tries: number, timeoutMs: number, signal: AbortSignal): Promise<void> {
+    let waiter!: Waiter;
+    const result = new Promise<void>((resolve, reject) => {
+      waiter = { move: this.#moves, triesLeft: tries, resolve, reject };
+    });
+    const cancelTimer = timer(timeoutMs, true, () => waiter.reject(new TimeoutError(timeoutMs)));
+    this.#waiters.add(waiter);
+    try {
+      await untilAborted(result, signal);
+    } finally {
+      cancelTimer();
+      this.#waiters.delete(waiter);
+    }
+  }
+
+  /**
+   * Shortens a lease to the limit. It still covers the rest of the validity, since a server that has lost the lock
+   * stores it again for this time.
+   */
+  plan(lease: number, left: number): Plan {
+    const { rest } = this;
+    const cut = Math.min(Math.max(Math.floor(rest), Math.ceil(left), MIN_LEASE), lease);
+    return { lease: cut, covers: rest <= lease ? this.#end : -Infinity, moves: this.#moves };
+  }
+
+  /** Whether the limit has moved since this plan was made. */
+  hasMovedSince({ moves }: Plan): boolean {
+    return moves < this.#moves;
+  }
+
+  /** Whether the shortest lease would outlast both the limit and the validity. */
+  isTooNear(left: number): boolean {
+    return !this.isAwaited && Math.max(this.rest, left) < MIN_LEASE;
+  }
+
+  /** Whether a validity with this end lacks nothing but the reserve for clock drift. Sums of times are not exact. */
+  isReachedAt(validUntil: number): boolean {
+    return Math.max(this.#covered, validUntil + 1) >= this.#end;
+  }
+
+  /** Answers the calls that this extension confirms. */
+  succeeded({ covers, moves }: Plan): void {
+    this.#covered = Math.max(this.#covered, covers);
+    for (const waiter of this.#waiters) {
+      if (waiter.move <= moves) {
+        this.#waiters.delete(waiter);
+        waiter.resolve();
+      }
+    }
+  }
+
+  /** Answers the calls that have had their last try with this renewal. */
+  failed({ moves }: Plan, error: unknown): void {
+    const mayRetry = error instanceof UnavailableError || (error instanceof EverlockError && error.ambiguous);
+    for (const waiter of this.#waiters) {
+      if (waiter.move <= moves && (!mayRetry || (waiter.triesLeft -= 1) === 0)) {
+        this.#waiters.delete(waiter);
+        waiter.reject(error);
+      }
+    }
+  }
+}
