@@ -16,6 +16,7 @@ ON_NODES = {"rust", "python", "command"}
 OVER_HTTP = {"command-http", "typescript", "java", "go"}
 ALL = ON_NODES | OVER_HTTP
 WITH_BACKLOG = {"rust", "python", "typescript", "java", "go"}
+WITH_TIME_LIMIT = {"typescript", "java", "go"}
 
 
 def command(name, drivers):
@@ -51,8 +52,9 @@ class Client:
         self.asked = time.monotonic()
         self.process.stdin.write(f"{line}\n".encode())
 
-    def ask(self, wait=-1, lease=0, min_hold=0, kind="plain", key=None):
-        self.send(" ".join([key or self.key, kind, *(str(round(it * 1000)) for it in (wait, lease, min_hold))]))
+    def ask(self, wait=-1, lease=0, min_hold=0, kind="plain", key=None, time_limit=None):
+        times = (wait, lease, min_hold, *([time_limit] if time_limit else []))
+        self.send(" ".join([key or self.key, kind, *(str(round(it * 1000)) for it in times)]))
 
     async def expect(self, word):
         """Returns the time since the last request."""
@@ -83,6 +85,24 @@ class Client:
         await self.expect("turns")
         turns = int(self.answer.split()[1])
         assert 0 < turns <= seconds / 0.5, f"each task had {turns} turns, so there was no backlog"
+
+    async def moves_limit(self, seconds: float) -> float:
+        """Returns the rest of the validity."""
+        self.send(f"limit {round(seconds * 1000)}")
+        await self.expect("moved")
+        return int(self.answer.split()[1]) / 1000
+
+    async def hangs_until_its_limit(self) -> float:
+        """Returns when the work was told of the loss, on the monotonic clock."""
+        self.send("hang")
+        await self.expect("told")
+        assert self.answer.split()[1] == "time_limit", f"the lock was lost for another reason: {self.answer}"
+        return time.monotonic()
+
+    async def ends_at_its_limit(self) -> None:
+        self.send("release")
+        await self.expect("lost")
+        assert "time limit" in self.answer, f"the error does not name the time limit: {self.answer}"
 
     def said(self, *texts):
         """The number of its messages with all of these texts."""

@@ -8,8 +8,8 @@ from asyncio import sleep
 from collections import deque
 from functools import partial
 
-from clients import ALL, ON_NODES, OVER_HTTP, WITH_BACKLOG
-from stage import EVERLOCK, run, until
+from clients import ALL, ON_NODES, OVER_HTTP, WITH_BACKLOG, WITH_TIME_LIMIT, Client
+from stage import EVERLOCK, Server, Stage, run, until
 
 SITUATIONS = []
 
@@ -135,6 +135,100 @@ async def renewals_follow_the_limit_of_the_last_success(stage):
         await renews_on(proxy, 0)
         await client.release()
 
+    await stage.each(play)
+
+
+async def rival_gets(proxy: Server, key: str, kind: str = "plain", wait: float = 0) -> bool:
+    """The rival asks for all that a holder of this kind excludes."""
+    fields = {"permits": 2, "take": 2} if kind == "permit" else {}
+    return (await proxy.post("acquire", key, wait=round(wait * 1000), lease=1000, **fields))["acquired"]
+
+
+async def is_refused_until(proxy: Server, key: str, end: float) -> None:
+    """A grant counts if it has arrived before the end, on the monotonic clock."""
+    while time.monotonic() < end:
+        assert not await rival_gets(proxy, key) or time.monotonic() >= end, f"{key} has a second holder"
+        await sleep(0.25)
+
+
+async def unsteady_proxies(stage: Stage) -> Server:
+    """Three nodes, of which one is dead, and a gateway that sends each request to another proxy."""
+    gateway = await stage.gateway([await stage.cluster(3), await stage.proxy()])
+    await stage.start(gateway)
+    await stage.nodes[0].kill()
+    return gateway
+
+
+@situation(WITH_TIME_LIMIT)
+async def progress_moves_the_time_limit(stage: Stage) -> None:
+    proxy, limit = await unsteady_proxies(stage), 5
+
+    async def play(client: Client) -> None:
+        await client.gets("held", time_limit=limit)
+        end = time.monotonic() + 10 * limit
+        rival = asyncio.create_task(rival_gets(proxy, client.key, wait=120))
+        while time.monotonic() < end:
+            assert await client.moves_limit(limit) <= limit
+            await sleep(1)
+            assert not rival.done(), "the rival's wait has ended"
+        await client.release()
+        assert await rival
+
+    await stage.each(play)
+
+
+# With the long lease, only the limit frees the lock in time. The short one needs renewals to reach it.
+@situation(WITH_TIME_LIMIT, within_the_lease=(6, 300), beyond_the_lease=(14, 10))
+async def work_hangs_until_its_time_limit(stage: Stage, variant: tuple[int, int]) -> None:
+    proxy, (limit, lease) = await unsteady_proxies(stage), variant
+
+    async def play(client: Client) -> None:
+        for kind in ("plain", "read", "permit"):
+            key = f"{client.key}-{kind}"
+            # The wait does not count.
+            await proxy.take(key)
+            client.ask(key=key, kind=kind, lease=lease, time_limit=limit)
+            await sleep(2)
+            freed = time.monotonic()
+            await proxy.free(key)
+            await client.expect("held")
+            held = time.monotonic()
+            told = asyncio.create_task(client.hangs_until_its_limit())
+            assert await rival_gets(proxy, key, kind, wait=60), "the lock has outlasted its limit"
+            taken = time.monotonic()
+            assert await told - freed > limit - 1, "the holder has lost its lock early"
+            assert taken - freed > limit - 0.1, "the rival has got the lock before the limit"
+            assert max(await told, taken) - held < limit + 4, "a lease has reached beyond the limit"
+            client.send("limit 60000")
+            await client.expect("lost")
+            await client.ends_at_its_limit()
+
+    await stage.each(play)
+
+
+@situation(WITH_TIME_LIMIT)
+async def a_time_limit_is_moved_in_the_restart_of_the_only_server(stage: Stage) -> None:
+    """The acquire asks for the limit. Later renewals have the whole lease, which is above the maximum here."""
+    await stage.start(proxy := await stage.cluster(1, "20s"))
+
+    async def begin(client: Client) -> None:
+        await client.gets("held", lease=30, time_limit=10)
+        assert await client.moves_limit(19) > 10
+
+    async def in_the_outage(client: Client) -> None:
+        client.send("limit 40000")
+        await client.expect("unavailable")
+
+    async def play(client: Client) -> None:
+        await is_refused_until(proxy, client.key, moved + 39)
+        assert await client.hangs_until_its_limit() > moved + 39
+        await client.ends_at_its_limit()
+
+    await stage.each(begin)
+    await stage.nodes[0].kill()
+    moved = time.monotonic()
+    await stage.each(in_the_outage)
+    await after(2, stage.nodes[0].restart)
     await stage.each(play)
 
 
@@ -550,7 +644,34 @@ async def outlives_a_short_pause(stage, entry, delay):
     await asyncio.gather(stage.each(play), after(delay, restart))
 
 
-# Holders have only 3 s in these two situations. So they come last, when all other clients have started.
+# Holders have only 3 s in the following situations. So they come last, when all other clients have started.
+@situation(WITH_TIME_LIMIT, plain=0, with_a_minimum_hold=1)
+async def a_time_limit_is_moved_closer_before_a_short_pause(stage: Stage, variant: int) -> None:
+    """The server restarts after the new limit. With a minimum hold, a response shows only the requested lease."""
+    await stage.start(proxy := await stage.primary_with_short_pause("120s"))
+    ends = {}
+
+    async def begin(client: Client) -> None:
+        await client.gets("held", lease=30, min_hold=variant, time_limit=600)
+        asked = time.monotonic()
+        ends[client] = asked + await client.moves_limit(1)
+        assert ends[client] > asked + 20, "the limit has taken back a validity"
+
+    async def play(client: Client) -> None:
+        await is_refused_until(proxy, client.key, ends[client])
+        assert await client.hangs_until_its_limit() >= ends[client]
+        assert await rival_gets(proxy, client.key, wait=10), "the renewals have lengthened the lease"
+        await client.ends_at_its_limit()
+
+    async def restart() -> None:
+        await stage.nodes[0].restart()
+        await until("new locks are granted", proxy.grants)
+        assert all(time.monotonic() < end for end in ends.values()), "the pause has outlasted a validity"
+
+    await stage.each(begin)
+    await asyncio.gather(stage.each(play), after(4, restart))
+
+
 @situation(ALL)
 async def holders_outlive_a_short_pause_of_their_only_server(stage):
     await stage.start(proxy := await stage.primary_with_short_pause("120s"))
