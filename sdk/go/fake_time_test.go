@@ -69,3 +69,17 @@ func TestAFakeServesItsQueueInOrder(t *testing.T) {
 		equal(t, order, []int{0, 1, 2, 3, 4, 5, 6, 7})
 	})
 }
+
+func TestAFakeTimeLimitFollowsTheClockAlsoInAnOutage(t *testing.T) {
+	inBubble(t, 12*time.Hour, func(t *testing.T, fake *everlock.Fake, client *everlock.Client) {
+		lock := take(t, client, "a", everlock.TimeLimit(2*time.Hour))
+		for range 10 {
+			time.Sleep(time.Hour)
+			is(t, lock.SetTimeLimit(t.Context(), 90*time.Minute), nil)
+		}
+		fake.SetUnavailable(true)
+		is(t, lock.SetTimeLimit(t.Context(), 2*time.Hour), everlock.ErrUnavailable)
+		<-lock.Context().Done()
+		is(t, context.Cause(lock.Context()), everlock.ErrTimeLimit)
+	})
+}

@@ -41,6 +41,29 @@ class ReadmeTest {
     }
 
     @Test
+    void anImportKeepsItsLockWhileItMakesProgress() throws Exception {
+        runRecipes("""
+                var fake = new FakeEverlock();
+                Consumer<String> step = minutes -> fake.advance(Duration.ofMinutes(Long.parseLong(minutes)));
+                importAll(fake.client(), List.of("9", "9", "9"), step);
+                assertTrue(assertThrows(LockLostException.class,
+                        () -> importAll(fake.client(), List.of("9", "10"), step)).isTimeLimit());
+                """, "void importAll");
+    }
+
+    @Test
+    void theWorkerFreesTheLockOfTheScheduler() throws Exception {
+        runRecipes("""
+                Everlock locks = new FakeEverlock().client();
+                var owners = new ArrayList<String>();
+                enqueueExport(locks, (owner, token) -> owners.add(owner));
+                assertThrows(ContendedException.class, () -> enqueueExport(locks, (owner, token) -> fail()));
+                runExport(locks, owners.get(0), () -> { });
+                assertFalse(locks.status("export").isLocked());
+                """, "void enqueueExport");
+    }
+
+    @Test
     void theIntegrationTestPasses() throws Exception {
         runRecipes("busy();", "void busy");
     }

@@ -1,0 +1,124 @@
+package everlock;
+
+import static everlock.Servers.PATIENCE;
+import static java.time.Duration.ofHours;
+import static java.time.Duration.ofMinutes;
+import static java.time.Duration.ofSeconds;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.logging.Handler;
+import java.util.logging.LogRecord;
+import java.util.logging.Logger;
+import java.util.logging.StreamHandler;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Named;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+
+/** Locks that one process takes and another releases. Each test has names of its own. */
+class ManualLocksTest {
+    private static final Logger LOGGER = Logger.getLogger("everlock");
+
+    private static Servers servers;
+    private static Servers.Server proxy;
+
+    @BeforeAll
+    static void start() throws Exception {
+        servers = new Servers(1, "--max-lease=12h");
+        proxy = servers.proxy();
+    }
+
+    @AfterAll
+    static void stop() {
+        servers.close();
+    }
+
+    static List<Named<Everlock>> clients() {
+        return List.of(Named.of("proxy", proxy.client()), Named.of("double", new FakeEverlock().client()));
+    }
+
+    @ParameterizedTest
+    @MethodSource("clients")
+    void theOwnerIdExtendsAndReleasesTheLock(Everlock client) throws Exception {
+        ManualLocks manual = client.manual();
+        ManualGrant grant = manual.acquire("a", ofHours(1));
+        assertEquals(59, grant.validity().toMinutes(), 1);
+        assertTrue(client.status("a").isLocked() && !client.status("a").isFinished());
+        assertThrows(ContendedException.class, () -> manual.acquire("a", ofHours(1), Duration.ZERO));
+        assertThrows(LockLostException.class, () -> manual.extend("a", "stranger", ofHours(1)));
+        assertThrows(LockLostException.class, () -> manual.release("a", "stranger"));
+        assertEquals(119, manual.extend("a", grant.owner(), ofHours(2)).toMinutes(), 2);
+        assertEquals(119, manual.extend("a", grant.owner(), ofSeconds(1)).toMinutes(), 2);
+        manual.release("a", grant.owner());
+        assertThrows(LockLostException.class, () -> manual.release("a", grant.owner()));
+
+        // Nothing renews it.
+        ManualGrant next = manual.acquire("a", ofSeconds(3), PATIENCE);
+        assertNotEquals(grant.owner(), next.owner());
+        assertTrue(next.token() > grant.token());
+        client.mutex("a").acquire(PATIENCE).close();
+        assertThrows(LockLostException.class, () -> manual.extend("a", next.owner(), ofHours(1)));
+    }
+
+    @ParameterizedTest
+    @MethodSource("clients")
+    void badArgumentsAreRefused(Everlock client) {
+        ManualLocks manual = client.manual();
+        for (Duration lease : new Duration[] {Duration.ZERO, ofSeconds(-1), ofHours(13), null}) {
+            assertThrows(IllegalArgumentException.class, () -> manual.acquire("bad", lease));
+            assertThrows(IllegalArgumentException.class, () -> manual.extend("bad", "owner", lease));
+        }
+        assertThrows(IllegalArgumentException.class, () -> manual.release("bad", ""));
+        assertThrows(IllegalArgumentException.class, () -> manual.release("bad", null));
+        assertThrows(IllegalArgumentException.class, () -> manual.release("", "owner"));
+    }
+
+    @Test
+    void anotherClientReleasesItThroughTheProxyThatIsLeft() throws Exception {
+        Servers.Server first = servers.proxy();
+        ManualLocks scheduler = Everlock.builder().urls(first.url()).prefix("staging").build().manual();
+        String owner = scheduler.acquire("job", ofHours(1)).owner();
+        first.kill();
+        assertThrows(UnavailableException.class, () -> scheduler.extend("job", owner, ofHours(1)));
+        assertThrows(UnavailableException.class, () -> scheduler.release("job", owner));
+
+        Everlock worker = Everlock.builder().urls(first.url(), proxy.url()).build();
+        worker.manual().extend("staging:job", owner, ofHours(1));
+        worker.manual().release("staging:job", owner);
+        worker.mutex("staging:job").tryAcquire().orElseThrow().close();
+    }
+
+    @Test
+    void itWarnsOnceOfAShortPause() throws Exception {
+        List<String> warnings = new CopyOnWriteArrayList<>();
+        Handler handler = new StreamHandler() {
+            @Override
+            public void publish(LogRecord line) {
+                if (line.getMessage().contains("nothing renews a manual lock")) {
+                    warnings.add(line.getMessage().split("\"")[1]);
+                }
+            }
+        };
+        LOGGER.addHandler(handler);
+        try (var own = new Servers(0)) {
+            Servers.Server paused = own.new Server();
+            own.spawn(Servers.command(Servers.PROGRAM, "serve", "--node-timeout=500ms", "--listen", paused.address(),
+                    "--node=redis://" + own.redis().address() + "?init=60s&pause=5s"));
+            proxy.client().manual().acquire("safe", ofMinutes(1), PATIENCE);
+            ManualLocks manual = paused.client().manual();
+            manual.acquire("first", ofMinutes(1), PATIENCE);
+            manual.acquire("second", ofMinutes(1), PATIENCE);
+            assertEquals(List.of("first"), warnings);
+        } finally {
+            LOGGER.removeHandler(handler);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+package everlock;
+
+import static everlock.Servers.PATIENCE;
+import static everlock.Servers.eventually;
+import static java.time.Duration.ofHours;
+import static java.time.Duration.ofMillis;
+import static java.time.Duration.ofMinutes;
+import static java.time.Duration.ofSeconds;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReferenceArray;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Named;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+
+/** The time limit, in the cases that testing/scenarios does not have. Each test has names of its own. */
+class TimeLimitTest {
+    private static Servers shared;
+    private static Servers.Server proxy;
+
+    @BeforeAll
+    static void start() throws Exception {
+        shared = new Servers(1, "--max-lease=12h");
+        proxy = shared.proxy();
+    }
+
+    @AfterAll
+    static void stop() {
+        shared.close();
+    }
+
+    static List<Named<Everlock>> clients() {
+        return List.of(Named.of("proxy", proxy.client()), Named.of("double", new FakeEverlock().client()));
+    }
+
+    @ParameterizedTest
+    @MethodSource("clients")
+    void eachKindEndsAtItsLimit(Everlock client) throws Exception {
+        var held = new ArrayList<Held>();
+        for (Lock kind : List.of(client.mutex("0"), client.mutex("1", "other"), client.readLock("2"),
+                client.semaphore("3", 3).take(2), client.mutex("4").fifo(), client.mutex("5").minHold(ofSeconds(4)))) {
+            Held lock = kind.timeLimit(ofSeconds(4)).lease(ofHours(1)).acquire(PATIENCE);
+            assertTrue(lock.remaining().compareTo(ofSeconds(4)) <= 0);
+            held.add(lock);
+        }
+        for (int i = 0; i < held.size(); i++) {
+            client.mutex(String.valueOf(i)).acquire(PATIENCE).close();
+            assertFalse(held.get(i).isValid());
+            awaitLimit(held.get(i));
+        }
+    }
+
+    @ParameterizedTest
+    @MethodSource("clients")
+    void aLimitMovesButTakesBackNoValidity(Everlock client) throws Exception {
+        Held later = client.mutex("later").lease(ofHours(1)).timeLimit(ofMinutes(2)).acquire();
+        later.setTimeLimit(ofMinutes(30));
+        assertEquals(29, client.status("later").remaining().orElseThrow().toMinutes(), 1);
+        later.setTimeLimit(Duration.ofDays(1_000_000));
+        assertEquals(59, later.remaining().toMinutes(), 1);
+        later.setTimeLimit(ofMillis(10));
+        assertEquals(59, later.remaining().toMinutes(), 1);
+        later.close();
+        assertFalse(later.hasReachedTimeLimit());
+        assertThrows(IllegalStateException.class, () -> later.setTimeLimit(ofHours(1)));
+
+        Held unlimited = client.mutex("unlimited").lease(ofSeconds(6)).acquire();
+        unlimited.setTimeLimit(ofSeconds(1));
+        client.mutex("unlimited").acquire(PATIENCE).close();
+        awaitLimit(unlimited);
+    }
+
+    /** Without its proxy, a call that sent a request would be unavailable. */
+    @Test
+    void aBadLimitSendsNothing() throws Exception {
+        Servers.Server own = shared.proxy();
+        for (Everlock client : List.of(new FakeEverlock().client(), own.client())) {
+            Lock lock = client.mutex("bad").lease(ofHours(1));
+            Held plain = lock.acquire();
+            Held bounded = client.mutex("bounded").lease(ofHours(1)).maxHold(ofHours(1)).acquire();
+            Held kept = client.mutex("kept").lease(ofHours(1)).minHold(ofHours(1)).acquire();
+            if (client.service() instanceof ProxyService) {
+                own.kill();
+            }
+            for (Duration time : new Duration[] {Duration.ZERO, ofSeconds(-1), ofMillis(9), null}) {
+                isRefused("at least 10 ms", () -> lock.timeLimit(time));
+                isRefused("at least 10 ms", () -> plain.setTimeLimit(time));
+            }
+            isRefused("maxHold", () -> lock.maxHold(ofHours(1)).timeLimit(ofMinutes(1)));
+            isRefused("maxHold", () -> lock.timeLimit(ofMinutes(1)).maxHold(ofHours(1)));
+            isRefused("minHold", () -> lock.minHold(ofHours(1)).timeLimit(ofMinutes(1)));
+            isRefused("minHold", () -> lock.timeLimit(ofMinutes(1)).minHold(ofHours(1)));
+            isRefused("maxHold", () -> bounded.setTimeLimit(ofMinutes(1)));
+            isRefused("minHold", () -> kept.setTimeLimit(ofMinutes(1)));
+        }
+    }
+
+    @Test
+    void itWorksWithALowMaximumLease() throws Exception {
+        try (var servers = new Servers(1, "--max-lease=8s")) {
+            Everlock client = servers.proxy().client();
+            Held above = client.mutex("a").timeLimit(ofSeconds(9)).acquire(PATIENCE);
+            Held below = client.mutex("b").timeLimit(ofSeconds(7)).acquire(PATIENCE);
+            below.setTimeLimit(ofSeconds(11));
+            awaitLimit(above);
+            awaitLimit(below);
+        }
+    }
+
+    @Test
+    void itIsMovedOnAnotherProxyAndInAnOutage() throws Exception {
+        Servers.Server first = shared.proxy();
+        Servers.Server second = shared.proxy();
+        Everlock client = Everlock.builder().urls(first.url(), second.url()).build();
+        Held held = client.mutex("outage").lease(ofHours(1)).timeLimit(ofMinutes(1)).acquire(PATIENCE);
+        first.kill();
+        held.setTimeLimit(ofMinutes(2));
+        second.kill();
+        assertThrows(UnavailableException.class, () -> held.setTimeLimit(ofHours(1)));
+        first.restart();
+        eventually("a renewal follows the new limit", () -> held.remaining().toMinutes() > 2);
+
+        first.ask("revoke", "outage");
+        assertFalse(assertThrows(LockLostException.class, () -> held.setTimeLimit(ofHours(1))).isTimeLimit());
+        assertFalse(held.hasReachedTimeLimit());
+    }
+
+    @Test
+    void theDoubleFollowsItsClockAlsoInAnOutage() throws Exception {
+        var fake = new FakeEverlock();
+        Held held = fake.client().mutex("a").timeLimit(ofHours(2)).acquire();
+        var losses = new AtomicInteger();
+        held.onLost(losses::incrementAndGet);
+        for (int i = 0; i < 10; i++) {
+            fake.advance(ofHours(1));
+            held.setTimeLimit(ofMinutes(90));
+        }
+        fake.setUnavailable(true);
+        assertThrows(UnavailableException.class, () -> held.setTimeLimit(ofHours(2)));
+        fake.advance(ofHours(2).minusMillis(1));
+        assertEquals(ofMillis(1), held.remaining());
+        fake.advance(ofMillis(1));
+        assertEquals(1, losses.get());
+        awaitLimit(held);
+    }
+
+    @Test
+    void fiftyUnequalHoldersTakeTurnsBesideADeadNode() throws Exception {
+        try (var servers = new Servers(3)) {
+            List<Everlock> clients = List.of(servers.proxy().client(), servers.proxy().client());
+            clients.get(0).mutex("first").acquire(PATIENCE).close();
+            servers.nodes.get(0).kill();
+            var last = new AtomicReferenceArray<Held>(5);
+            var numbers = new AtomicInteger();
+            Servers.together(50, () -> {
+                int i = numbers.getAndIncrement();
+                Duration limit = ofMillis(1_500 + i * 20L);
+                Held held = clients.get(i % 2).mutex("turn" + i % 5).lease(ofSeconds(2 + i * 5L)).timeLimit(limit)
+                        .acquire(PATIENCE.multipliedBy(2));
+                Held before = last.getAndSet(i % 5, held);
+                assertFalse(before != null && before.isValid() && held.isValid(), "the lock has two holders");
+                try {
+                    held.setTimeLimit(limit);
+                    if (i % 3 > 0) {
+                        held.close();
+                    }
+                } catch (LockLostException | UnavailableException e) {
+                    // On a busy machine, a holder may lose its lock. It must not keep it.
+                    eventually("the lock ends", () -> !held.isValid());
+                }
+                return null;
+            });
+        }
+    }
+
+    private static void awaitLimit(Held held) throws Exception {
+        eventually("the lock ends", () -> !held.isValid());
+        assertTrue(held.hasReachedTimeLimit());
+        assertTrue(assertThrows(LockLostException.class, () -> held.setTimeLimit(ofHours(1))).isTimeLimit());
+        assertTrue(assertThrows(LockLostException.class, held::close).isTimeLimit());
+    }
+
+    private static void isRefused(String cause, Executable call) {
+        String message = assertThrows(IllegalArgumentException.class, call).getMessage();
+        assertTrue(message.contains(cause), message);
+    }
+}

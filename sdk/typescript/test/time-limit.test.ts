@@ -1,0 +1,197 @@
+// The time limit, in the cases that testing/scenarios does not have.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { after, before, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Everlock, FakeEverlock, type Lock, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
+import { type Cluster, SOON, built, eventually, proxyBeside, proxyOver, singleProxy } from "./servers.js";
+
+const [MINUTE, HOUR] = [60_000, 3_600_000];
+const REACHED = { name: "LockLostError", code: "lost", reason: "time_limit", message: /time limit/ };
+const wait = 3 * SOON;
+
+let server: Cluster;
+before(async () => {
+  server = await proxyOver(1, built("everlock"), ["--node-timeout=10s"], ["--max-lease=12h"]);
+});
+after(() => server.stop());
+
+function onBoth(name: string, play: (everlock: Everlock) => Promise<unknown>): void {
+  test(`${name}, on a proxy and on the double`, async () => {
+    await Promise.all([play(new Everlock({ endpoint: server.url })), play(new FakeEverlock())]);
+  });
+}
+
+// A client with the leases of its requests.
+function recording(): { everlock: Everlock; leases: number[] } {
+  const leases: number[] = [];
+  const everlock = new Everlock({
+    endpoint: server.url,
+    fetch: (url, init) => {
+      leases.push((JSON.parse(String(init.body)) as { lease: number }).lease);
+      return fetch(url, init);
+    },
+  });
+  return { everlock, leases };
+}
+
+async function awaitLimit(lock: Lock): Promise<void> {
+  await eventually("the lock ends", () => lock.signal.aborted);
+  await assert.rejects(lock.setTimeLimit(HOUR), REACHED);
+  await assert.rejects(lock.release(), REACHED);
+}
+
+function minutesOf(lock: Lock): number {
+  return Math.round(lock.remainingMs / (10 * MINUTE)) * 10;
+}
+
+onBoth("each kind ends at its limit", (everlock) => {
+  const kinds = [{}, { also: ["other"] }, { shared: true }, { permits: 3, take: 2 }, { fifo: true }, { minHold: 4_000 }, { renew: false }];
+  return Promise.all(kinds.map(async (kind, index) => {
+    const key = `kind ${index}`;
+    const lock = await everlock.lock({ key, ...kind, lease: HOUR, timeLimit: 4_000 });
+    assert.ok(lock.remainingMs <= 4_000);
+    await everlock.withLock({ key, wait }, () => assert.equal(lock.isHeld, false));
+    await awaitLimit(lock);
+  }));
+});
+
+onBoth("withLock passes on the reason and the result", (everlock) =>
+  assert.rejects(everlock.withLock({ key: "hangs", timeLimit: 2_000 }, async (lock) => {
+    await eventually("the lock ends", () => lock.signal.aborted);
+    return 7;
+  }), { ...REACHED, result: 7 }));
+
+onBoth("a limit moves, but takes back no validity", async (everlock) => {
+  await Promise.all([true, false].map(async (renew) => {
+    const lock = await everlock.lock({ key: `later ${renew}`, lease: HOUR, timeLimit: MINUTE, renew });
+    await lock.extend(2 * HOUR);
+    assert.ok(lock.remainingMs <= MINUTE);
+    await lock.setTimeLimit(30 * MINUTE);
+    assert.equal(minutesOf(lock), 30);
+    await lock.setTimeLimit(Infinity);
+    assert.equal(minutesOf(lock), 60);
+    await lock.setTimeLimit(10);
+    assert.equal(minutesOf(lock), 60);
+    await lock.release();
+    await assert.rejects(lock.setTimeLimit(HOUR), NotHeldError);
+  }));
+  const unlimited = await everlock.lock({ key: "unlimited", lease: 5_000 });
+  await unlimited.setTimeLimit(1_000);
+  await awaitLimit(unlimited);
+});
+
+onBoth("the limit stays through conversions", async (everlock) => {
+  const reader = await everlock.lock({ key: "converted", upgradable: true, lease: HOUR, timeLimit: 6_000 });
+  const last = await (await reader.upgrade()).downgrade();
+  assert.ok(last.remainingMs <= 6_000);
+  await everlock.withLock({ key: "converted", wait }, () => assert.equal(last.isHeld, false));
+  await awaitLimit(last);
+});
+
+test("a bad limit sends nothing", async () => {
+  const { everlock: real, leases } = recording();
+  await Promise.all([real, new FakeEverlock()].map(async (everlock) => {
+    await using plain = await everlock.lock({ key: "plain", lease: HOUR });
+    await using bounded = await everlock.lock({ key: "bounded", lease: HOUR, maxHold: HOUR });
+    await using kept = await everlock.lock({ key: "kept", lease: HOUR, minHold: HOUR });
+    const sent = leases.length;
+    const calls = [
+      ...[0, -1, 9, 10.5, Number.NaN].flatMap((timeLimit) =>
+        [[everlock.lock({ key: "bad", timeLimit }), /at least 10/], [plain.setTimeLimit(timeLimit), /at least 10/]] as const),
+      [everlock.lock({ key: "bad", timeLimit: MINUTE, maxHold: HOUR }), /maxHold/],
+      [everlock.lock({ key: "bad", timeLimit: MINUTE, minHold: HOUR }), /minHold/],
+      [bounded.setTimeLimit(MINUTE), /maxHold/],
+      [kept.setTimeLimit(MINUTE), /minHold/],
+    ] as const;
+    await Promise.all(calls.map(([call, message]) => assert.rejects(call, { name: "InvalidRequestError", message })));
+    assert.ok(everlock !== real || leases.length === sent);
+  }));
+});
+
+test("no request reaches beyond the limit", async () => {
+  const { everlock, leases } = recording();
+  await using lock = await everlock.lock({ key: "leases", lease: HOUR, timeLimit: MINUTE });
+  await lock.setTimeLimit(2 * MINUTE);
+  await lock.setTimeLimit(2 * HOUR);
+  assert.deepEqual(leases.map((lease) => Math.ceil(lease / MINUTE)), [1, 2, 60]);
+});
+
+test("the wait does not count if a gateway removes Server-Timing", async () => {
+  const fetchWithoutTiming = async (url: string, init: RequestInit): Promise<Response> => {
+    const response = await fetch(url, init);
+    return Response.json(await response.json(), { status: response.status });
+  };
+  const everlock = new Everlock({ endpoint: server.url, fetch: fetchWithoutTiming });
+  const { config } = await everlock.acquire({ key: "untimed", lease: HOUR });
+  const waiting = everlock.lock({ key: "untimed", wait, lease: 9_000, timeLimit: 9_000 });
+  await sleep(3_000);
+  const freed = performance.now();
+  await everlock.release(config);
+  await awaitLimit(await waiting);
+  assert.ok(performance.now() - freed > 8_000);
+});
+
+test("it works with a low maximum lease", async (t) => {
+  const low = await singleProxy("6s");
+  t.after(() => low.stop());
+  const everlock = new Everlock({ endpoint: low.url });
+  const above = await everlock.lock({ key: "above", timeLimit: 8_000 });
+  const below = await everlock.lock({ key: "below", timeLimit: 5_000 });
+  const unrenewed = await everlock.lock({ key: "unrenewed", timeLimit: 5_000, renew: false });
+  await Promise.all([below.setTimeLimit(9_000), unrenewed.setTimeLimit(9_000)]);
+  await Promise.all([awaitLimit(above), awaitLimit(below)]);
+});
+
+test("it is moved on another proxy, and in an outage", async () => {
+  const first = await proxyBeside(server);
+  let isDown = false;
+  const everlock = new Everlock({
+    endpoint: `${first.url},${server.url}`,
+    fetch: (url, init) => (isDown ? Promise.reject(new TypeError("fetch failed")) : fetch(url, init)),
+  });
+  const lock = await everlock.lock({ key: "outage", lease: HOUR, timeLimit: 20_000 });
+  await first.stop();
+  await lock.setTimeLimit(30_000);
+  isDown = true;
+  await assert.rejects(lock.setTimeLimit(HOUR), { name: "UnavailableError", message: /the time limit has moved/ });
+  isDown = false;
+  await eventually("a renewal follows the new limit", () => lock.remainingMs > MINUTE);
+
+  await everlock.revoke({ key: "outage" });
+  await assert.rejects(lock.setTimeLimit(HOUR), (error) => error instanceof LockLostError && error.reason === undefined);
+});
+
+test("fifty unequal clients take turns beside a dead node, with each request on another proxy", async (t) => {
+  const cluster = await proxyOver(3, built("everlock"));
+  const proxies = [cluster, await proxyBeside(cluster)];
+  t.after(() => Promise.all(proxies.map((proxy) => proxy.stop())));
+  cluster.pause(1);
+  let requests = 0;
+  const rotating = (url: string, init: RequestInit): Promise<Response> => fetch(url.replace(cluster.url, proxies[(requests += 1) % 2]!.url), init);
+  const last = new Map<string, Lock>();
+  await Promise.all(Array.from({ length: 50 }, async (_, index) => {
+    const [key, timeLimit] = [`turn ${index % 5}`, 2_000 + index * 20];
+    const lock = await new Everlock({ endpoint: cluster.url, fetch: rotating }).lock({ key, wait: 2 * wait, lease: 2_000 + index * 5_000, timeLimit });
+    assert.ok(!(last.get(key)?.isHeld === true && lock.isHeld), "the lock has two holders");
+    last.set(key, lock);
+    // On a busy machine, a holder may lose its lock. It must not keep it.
+    await Promise.allSettled([index % 2 === 0 && lock.setTimeLimit(timeLimit), index % 3 > 0 && lock.release()]);
+  }));
+});
+
+test("the double follows fake timers, also in an outage", async (t) => {
+  t.mock.timers.enable({ apis: ["Date", "setTimeout"] });
+  const everlock = new FakeEverlock();
+  const lock = await everlock.lock({ key: "k", timeLimit: 2 * HOUR });
+  t.mock.timers.tick(HOUR);
+  everlock.setUnavailable();
+  await assert.rejects(lock.setTimeLimit(3 * HOUR), UnavailableError);
+  t.mock.timers.tick(3 * HOUR - 1);
+  assert.equal(lock.remainingMs, 1);
+  const told = once(lock.signal, "abort");
+  t.mock.timers.tick(1);
+  await told;
+  assert.throws(() => lock.throwIfLost(), REACHED);
+});
