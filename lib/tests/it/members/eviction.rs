@@ -40,6 +40,14 @@ async fn is_refused(client: &Redlock, name: &str) {
     assert!(error.contains("evicted keys") && error.contains("more memory"), "{error}");
 }
 
+/// Only the third node votes, and it has the lock `r`. If its reply is not the last one, a request for `r` ends as
+/// contended. So only a request for another name is certain to show that there is no quorum.
+async fn grants_nothing(client: &Redlock) {
+    let again = client.acquire("r", once()).await;
+    assert!(matches!(again, Err(Error::Unavailable { .. } | Error::Contended { .. })), "{again:?}");
+    assert_unavailable(&client.acquire("free", once()).await);
+}
+
 /// A client that gives up at once if no quorum votes.
 async fn impatient(cluster: &RedisCluster) -> Redlock {
     // With a short timeout, a slow reply to a release would count as a deletion.
@@ -71,7 +79,7 @@ async fn a_majority_that_has_evicted_a_lock_waits_until_the_operator_resumes_it(
     let client = impatient(&cluster).await;
     let grant = hold(&client, &cluster).await;
     cluster.servers()[..2].iter().for_each(evict);
-    assert_unavailable(&client.acquire("r", once()).await);
+    grants_nothing(&client).await;
     is_refused(&impatient(&cluster).await, "other").await;
     let operator = operator(cluster.urls());
     let recovery = operator.overview().await.unwrap().nodes.remove(0).recovery;
@@ -170,7 +178,7 @@ async fn a_server_that_keeps_evicting_is_no_peer_and_stops_no_lock() {
     // A rebuild from the first node would lose the lock.
     let overview = operator(cluster.urls()).repair(SECOND).await.unwrap();
     assert!(!overview.has_quorum(), "{overview:?}");
-    assert_unavailable(&client.acquire("r", once()).await);
+    grants_nothing(&client).await;
     assert!(grant.is_valid());
 }
 
