@@ -109,6 +109,8 @@ pub struct AcquireOptions {
     /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires. By default
     /// there is no limit. Locks without a guard ignore this.
     pub(crate) max_hold: Option<Duration>,
+    #[setters(skip)]
+    pub(crate) time_limit: Option<Duration>,
     /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to [`MAX_MIN_HOLD`]. The lock is
     /// free when this time is over and the guard is released or dropped. If the process dies, it is free when this
     /// time and the lease are over. By default zero. Locks without a guard ignore this.
@@ -196,6 +198,7 @@ impl Default for AcquireOptions {
             owner: None,
             note: None,
             max_hold: None,
+            time_limit: None,
             min_hold: Duration::ZERO,
             is_kept_by_nodes: false,
             fifo: false,

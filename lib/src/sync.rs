@@ -40,7 +40,8 @@
 //! A guard renews its lock in the background, and releases it when it is dropped. It borrows nothing, so it can move
 //! to another task. Unlike a lock in memory, this one can be lost, for example if the process is cut off from the nodes.
 //! Each guard dereferences to a [`Held`](crate::Held), which has the fencing token and signals a loss.
-//! The signal, `min_hold` and `max_hold` belong to the acquisition, so they last through upgrades and downgrades.
+//! The signal, the time limit, `min_hold` and `max_hold` belong to the acquisition, so they last through upgrades and
+//! downgrades.
 //! [`Guard`](crate::Guard) describes what happens at the end of the program.
 
 mod guard;

@@ -59,6 +59,28 @@ impl Drop for BlockingGuard {
     }
 }
 
+impl Held {
+    /// Like [`set_time_limit`](Self::set_time_limit), for programs [without an async runtime](crate::blocking).
+    ///
+    /// ```
+    /// # fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect_blocking()?;
+    /// # fn import(_: u32) {}
+    /// let minute = std::time::Duration::from_secs(60);
+    /// redlock.mutex("import").time_limit(minute).with_lock(|held| {
+    ///     (0..100).try_for_each(|page| {
+    ///         import(page);
+    ///         held.blocking_set_time_limit(minute)
+    ///     })
+    /// })??;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn blocking_set_time_limit(&self, time: Duration) -> Result<(), Error> {
+        block_on(self.set_time_limit(time))?
+    }
+}
+
 macro_rules! guard {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -72,6 +94,11 @@ macro_rules! guard {
             /// The held lock, for threads that need it. It does not keep the lock from being released.
             pub fn held(&self) -> Held {
                 self.0.held.clone()
+            }
+
+            /// Moves the time limit to this time from now, and waits for the nodes, like [`Held::set_time_limit`].
+            pub fn set_time_limit(&self, time: Duration) -> Result<(), Error> {
+                self.0.held.blocking_set_time_limit(time)
             }
 
             /// Releases the lock, with the errors of [`crate::sync::MutexGuard::release`].

@@ -53,6 +53,13 @@ impl AcquireOptions {
         Self { caller: Caller::Handle, ..self }
     }
 
+    /// Sets the time limit of a handle. This is for the Python package, and not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_time_limit(self, time: Duration) -> Self {
+        Self { time_limit: Some(time), ..self }
+    }
+
     /// Sets the note of a handle. This is for the Python package, and not part of the stable interface.
     #[doc(hidden)]
     pub fn with_note(self, note: &str) -> Result<Self, Error> {

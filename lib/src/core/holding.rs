@@ -10,6 +10,7 @@ pub(crate) mod receipt;
 pub(crate) mod release;
 pub(crate) mod stale_writer;
 pub(crate) mod step;
+pub(crate) mod time_limit;
 
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) mod scripted;

@@ -55,7 +55,7 @@ pub enum LossReason {
     /// The nodes responded that it is not held, held by another owner, or revoked.
     #[display("the lock is gone from the nodes, or was revoked")]
     Gone,
-    /// It was held for the longest time that the options allow.
+    /// It has reached its time limit, or was held for the longest time that `max_hold` allows.
     #[display("the lock was held for its maximum time")]
     HeldTooLong,
 }

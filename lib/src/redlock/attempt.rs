@@ -54,7 +54,7 @@ impl Request {
             pass.took = round.took.or(pass.took);
 
             // 4. The validity is the lease, less the time since step 1 and a margin for clock drift.
-            let valid_until = drift.valid_until(round.started, self.spec.lease);
+            let valid_until = drift.valid_until(round.started, round.votes.lease());
             let now = clock.now();
             self.inner.rest_if_slow(self.spec.want.access(), round.started, now);
             let is_in_time = valid_until > now + self.spec.min_validity;

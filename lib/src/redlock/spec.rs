@@ -11,12 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 pub(crate) use self::wait::Wait;
+use crate::clock::Moment;
 use crate::config::{
     AttemptCounter, Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MAX_PERMITS, MIN_LEASE, QueuePlace,
 };
+use crate::core::holding::time_limit::{Leases, TimeLimit};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::quorum::adoption::Adoption;
+use crate::core::validity::Drift;
 use crate::core::want::Want;
 use crate::environment::Environment;
 use crate::error::ConfigError;
@@ -35,6 +40,9 @@ pub(crate) struct Spec {
     pub(crate) minimum: Minimum,
     /// How long a guard renews the lock.
     pub(crate) max_hold: Option<Duration>,
+    /// The time after which the lock of a guard ends. It is checked when the request becomes that of a guard.
+    pub(crate) time_limit: Option<Duration>,
+    pub(crate) cut: Option<Arc<LeaseCut>>,
     pub(crate) wait: Wait,
     /// Whether it waits with a ticket, in the strict order of all processes.
     pub(crate) fifo: bool,
@@ -46,6 +54,13 @@ pub(crate) struct Spec {
     pub(crate) counter: Option<AttemptCounter>,
     /// Whether the caller has waited for any of its locks, if its other requests or the observer must know that.
     pub(crate) has_waited: Option<Arc<AtomicBool>>,
+}
+
+/// For the conversion of a lock that has a time limit. It may wait, so each of its rounds asks for a shorter lease.
+pub(crate) struct LeaseCut {
+    pub(crate) limit: Arc<Mutex<TimeLimit>>,
+    /// The validity that the holder had when it asked.
+    pub(crate) valid_until: Moment,
 }
 
 /// The locks that a request is for, by their names.
@@ -93,6 +108,8 @@ impl Spec {
             min_validity: Duration::ZERO,
             minimum: Minimum::None,
             max_hold: None,
+            time_limit: None,
+            cut: None,
             wait: Wait::DEFAULT,
             fifo: false,
             place: None,
@@ -104,13 +121,20 @@ impl Spec {
     }
 
     /// The same for a section of `with_lock`, if sections can pass such a lock on. They share one owner id, and each
-    /// ends when its work does.
+    /// ends when its work does. A time limit needs a request of its own, since a lock that is passed on keeps its lease.
     pub(super) fn for_section(mut self) -> Self {
         let is_plain = self.want == Want::Whole && self.minimum == Minimum::None;
-        if is_plain && self.owner.is_none() && !self.fifo {
+        if is_plain && self.owner.is_none() && !self.fifo && self.time_limit.is_none() {
             self.role = Role::Section;
         }
         self
+    }
+
+    /// The lease of a round that begins `now`.
+    pub(super) fn lease_at(&self, now: Moment, drift: Drift) -> Duration {
+        let Some(cut) = &self.cut else { return self.lease };
+        let leases = Leases { full: self.lease, shortest: MIN_LEASE, drift };
+        cut.limit.lock().lease(leases, cut.valid_until, now).max(MIN_LEASE)
     }
 
     /// The same with one attempt.

@@ -29,6 +29,7 @@ pub(crate) struct Settings {
     pub(crate) max_wait: Duration,
     pub(crate) min_hold: Duration,
     pub(crate) max_hold: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
     pub(crate) fifo: bool,
     pub(crate) note: Option<Arc<str>>,
 }
@@ -47,6 +48,7 @@ impl Handle {
                 max_wait: Duration::MAX,
                 min_hold: Duration::ZERO,
                 max_hold: None,
+                time_limit: None,
                 fifo: false,
                 note: None,
             },
@@ -108,6 +110,7 @@ impl Handle {
             note: settings.note.clone(),
             minimum,
             max_hold: settings.max_hold,
+            time_limit: settings.time_limit,
             wait: Wait::up_to(max_wait),
             fifo: settings.fifo,
             caller: Caller::Handle,
@@ -156,7 +159,21 @@ macro_rules! setters {
             self
         }
 
-        /// How long a guard renews the lock. Then its lease runs out, and it is lost. By default there is no limit.
+        /// The lock ends after this time, unless its holder [moves the limit](crate::Held::set_time_limit). So work that
+        /// hangs loses its lock, with the reason [`HeldTooLong`](crate::LossReason::HeldTooLong). By default there is no
+        /// limit.
+        ///
+        /// The time counts from the request that wins the lock, and may be longer than the maximum lease. The lock of a
+        /// process that dies ends with its lease, if that is sooner. The limit must be at least
+        /// [`MIN_LEASE`](crate::config::MIN_LEASE) and [`min_hold`](Self::min_hold), and can't be combined with
+        /// [`max_hold`](Self::max_hold).
+        pub const fn time_limit(mut self, time_limit: std::time::Duration) -> Self {
+            self.handle.settings.time_limit = Some(time_limit);
+            self
+        }
+
+        /// How long a guard renews the lock. Then its last lease runs out, and it is lost. By default there is no limit.
+        /// For an exact end that the work can move, use [`time_limit`](Self::time_limit).
         pub const fn max_hold(mut self, max_hold: std::time::Duration) -> Self {
             self.handle.settings.max_hold = Some(max_hold);
             self

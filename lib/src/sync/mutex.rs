@@ -75,7 +75,7 @@ impl Mutex {
     /// returned, and the release is repeated in the background.
     ///
     /// Between waiting calls of one client, the lock is [passed on](crate::Redlock::with_lock)
-    /// without a request to the nodes, unless the handle has `fifo`, `min_hold` or `also`.
+    /// without a request to the nodes, unless the handle has `fifo`, `min_hold`, `time_limit` or `also`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -30,5 +30,6 @@ pub(crate) mod stale;
 #[cfg(feature = "tracing")]
 mod subscribers;
 pub(crate) mod suspended;
+mod time_limit;
 pub(crate) mod under_token;
 mod without_the_thread;

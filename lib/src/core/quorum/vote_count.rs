@@ -122,6 +122,11 @@ impl VoteCount {
         self.terms.drift.valid_until(started, lease)
     }
 
+    /// The lease that the round has asked for.
+    pub(crate) const fn lease(&self) -> Duration {
+        self.terms.lease
+    }
+
     /// The replies so far.
     pub const fn replies(&self) -> &Replies {
         &self.replies

@@ -152,7 +152,7 @@ impl Round {
         let take = request.take(turn, kind.into_permits(), adopts);
         let (number, token) = request.propose(take.as_ref(), above, started);
         let share = take.as_ref().map(|take| Arc::new(PermitNumbers::any(take.access)));
-        let lease = request.spec.lease;
+        let lease = request.spec.lease_at(started, inner.settings.drift);
         let nodes = inner.nodes.len();
         let votes = VoteCount::new(Terms {
             nodes,

@@ -8,6 +8,7 @@ mod hold;
 pub(crate) mod owners;
 mod renewal;
 mod tenure;
+mod time_limit;
 
 use std::ops::Deref;
 use std::sync::Arc;

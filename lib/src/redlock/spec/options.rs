@@ -29,6 +29,8 @@ impl Spec {
             min_validity: options.min_validity,
             minimum: if options.is_kept_by_nodes { minimum.on_nodes() } else { minimum },
             max_hold: options.max_hold,
+            time_limit: options.time_limit,
+            cut: None,
             wait: limits,
             fifo: options.fifo,
             place: options.place,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Guard;
 use super::held::Loss;
+use crate::clock::Moment;
 use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
 use crate::redlock::Tentative;
@@ -64,8 +65,8 @@ impl Guard {
     /// Waits until the other readers have left, and makes this [upgradable](crate::AcquireOptions::upgradable) reader the
     /// writer. New readers wait meanwhile, and no other writer gets the lock in between. The wait has no limit.
     ///
-    /// The new guard has a higher token. The signals of a loss, `min_hold` and `max_hold` stay those of the
-    /// acquisition.
+    /// The new guard has a higher token. The signals of a loss, the time limit, `min_hold` and `max_hold` stay those
+    /// of the acquisition.
     ///
     /// # Cancel safety
     ///
@@ -89,8 +90,8 @@ impl Guard {
 
     /// Makes this writer a reader. No other writer gets the lock in between.
     ///
-    /// The new guard has a higher token. The signals of a loss, `min_hold` and `max_hold` stay those of the
-    /// acquisition.
+    /// The new guard has a higher token. The signals of a loss, the time limit, `min_hold` and `max_hold` stay those
+    /// of the acquisition.
     ///
     /// # Cancel safety
     ///
@@ -111,7 +112,7 @@ impl Guard {
         let granted = tokio::select! {
             biased;
             () = sleep_until(&*inner.clock, valid_until) => None,
-            granted = self.request(Want::Downgrade { follows: None }, Wait::DEFAULT) => Some(granted),
+            granted = self.request(Want::Downgrade { follows: None }, Wait::DEFAULT, valid_until) => Some(granted),
         };
         // After the validity, the nodes may have converted keys that were left of a lock that has expired.
         let (error, loss) = match granted.filter(|_| !inner.remaining(valid_until).is_zero()) {
@@ -145,7 +146,7 @@ impl Guard {
         let granted = tokio::select! {
             biased;
             _ = self.lost() => return Err(Error::Lost),
-            granted = self.request(want, Wait::up_to(max_wait)) => granted,
+            granted = self.request(want, Wait::up_to(max_wait), reader.grant.valid_until()) => granted,
         };
         let writer = match granted {
             Ok(writer) => writer,
@@ -167,13 +168,18 @@ impl Guard {
         Ok(())
     }
 
-    /// Asks for a conversion of this guard's lock.
-    async fn request(&self, want: Want, limits: Wait) -> Result<Tentative, Error> {
+    /// Asks for a conversion of this guard's lock, which has this validity.
+    async fn request(
+        &self,
+        want: Want,
+        wait: Wait,
+        valid_until: Moment,
+    ) -> Result<Tentative, Error> {
         let client = &self.hold.client;
         // The maximum lease may have been lowered since the acquisition.
         let lease = checked_lease(Some(self.hold.tenure.lease), client.lease_limit())?;
-        let spec =
-            Spec { owner: Some(self.owner().clone()), wait: limits, ..Spec::new(want, lease) };
+        let (owner, cut) = (Some(self.owner().clone()), self.hold.limit.cut(valid_until));
+        let spec = Spec { owner, wait, cut, ..Spec::new(want, lease) };
         client.enter(Locks::One(self.resource().clone()), spec).await
     }
 }

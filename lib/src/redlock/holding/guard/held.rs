@@ -4,12 +4,15 @@
 
 use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::validity::LossReason;
+use crate::error::Error;
 use crate::redlock::Grant;
 
 /// A held lock, for the work that needs it: the token, the validity, and a signal if the lock is lost.
@@ -23,6 +26,7 @@ use crate::redlock::Grant;
 pub struct Held {
     pub(super) grant: Grant,
     pub(super) signal: Arc<Signal>,
+    pub(super) hold: Weak<dyn Limited>,
 }
 
 impl Held {
@@ -55,6 +59,61 @@ impl Held {
         self.signal.handlers.lock().push(Box::new(handler));
         self.signal.notify();
     }
+
+    /// Moves the [time limit](crate::Mutex::time_limit) to this time from now, or gives the lock one. It renews the lock
+    /// at once, and returns when the nodes have confirmed that. Call it whenever the work has made progress.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// # async fn import(_: u32) {}
+    /// let minute = std::time::Duration::from_secs(60);
+    /// let guard = redlock.mutex("import").time_limit(minute).lock().await?;
+    /// for page in 0..100 {
+    ///     import(page).await; // If this hangs, the lock ends after a minute.
+    ///     guard.set_time_limit(minute).await?;
+    /// }
+    /// guard.release().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// A limit that is moved closer does not shorten [`remaining`](Grant::remaining). The lock then ends with its present
+    /// lease.
+    ///
+    /// The error is [`Error::Lost`] if the lock is lost or released. After [`Error::Unavailable`], the limit has moved, and
+    /// the renewals go on towards it. [`Error::Config`] changes nothing: the time is below
+    /// [`MIN_LEASE`](crate::config::MIN_LEASE) or the rest of `min_hold`, or the lock has a `max_hold`.
+    ///
+    /// Without an async runtime, call [`blocking_set_time_limit`](Self::blocking_set_time_limit).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after its first poll, the limit has moved, and the renewals go on towards it.
+    pub async fn set_time_limit(&self, time: Duration) -> Result<(), Error> {
+        let hold = self.hold.upgrade().ok_or(Error::Lost)?;
+        tokio::select! {
+            biased;
+            _ = self.lost() => Err(Error::Lost),
+            moved = hold.move_limit(time) => moved,
+        }
+    }
+
+    /// The time until the limit. This is for the Python package, and not part of the stable interface.
+    #[doc(hidden)]
+    pub fn rest_of_time_limit(&self) -> Option<Duration> {
+        self.hold.upgrade()?.rest()
+    }
+}
+
+/// The acquisition, as far as the work may change it.
+pub(super) trait Limited: Send + Sync {
+    /// Moves the time limit to this time from now, and renews the lock.
+    fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// The time until the limit, if there is one.
+    fn rest(&self) -> Option<Duration>;
 }
 
 impl Deref for Held {

@@ -15,6 +15,8 @@
 //! - The state names all that is left to release, so it does not matter where the guard is dropped.
 //! - The state is not locked while commands are sent or handlers run.
 
+mod moving;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,6 +27,7 @@ use tokio::sync::Notify;
 use super::held::{Held, Loss, Signal};
 use super::renewal::Renewals;
 use super::tenure::Tenure;
+use super::time_limit::SharedLimit;
 use crate::background::callbacks::{call_handlers, call_observer, let_go};
 use crate::background::scope::Scope;
 use crate::background::thread::is_own_thread;
@@ -32,6 +35,7 @@ use crate::clock::Moment;
 use crate::compat::deprecated::events::guard_released;
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::shared::Access;
+use crate::core::validity::LossReason;
 use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::background::alarms::{Alarm, Sleeper};
@@ -42,6 +46,7 @@ use crate::redlock::{Client, Grant};
 pub(super) struct Hold {
     pub(super) client: Client,
     pub(super) tenure: Tenure,
+    pub(super) limit: SharedLimit,
     /// The minimum and the maximum hold count from here.
     since: Moment,
     signal: Arc<Signal>,
@@ -102,6 +107,7 @@ impl Hold {
         let (since, state) = (client.now(), Mutex::new(State::Ended));
         let hold = Self {
             client: client.clone(),
+            limit: SharedLimit::of_grant(client, &grant, &tenure),
             tenure,
             since,
             signal: Arc::default(),
@@ -123,8 +129,17 @@ impl Hold {
         !self.tenure.min_hold.is_zero() && self.age(self.since) < self.tenure.min_hold
     }
 
+    /// Tells an expiry at the time limit from one in an outage.
+    fn explain(&self, term: &Term, loss: Loss) -> Loss {
+        let (leases, end) = (self.client.leases(self.tenure.lease), term.grant.valid_until());
+        let is_at_limit = loss.reason == LossReason::Expired
+            && self.limit.get().is_some_and(|limit| limit.is_reached(leases, end));
+        if is_at_limit { Loss { reason: LossReason::HeldTooLong, ..loss } } else { loss }
+    }
+
     /// Ends the acquisition, since this term has lost the lock. Does nothing if the term is over.
     pub(super) fn lose(&self, term: &Arc<Term>, loss: Loss) {
+        let loss = self.explain(term, loss);
         if self.signal_loss(term, loss) {
             self.call_handlers(term);
             self.finish_loss(term, loss);
@@ -133,6 +148,7 @@ impl Hold {
 
     /// The same for the watchdog, which leaves all that may block to other threads.
     fn expire(self: Arc<Self>, term: &Arc<Term>, loss: Loss) {
+        let loss = self.explain(term, loss);
         let report = if self.signal_loss(term, loss) {
             Self::finish_loss
         } else if self.signal_failed_conversion(term, loss) {
@@ -288,7 +304,8 @@ impl Hold {
     }
 
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
-        let held = Held { grant: grant.clone(), signal: Arc::clone(&self.signal) };
+        let (signal, hold) = (Arc::clone(&self.signal), Arc::<Self>::downgrade(self));
+        let held = Held { grant: grant.clone(), signal, hold };
         let (renewals, first) =
             Renewals::begin(&self.client, &grant, &self.tenure, self.since, now);
         let term = Arc::new(Term {
@@ -322,7 +339,7 @@ impl Hold {
         let turn = tokio::select! {
             biased;
             () = term.over.notified() => return,
-            turn = term.renewals.take_turn(&self.client, &term.grant) => turn,
+            turn = term.renewals.take_turn(&self.client, &term.grant, &self.limit) => turn,
         };
         match turn {
             Ok(next) => self.renew_at(&term, self.client.now(), next),

@@ -5,14 +5,19 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::held::Loss;
 use super::tenure::Tenure;
+use super::time_limit::SharedLimit;
 use crate::clock::Moment;
+use crate::config::MIN_LEASE;
+use crate::core::holding::time_limit::TimeLimit;
 use crate::core::op::NewLease;
 use crate::core::validity::{LossReason, RENEW_AT};
 use crate::error::Error;
 use crate::observer::Event;
-use crate::redlock::{Client, Grant};
+use crate::redlock::{Client, Extension, Grant};
 use crate::renewing::{Renewal, RenewalAction, Renewed};
 
 /// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
@@ -23,6 +28,8 @@ pub(super) struct Renewals {
     renewal: Renewal,
     lease: Duration,
     since: Moment,
+    /// The start of the last renewal that has succeeded.
+    confirmed: Mutex<Option<Moment>>,
     /// The end of the maximum hold, if the first lease covers a minimum hold. That lease must not put off a loss: neither
     /// the renewal that notices it, nor the end after the maximum hold.
     limit: Option<Moment>,
@@ -46,25 +53,36 @@ impl Renewals {
         let left = grant.valid_until().saturating_since(now);
         if let Some(within) = client.renew_within(left) {
             // The grant may be old: sections of `with_lock` pass it on, and each may end before its first renewal.
-            let age = lease.saturating_sub(client.drift_of(lease) + left);
+            let first = tenure.time_limit.map_or(lease, |(_, first)| first.min(lease));
+            let age = first.saturating_sub(client.drift_of(first) + left);
             renewal.again_by(Some(now + within.saturating_sub(age)));
         }
-        let renewals = Self { renewal, lease, since, limit: not_after.filter(|_| covers_minimum) };
+        let limit = not_after.filter(|_| covers_minimum);
+        let renewals = Self { renewal, lease, since, confirmed: Mutex::default(), limit };
         let first = renewals.follow(grant, now);
         (renewals, first)
     }
 
     /// Renews the grant if that is due. Returns the time of the next turn, unless the lock is lost.
-    pub(super) async fn take_turn(&self, client: &Client, grant: &Grant) -> Result<Moment, Loss> {
+    pub(super) async fn take_turn(
+        &self,
+        client: &Client,
+        grant: &Grant,
+        limit: &SharedLimit,
+    ) -> Result<Moment, Loss> {
         let (clock, is_revoked) = (&*client.inner.clock, AtomicBool::new(false));
         let renew = async {
-            let started = clock.now();
+            let (started, limit) = (clock.now(), limit.get());
+            if let Some(due) = limit.and_then(|it| self.rests_until(client, grant, it, started)) {
+                self.renewal.again_by(Some(due));
+                return Renewed::Until(grant.valid_until());
+            }
             let application = client.inner.background.application();
             // The lock is not released: the work may still run, and rely on the validity that it has read.
             let renewed = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
                 Renewed::Unknown
             } else {
-                client.renew(grant, self.lease, &is_revoked).await
+                outcome(self.extend(client, grant, limit).await, grant, &is_revoked)
             };
             let within = client.renew_within(grant.valid_until().saturating_since(started));
             self.renewal.again_by(within.map(|within| started + within));
@@ -85,6 +103,42 @@ impl Renewals {
             Err(LossReason::Expired) if grant.is_valid() => Ok(self.follow(grant, clock.now())),
             Err(reason) => Err(Loss { reason, is_revoked: is_revoked.load(Ordering::Relaxed) }),
         }
+    }
+
+    /// Sends one renewal, whose lease does not reach beyond the limit.
+    pub(super) async fn extend(
+        &self,
+        client: &Client,
+        grant: &Grant,
+        limit: Option<TimeLimit>,
+    ) -> Result<Extension, Error> {
+        let (leases, started) = (client.leases(self.lease), client.now());
+        let cut = limit.map(|it| it.lease(leases, grant.valid_until(), started).max(MIN_LEASE));
+        let extension = client.renew(grant, cut.unwrap_or(self.lease)).await?;
+        *self.confirmed.lock() = Some(started);
+        Ok(extension)
+    }
+
+    /// Until when no renewal is sent, since the lease already reaches the time limit. `None` if one is due.
+    ///
+    /// Such a lock is still renewed as often as others. That gains no time, but notices a revocation, and stores the lock
+    /// again after a restart of its only node.
+    fn rests_until(
+        &self,
+        client: &Client,
+        grant: &Grant,
+        limit: TimeLimit,
+        now: Moment,
+    ) -> Option<Moment> {
+        let (leases, valid_until) = (client.leases(self.lease), grant.valid_until());
+        if limit.lease(leases, valid_until, now) < MIN_LEASE {
+            // The shortest lease would put off the end, and so would each later one.
+            return Some(valid_until);
+        }
+        let (last, interval) = ((*self.confirmed.lock())?, self.lease.mul_f64(1.0 - RENEW_AT));
+        let within = client.renew_within(valid_until.saturating_since(last));
+        let due = last + within.map_or(interval, |within| within.min(interval));
+        (limit.is_reached(leases, valid_until) && now + GRID < due).then_some(due)
     }
 
     /// When the lock is lost without another renewal, or why it is lost by `now`.
@@ -123,21 +177,34 @@ impl Client {
         renewal: &Renewal,
     ) -> LossReason {
         let is_revoked = AtomicBool::new(false);
-        renewal.until_lost(&*self.inner.clock, || self.renew(grant, lease, &is_revoked)).await
+        let renew = || async { outcome(self.renew(grant, lease).await, grant, &is_revoked) };
+        renewal.until_lost(&*self.inner.clock, renew).await
     }
 
-    /// One renewal. Sets `is_revoked` if that is why the lock is gone.
-    async fn renew(&self, grant: &Grant, lease: Duration, is_revoked: &AtomicBool) -> Renewed {
-        match self.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await {
-            Ok(extension) => Renewed::Until(extension.valid_until()),
-            Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Renewed::Gone,
-            Err(Error::Revoked { .. }) => {
-                is_revoked.store(true, Ordering::Relaxed);
-                Renewed::Gone
-            }
-            // The lock was released with a clone of the grant.
-            Err(Error::Lost) if grant.was_released() => Renewed::Gone,
-            Err(_) => Renewed::Unknown,
+    async fn renew(&self, grant: &Grant, lease: Duration) -> Result<Extension, Error> {
+        self.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await
+    }
+}
+
+/// The outcome of one renewal. Sets `is_revoked` if that is why the lock is gone.
+fn outcome(result: Result<Extension, Error>, grant: &Grant, is_revoked: &AtomicBool) -> Renewed {
+    match result.map_err(|error| loss_of(&error, grant)) {
+        Ok(extension) => Renewed::Until(extension.valid_until()),
+        Err(Some(loss)) => {
+            is_revoked.store(loss.is_revoked, Ordering::Relaxed);
+            Renewed::Gone
         }
+        Err(None) => Renewed::Unknown,
+    }
+}
+
+/// The loss that the error of a renewal shows.
+pub(super) fn loss_of(error: &Error, grant: &Grant) -> Option<Loss> {
+    match error {
+        Error::NotHeld { .. } | Error::HeldByAnother { .. } => Some(Loss::GONE),
+        Error::Revoked { .. } => Some(Loss::REVOKED),
+        // The lock was released with a clone of the grant.
+        Error::Lost if grant.was_released() => Some(Loss::GONE),
+        _ => None,
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::config::MIN_LEASE;
 use crate::core::want::Want;
 use crate::error::ConfigError;
 use crate::redlock::Client;
@@ -14,6 +15,8 @@ pub(super) struct Tenure {
     pub(super) lease: Duration,
     pub(super) min_hold: Duration,
     pub(super) max_hold: Option<Duration>,
+    /// The time limit of the request, and the lease that it asks for.
+    pub(super) time_limit: Option<(Duration, Duration)>,
     /// The longest wait of the request, and so of an upgrade.
     pub(super) max_wait: Duration,
     /// Whether the request was that of an upgradable reader.
@@ -21,12 +24,14 @@ pub(super) struct Tenure {
 }
 
 impl Client {
-    /// Makes a request that of a guard: it may get the note of this process, and its minimum hold takes effect.
+    /// Makes a request that of a guard: it may get the note of this process, and its time limit and its minimum hold take
+    /// effect.
     pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<Tenure, ConfigError> {
-        let tenure = Tenure {
+        let mut tenure = Tenure {
             lease: spec.lease,
             min_hold: spec.minimum.time(),
             max_hold: spec.max_hold,
+            time_limit: None,
             max_wait: spec.wait.longest(),
             is_upgradable: spec.want == Want::UpgradableRead,
         };
@@ -35,6 +40,29 @@ impl Client {
                 self.inner.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));
         }
         self.secure_minimum(spec)?;
+        if let Some(time) = spec.time_limit {
+            check_time_limit(time, tenure.min_hold, tenure.max_hold)?;
+            spec.lease = spec.lease.min(time);
+            tenure.time_limit = Some((time, spec.lease));
+        }
         Ok(tenure)
     }
+}
+
+/// Checks a time limit for a lock that must stay for `min_hold` from now.
+pub(super) fn check_time_limit(
+    time: Duration,
+    min_hold: Duration,
+    max_hold: Option<Duration>,
+) -> Result<(), ConfigError> {
+    let bounds = if max_hold.is_some() {
+        "no value beside max_hold; remove max_hold".to_owned()
+    } else if time < MIN_LEASE {
+        format!("at least {} ms; for a lock without a limit, leave it out", MIN_LEASE.as_millis())
+    } else if time < min_hold {
+        format!("at least the {} ms for which min_hold keeps the lock", min_hold.as_millis())
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::out_of_bounds("time_limit", &format!("{} ms", time.as_millis()), bounds))
 }

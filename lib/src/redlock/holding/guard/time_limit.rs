@@ -1,0 +1,47 @@
+//! The time limit of an acquisition. `core/holding/time_limit.rs` computes the leases, and `hold/moving.rs` moves the limit.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::tenure::Tenure;
+use crate::clock::Moment;
+use crate::config::MIN_LEASE;
+use crate::core::holding::time_limit::{Leases, TimeLimit};
+use crate::redlock::spec::LeaseCut;
+use crate::redlock::{Client, Grant};
+
+/// The limit of an acquisition, if it has one. The request for a conversion shares it, since that may wait.
+#[derive(Default)]
+pub(super) struct SharedLimit(OnceLock<Arc<Mutex<TimeLimit>>>);
+
+impl SharedLimit {
+    pub(super) fn of_grant(client: &Client, grant: &Grant, tenure: &Tenure) -> Self {
+        let limit = Self::default();
+        if let Some((time, first)) = tenure.time_limit {
+            let drift = client.inner.settings.drift;
+            limit.set(TimeLimit::of_grant(time, grant.valid_until(), first, drift));
+        }
+        limit
+    }
+
+    pub(super) fn get(&self) -> Option<TimeLimit> {
+        self.0.get().map(|limit| *limit.lock())
+    }
+
+    /// What shortens the lease of a conversion, whose holder has read this validity.
+    pub(super) fn cut(&self, valid_until: Moment) -> Option<Arc<LeaseCut>> {
+        self.0.get().map(|limit| Arc::new(LeaseCut { limit: Arc::clone(limit), valid_until }))
+    }
+
+    pub(super) fn set(&self, limit: TimeLimit) {
+        *self.0.get_or_init(|| Arc::new(Mutex::new(limit))).lock() = limit;
+    }
+}
+
+impl Client {
+    pub(super) fn leases(&self, full: Duration) -> Leases {
+        Leases { full, shortest: MIN_LEASE, drift: self.inner.settings.drift }
+    }
+}
