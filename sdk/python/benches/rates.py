@@ -20,6 +20,7 @@ import redis
 import redis.asyncio
 
 import everlock
+from everlock import redis_py
 
 Locks = Callable[[str], AbstractContextManager[object]]
 AsyncLocks = Callable[[str], AbstractAsyncContextManager[object]]
@@ -86,6 +87,36 @@ async def compare_tasks(url: str) -> None:
             report(f"{tasks:2} tasks", rates[1:], "redis.asyncio on one server")
 
 
+def compare_with_plain(url: str) -> None:
+    """The class for redis-py beside everlock's own lock. As most programs do, each turn makes a new lock object."""
+
+    def turn(locks: Locks) -> float:
+        start, count = time.monotonic(), 0
+        while time.monotonic() < start + TASK_TURN:
+            with locks("name"):
+                count += 1
+        return count / (time.monotonic() - start)
+
+    async def task_turn(locks: AsyncLocks) -> float:
+        start, count = time.monotonic(), 0
+        while time.monotonic() < start + TASK_TURN:
+            async with locks("name"):
+                count += 1
+        return count / (time.monotonic() - start)
+
+    async def tasks() -> None:
+        ours = partial(redis_py.AsyncLocks(client).lock, timeout=10)
+        rates = [(await task_turn(ours), await task_turn(client.lock)) for _ in range(TASK_ROUNDS)]
+        report("AsyncLocks", rates, "everlock's own lock")
+
+    client = everlock.Client(url)
+    ours, theirs = partial(redis_py.Locks(client).lock, timeout=10), partial(redis.Redis.from_url(url).lock, timeout=10)
+    rates = [(turn(ours), turn(client.lock), turn(theirs)) for _ in range(TASK_ROUNDS + 1)][1:]
+    report("Locks", [(own, plain) for own, plain, _ in rates], "everlock's own lock")
+    report("Locks", [(own, peer) for own, _, peer in rates], "redis-py on one server")
+    asyncio.run(tasks())
+
+
 def crowd(lock: AbstractContextManager[object], threads: int) -> float:
     """The seconds in which this many threads start, wait for one lock, and pass it."""
 
@@ -107,6 +138,7 @@ def main() -> None:
         single, *masters = map(redis.Redis.from_url, urls)
         compare("redis-py on one server", urls[:1], lambda name: single.lock(name, timeout=10))
         asyncio.run(compare_tasks(urls[0]))
+        compare_with_plain(urls[0])
         compare("pottery on three", urls[1:], lambda name: pottery.Redlock(key=name, masters=masters))
         lock = everlock.Client(urls[0]).lock("crowd")
         few, many = crowd(lock, 200), crowd(lock, 2000)

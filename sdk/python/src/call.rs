@@ -182,9 +182,11 @@ fn exception(error: &Error) -> PyErr {
             };
             errors::Unavailable::new_err(message + advice)
         }
-        Error::Lost | Error::NotHeld { .. } | Error::HeldByAnother { .. } => {
-            errors::LockLost::new_err(message)
-        }
+        // Only the extension of a manual lock can fail as revoked.
+        Error::Lost
+        | Error::NotHeld { .. }
+        | Error::HeldByAnother { .. }
+        | Error::Revoked { .. } => errors::LockLost::new_err(message),
         Error::Config(ConfigError::Name(_) | ConfigError::OutOfBounds { .. }) => {
             PyValueError::new_err(message)
         }

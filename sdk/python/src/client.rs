@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use everlock::config::mistakes::{NEEDS_CLUSTER_INIT, not_initialised};
@@ -17,6 +18,7 @@ use crate::call::{Call, duration};
 use crate::gate::Pass;
 use crate::hold::{Enclosing, Hold, Request};
 use crate::local::Local;
+use crate::manual::{Uncollected, held_by};
 use crate::reports::{Holder, Lock, Status};
 use crate::runtime::Runtime;
 
@@ -107,6 +109,7 @@ struct Connection {
     runtime: Handle,
     fields: Arc<Fields>,
     redlock: OnceCell<Redlock>,
+    has_warned_of_pause: AtomicBool,
 }
 
 impl Connection {
@@ -131,6 +134,14 @@ impl Connection {
             }
         });
         task.await.expect("connecting does not panic")
+    }
+
+    /// A request that tries once has the whole patience to connect.
+    fn redlock_to_acquire(
+        self: Arc<Self>,
+        wait: Duration,
+    ) -> impl Future<Output = Result<Redlock, ConfigError>> {
+        self.redlock(if wait.is_zero() { Duration::MAX } else { wait })
     }
 
     async fn connect(&self) -> Result<Redlock, ConfigError> {
@@ -164,14 +175,14 @@ impl Client {
     #[new]
     fn new(runtime: &Runtime, settings: &Settings) -> PyResult<Self> {
         let (runtime, fields) = (runtime.handle()?, Arc::clone(&settings.0));
-        Ok(Self(Local::new(Arc::new(Connection { runtime, fields, redlock: OnceCell::new() }))))
+        let (redlock, has_warned_of_pause) = (OnceCell::new(), AtomicBool::new(false));
+        Ok(Self(Local::new(Arc::new(Connection { runtime, fields, redlock, has_warned_of_pause }))))
     }
 
     fn acquire(&self, request: &Request, wait: f64, own: Option<&Hold>) -> PyResult<Call> {
         let (request, enclosing) = (request.clone(), own.and_then(Hold::enclosing));
         let (connection, wait) = (self.0.require()?, duration(wait));
-        let redlock =
-            Arc::clone(connection).redlock(if wait.is_zero() { Duration::MAX } else { wait });
+        let redlock = Arc::clone(connection).redlock_to_acquire(wait);
         Ok(Call::spawn(&connection.runtime, async move {
             let redlock = redlock.await?;
             tokio::select! {
@@ -180,6 +191,29 @@ impl Client {
                 never = Enclosing::watch(enclosing) => never,
             }
         }))
+    }
+
+    fn acquire_manually(&self, request: &Request, wait: f64) -> PyResult<Call> {
+        let (request, wait) = (request.clone(), duration(wait));
+        let connection = Arc::clone(self.0.require()?);
+        Ok(Call::spawn(&connection.runtime.clone(), async move {
+            let redlock = Arc::clone(&connection).redlock_to_acquire(wait).await?;
+            let grant = request.grant(&redlock, wait).await?;
+            Ok(Uncollected::new(redlock, grant, &connection.has_warned_of_pause))
+        }))
+    }
+
+    /// Returns the seconds of validity.
+    fn extend_manually(&self, name: String, owner: String, lease: f64) -> PyResult<Call> {
+        let (name, owner) = held_by(name, owner)?;
+        self.call(move |redlock| async move {
+            Ok(redlock.extend((&name, &owner), duration(lease)).await?.remaining().as_secs_f64())
+        })
+    }
+
+    fn release_manually(&self, name: String, owner: String) -> PyResult<Call> {
+        let (name, owner) = held_by(name, owner)?;
+        self.call(|redlock| async move { redlock.release((&name, &owner)).await.map(drop) })
     }
 
     fn status(&self, name: String) -> PyResult<Call> {

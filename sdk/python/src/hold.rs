@@ -1,11 +1,13 @@
 //! The request for a lock, and the guard that it gets.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use everlock::config::DEFAULT_LEASE;
-use everlock::{AcquireOptions, Error, Guard, Held, Redlock, Resource};
+use everlock::config::{DEFAULT_LEASE, MIN_LEASE};
+use everlock::{AcquireOptions, Error, Grant, Guard, Held, LossReason, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
@@ -19,6 +21,8 @@ use crate::locked;
 
 /// A caller that has waited this long for a name that it holds gets a warning.
 const NESTED_AFTER: Duration = Duration::from_secs(1);
+/// The longest lease of a lock in the manner of redis-py. A longer one needs DNS to work without a break.
+const LONG_LEASE: Duration = Duration::from_mins(1);
 
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
@@ -26,6 +30,9 @@ pub(crate) struct Fields {
     lease: Option<f64>,
     min_hold: Option<f64>,
     max_hold: Option<f64>,
+    time_limit: Option<f64>,
+    /// Whether the lease is as long as is safe, and no longer than the time limit.
+    has_long_lease: Option<bool>,
     fifo: bool,
     note: Option<String>,
 }
@@ -43,6 +50,9 @@ pub(crate) struct Request {
     names: Vec<Resource>,
     options: AcquireOptions,
     lasts: f64,
+    has_max_hold: bool,
+    /// If the lease depends on the maximum lease: the longest one.
+    long_lease: Option<Duration>,
 }
 
 /// A lock with the name of a request, which its caller has acquired before.
@@ -69,12 +79,23 @@ impl Enclosing {
 
 impl Request {
     pub(crate) async fn acquire(self, redlock: Redlock, wait: Duration) -> Result<Hold, Error> {
-        let options = self.options.wait(wait);
+        let (mut options, mut lasts) = (self.options.wait(wait), self.lasts);
+        if let Some(longest) = self.long_lease {
+            // Behind a stale entry of DNS, the pause covers only half of the maximum lease.
+            let safe = redlock.max_lease().map_or(DEFAULT_LEASE, |most| most / 2);
+            let lease = longest.min(safe).max(MIN_LEASE);
+            (options, lasts) = (options.lease(lease), lasts.max(lease.as_secs_f64()));
+        }
         let guard = match <[Resource; 1]>::try_from(self.names) {
             Ok([name]) => redlock.lock(name, options).await?,
             Err(names) => Box::pin(redlock.lock_all(names, options)).await?,
         };
-        Ok(Hold::new(guard, self.lasts))
+        Ok(Hold::new(guard, lasts, self.has_max_hold))
+    }
+
+    /// Acquires its only name without a guard.
+    pub(crate) async fn grant(self, redlock: &Redlock, wait: Duration) -> Result<Grant, Error> {
+        redlock.acquire(self.names[0].clone(), self.options.wait(wait)).await
     }
 }
 
@@ -104,8 +125,16 @@ impl Request {
         options = time(fields.lease).fold(options, AcquireOptions::lease);
         options = time(fields.min_hold).fold(options, AcquireOptions::min_hold);
         options = time(fields.max_hold).fold(options, AcquireOptions::max_hold);
+        options = time(fields.time_limit).fold(options, AcquireOptions::with_time_limit);
         let lease = fields.lease.unwrap_or(DEFAULT_LEASE.as_secs_f64());
-        Ok(Self { names, options, lasts: lease.max(fields.min_hold.unwrap_or_default()) })
+        let long_lease = time(fields.time_limit).fold(LONG_LEASE, Duration::min);
+        Ok(Self {
+            names,
+            options,
+            lasts: lease.max(fields.min_hold.unwrap_or_default()),
+            has_max_hold: fields.max_hold.is_some(),
+            long_lease: (fields.has_long_lease == Some(true)).then_some(long_lease),
+        })
     }
 }
 
@@ -146,11 +175,12 @@ pub(crate) struct Hold {
     /// The most seconds for which the lock stays without a release.
     #[pyo3(get)]
     lasts: f64,
+    has_max_hold: bool,
     guarded: Local<Guarded>,
 }
 
 impl Hold {
-    fn new(guard: Guard, lasts: f64) -> Self {
+    fn new(guard: Guard, lasts: f64, has_max_hold: bool) -> Self {
         let tokens = guard.tokens().into_iter();
         Self {
             token: guard.token().as_u64(),
@@ -159,6 +189,7 @@ impl Hold {
                 .collect(),
             permits: guard.permits(),
             lasts,
+            has_max_hold,
             guarded: Local::new(Guarded {
                 has_warned: Arc::default(),
                 runtime: Handle::current(),
@@ -189,6 +220,38 @@ impl Hold {
 
     fn is_revoked(&self) -> bool {
         self.guarded.get().is_some_and(|it| it.held.is_revoked())
+    }
+
+    /// Whether it was lost at its time limit.
+    fn is_at_time_limit(&self) -> bool {
+        let Some(Guarded { held, .. }) = self.guarded.get() else { return false };
+        let loss = pin!(held.lost()).poll(&mut Context::from_waker(Waker::noop()));
+        loss == Poll::Ready(LossReason::HeldTooLong) && !self.has_max_hold
+    }
+
+    fn set_time_limit(&self, seconds: f64) -> PyResult<Call> {
+        let Guarded { runtime, held, .. } = self.guarded()?;
+        let held = held.clone();
+        Ok(Call::spawn(runtime, async move { held.set_time_limit(duration(seconds)).await }))
+    }
+
+    /// Moves the limit by this time, which may be negative. Returns `false`, and changes nothing, if there is no limit.
+    /// Nor does a limit change that would be in the past.
+    fn add_to_time_limit(&self, seconds: f64) -> PyResult<Call> {
+        let Guarded { runtime, held, .. } = self.guarded()?;
+        let held = held.clone();
+        // No other call runs between the reading and the move, so all additions count.
+        Ok(Call::spawn(runtime, async move {
+            if !held.is_valid() {
+                return Err(Error::Lost);
+            }
+            let Some(rest) = held.rest_of_time_limit() else { return Ok(false) };
+            let time = rest.as_secs_f64() + seconds;
+            if time > 0.0 {
+                held.set_time_limit(duration(time).max(MIN_LEASE)).await?;
+            }
+            Ok(true)
+        }))
     }
 
     /// Ends with the lock or after this time, and tells whether the lock is lost.

@@ -18,6 +18,7 @@ mod gate;
 mod hold;
 mod local;
 mod log;
+mod manual;
 mod reports;
 mod runtime;
 mod socket;

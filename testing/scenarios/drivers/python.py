@@ -41,18 +41,38 @@ async def backlog(seconds: float) -> int:
     return max(await asyncio.gather(*(task() for _ in range(12))))
 
 
-def serve():
+def serve_limit(line: str, held: everlock.Held) -> None:
+    if line == "hang":
+        held.wait_lost()
+        # Only the error of a call tells why a lock is lost.
+        try:
+            held.set_time_limit(1)
+        except everlock.LockLost as error:
+            print("told", "time_limit" if "time limit" in str(error) else "other")
+        return
+    try:
+        held.set_time_limit(int(line.split()[1]) / 1000)
+        print("moved", int(held.remaining() * 1000))
+    except everlock.EverlockError as error:
+        print(WORDS.get(type(error), "error"), error)
+
+
+def serve(innermost: everlock.Held | None = None) -> None:
     while (line := input()) != "release":
+        if innermost and line.split()[0] in ("hang", "limit"):
+            serve_limit(line, innermost)
+            continue
         name, kind, *times = line.split()
         if name == "backlog":
             print("turns", asyncio.run(backlog(int(kind) / 1000)))
             continue
-        wait, lease, min_hold = (int(millis) / 1000 for millis in times)
+        wait, lease, min_hold, *limit = (int(millis) / 1000 for millis in times)
         wait = None if wait < 0 else wait
         try:
-            with lock(name, kind, wait=wait, lease=lease or None, min_hold=min_hold):
+            options = {"time_limit": limit[0]} if limit else {}
+            with lock(name, kind, wait=wait, lease=lease or None, min_hold=min_hold, **options) as held:
                 print("held")
-                serve()
+                serve(held)
             print("done")
         except everlock.EverlockError as error:
             print(WORDS.get(type(error), "error"), error)

@@ -1,12 +1,12 @@
 //! The Rust client of the situations. `../README.md` describes its lines.
 
 use std::io::stdin;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
 use everlock::blocking::Redlock;
 use everlock::lease::{Lease as _, LeaseOptions};
-use everlock::{Error, RedlockBuilder};
+use everlock::{Error, Held, LossReason, RedlockBuilder};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ fn main() -> Result<(), Error> {
     }
     let locks = builder.connect_blocking()?;
     println!("ready");
-    serve(&locks);
+    serve(&locks, None);
     Ok(())
 }
 
@@ -71,7 +71,29 @@ fn time(millis: &str) -> Option<Duration> {
     millis.parse().ok().map(Duration::from_millis)
 }
 
-fn serve(locks: &Redlock) {
+fn loss_of(held: &Held) -> LossReason {
+    let (sender, loss) = mpsc::channel();
+    held.on_lost(move |reason| sender.send(reason).expect("the driver waits"));
+    loss.recv().expect("the lock is lost before its release")
+}
+
+/// Answers a line about the time limit of the innermost lock. Returns `false` for any other line.
+fn serve_limit(line: &str, held: &Held) -> bool {
+    if line == "hang" {
+        let is_at_limit = loss_of(held) == LossReason::HeldTooLong;
+        println!("told {}", if is_at_limit { "time_limit" } else { "other" });
+    } else if let Some(limit) = line.strip_prefix("limit ").and_then(time) {
+        match held.blocking_set_time_limit(limit) {
+            Ok(()) => println!("moved {}", held.remaining().as_millis()),
+            Err(error) => println!("{} {error}", error.code()),
+        }
+    } else {
+        return false;
+    }
+    true
+}
+
+fn serve(locks: &Redlock, held: Option<&Held>) {
     loop {
         let mut line = String::new();
         stdin().read_line(&mut line).expect("the input is text");
@@ -79,10 +101,11 @@ fn serve(locks: &Redlock) {
             println!("turns {}", RUNTIME.block_on(backlog(length)));
             continue;
         }
-        let [name, kind, wait, lease, min_hold] = line.split_whitespace().collect::<Vec<_>>()[..]
-        else {
-            return;
-        };
+        if held.is_some_and(|held| serve_limit(line.trim(), held)) {
+            continue;
+        }
+        let words: Vec<_> = line.split_whitespace().collect();
+        let [name, kind, wait, lease, min_hold, ref limit @ ..] = words[..] else { return };
         let name = std::env::var("NAME_PREFIX").map(|it| it + ":").unwrap_or_default() + name;
         let name = name.as_str();
         // The handles have the same setters, but no common trait.
@@ -93,27 +116,37 @@ fn serve(locks: &Redlock) {
                 if let Some(lease) = time(lease).filter(|it| !it.is_zero()) {
                     lock = lock.lease(lease);
                 }
+                if let Some(limit) = limit.first().copied().and_then(time) {
+                    lock = lock.time_limit(limit);
+                }
                 lock.max_wait(time(wait).unwrap_or(Duration::MAX))
             }};
         }
-        let work = || {
+        let work = |held: Option<Held>| {
             println!("held");
-            serve(locks);
+            serve(locks, held.as_ref());
+            // Rust's error has no reason, so a program asks its lock.
+            held.filter(|held| !held.is_valid() && !limit.is_empty()).as_ref().map(loss_of)
         };
+        let mut loss = None;
+        let section = |held| loss = work(Some(held));
         let outcome = match kind {
             "async" => {
                 RUNTIME.block_on(with_options!(ASYNC.mutex(name)).lock()).and_then(|guard| {
-                    work();
+                    work(None);
                     guard.is_valid().then_some(()).ok_or(Error::Lost)
                 })
             }
-            "lease" => with_lease(name, time(lease).unwrap_or_default(), work),
-            "read" => with_options!(locks.rw_lock(name)).with_read(|_| work()),
-            "permit" => with_options!(locks.semaphore(name, 2)).with_permit(|_| work()),
-            _ => with_options!(locks.mutex(name)).with_lock(|_| work()),
+            "lease" => with_lease(name, time(lease).unwrap_or_default(), || _ = work(None)),
+            "read" => with_options!(locks.rw_lock(name)).with_read(section),
+            "permit" => with_options!(locks.semaphore(name, 2)).with_permit(section),
+            _ => with_options!(locks.mutex(name)).with_lock(section),
         };
         match outcome {
             Ok(()) => println!("done"),
+            Err(Error::Lost) if loss == Some(LossReason::HeldTooLong) => {
+                println!("lost at its time limit");
+            }
             Err(error @ Error::Contended { .. }) => println!("busy {error}"),
             Err(error) => println!("{} {error}", error.code()),
         }

@@ -5,6 +5,7 @@ from ._errors import ConfigurationError, Contended, EverlockError, LockLost, Una
 from ._events import LockEvent
 from ._held import Held
 from ._lock import Lock, RwLock
+from ._manual import ManualGrant, ManualLocks
 from ._reports import Holder, ListedLock, Status
 
 __all__ = [
@@ -18,6 +19,8 @@ __all__ = [
     "Lock",
     "LockEvent",
     "LockLost",
+    "ManualGrant",
+    "ManualLocks",
     "RwLock",
     "Status",
     "Unavailable",

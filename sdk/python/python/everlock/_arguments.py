@@ -10,28 +10,40 @@ Seconds = float | timedelta
 File = str | os.PathLike[str]
 
 _MOST_PERMITS = 10_000
+SHORTEST_TIME = 0.01
 
 
 def _wrong_type(argument: str, expected: str, value: object) -> TypeError:
     return TypeError(f"{argument} must be {expected}, not {type(value).__name__}")
 
 
+def signed_seconds(argument: str, value: object) -> float:
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
+        raise _wrong_type(argument, "a number of seconds or a timedelta", value)
+    return value
+
+
 def seconds(argument: str, value: object) -> float | None:
     if value is None:
         return None
-    if isinstance(value, timedelta):
-        value = value.total_seconds()
-    if isinstance(value, bool) or not isinstance(value, (int, float)):
-        raise _wrong_type(argument, "a number of seconds or a timedelta", value)
-    if not value >= 0:
-        raise ValueError(f"{argument} must be 0 or more seconds, not {value}")
-    return float(value)
+    if not (checked := signed_seconds(argument, value)) >= 0:
+        raise ValueError(f"{argument} must be 0 or more seconds, not {checked}")
+    return float(checked)
 
 
 def limit(argument: str, value: object) -> float:
     """`None` is no limit."""
     checked = seconds(argument, value)
     return math.inf if checked is None else checked
+
+
+def duration(argument: str, value: object) -> float:
+    """A lease or a time limit."""
+    if not (checked := signed_seconds(argument, value)) >= SHORTEST_TIME:
+        raise ValueError(f"{argument} must be at least {SHORTEST_TIME} seconds, not {checked}")
+    return checked
 
 
 def text(argument: str, value: object) -> str:
@@ -86,3 +98,25 @@ def content(argument: str, value: object) -> bytes:
             return file.read()
     except OSError as error:
         raise ValueError(f"{argument} must be the path of a readable file: {error.strerror}") from None
+
+
+def options(
+    lease: object, min_hold: object, max_hold: object, time_limit: object, fifo: object, note: object
+) -> dict[str, object]:
+    """The fields of a native request."""
+    least = seconds("min_hold", min_hold)
+    if time_limit is not None:
+        time_limit = duration("time_limit", time_limit)
+        if max_hold is not None:
+            raise ValueError("time_limit can't be combined with max_hold: remove max_hold")
+        if least and least > time_limit:
+            raise ValueError(f"min_hold must be at most the time limit of {time_limit} seconds, not {least}")
+    return {
+        "lease": seconds("lease", lease),
+        "has_long_lease": None,
+        "min_hold": least,
+        "max_hold": seconds("max_hold", max_hold),
+        "time_limit": time_limit,
+        "fifo": flag("fifo", fifo),
+        "note": optional_text("note", note),
+    }

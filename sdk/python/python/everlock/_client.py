@@ -14,6 +14,7 @@ from ._arguments import (
     flag,
     limit,
     optional_text,
+    options,
     path,
     seconds,
     text,
@@ -23,6 +24,7 @@ from ._ending import ending
 from ._errors import ConfigurationError
 from ._events import OnEvent
 from ._lock import Lock, RwLock
+from ._manual import ManualLocks
 from ._once import Once
 from ._prefix import prefix_of
 from ._process import Connection
@@ -129,6 +131,7 @@ class Client:
         wait: Seconds | None = None,
         min_hold: Seconds | None = None,
         max_hold: Seconds | None = None,
+        time_limit: Seconds | None = None,
         fifo: bool = False,
         note: str | None = None,
     ) -> Lock:
@@ -139,12 +142,13 @@ class Client:
             lease: How long the lock outlives a holder that dies. The default is 10 s.
             wait: After this time, `with` raises `Contended`. 0 tries once. The default is no limit.
             min_hold: The lock stays for this long, even after a release or a crash.
-            max_hold: After this time, the lock is not renewed any more.
+            max_hold: After this time, the lock is not renewed any more, and its last lease runs out.
+            time_limit: The lock ends after this time, unless its holder calls `Held.set_time_limit`.
             fifo: Whether waiters get the lock in the order of their arrival.
             note: A text that `status` shows to others.
         """
         others = texts("also", also) if also != () else []
-        return self._lock(name, others, None, wait, _options(lease, min_hold, max_hold, fifo, note))
+        return self._lock(name, others, None, wait, options(lease, min_hold, max_hold, time_limit, fifo, note))
 
     def semaphore(
         self,
@@ -156,12 +160,13 @@ class Client:
         wait: Seconds | None = None,
         min_hold: Seconds | None = None,
         max_hold: Seconds | None = None,
+        time_limit: Seconds | None = None,
         fifo: bool = False,
         note: str | None = None,
     ) -> Lock:
         """A lock with this many permits, of which each holder gets `take`. `lock` explains the other arguments."""
         sharing = count("permits", permits), count("take", take, permits)
-        return self._lock(name, [], sharing, wait, _options(lease, min_hold, max_hold, fifo, note))
+        return self._lock(name, [], sharing, wait, options(lease, min_hold, max_hold, time_limit, fifo, note))
 
     def rw_lock(
         self,
@@ -171,12 +176,13 @@ class Client:
         wait: Seconds | None = None,
         min_hold: Seconds | None = None,
         max_hold: Seconds | None = None,
+        time_limit: Seconds | None = None,
         fifo: bool = False,
         note: str | None = None,
     ) -> RwLock:
         """A lock for many readers or one writer. `lock` explains the arguments."""
-        options = _options(lease, min_hold, max_hold, fifo, note)
-        return RwLock(*(self._lock(name, [], is_reader, wait, options) for is_reader in (True, False)))
+        fields = options(lease, min_hold, max_hold, time_limit, fifo, note)
+        return RwLock(*(self._lock(name, [], is_reader, wait, fields) for is_reader in (True, False)))
 
     def once(
         self,
@@ -185,17 +191,23 @@ class Client:
         lease: Seconds | None = None,
         min_hold: Seconds | None = None,
         max_hold: Seconds | None = None,
+        time_limit: Seconds | None = None,
         note: str | None = None,
     ) -> Once:
         """A decorator: the function runs under the lock, or returns `None` at once if another worker has it.
 
         `name` may be a function, which gets the arguments of each call and returns the name.
         """
-        options = _options(lease, min_hold, max_hold, False, note)
+        fields = options(lease, min_hold, max_hold, time_limit, False, note)
         if callable(name):
-            return Once(lambda *args, **kwargs: self._lock(name(*args, **kwargs), [], None, 0, options))
-        lock = self._lock(name, [], None, 0, options)
+            return Once(lambda *args, **kwargs: self._lock(name(*args, **kwargs), [], None, 0, fields))
+        lock = self._lock(name, [], None, 0, fields)
         return Once(lambda *_, **__: lock)
+
+    @property
+    def manual(self) -> ManualLocks:
+        """The calls for a lock that one process takes and another releases. Nothing renews such a lock."""
+        return ManualLocks(self._connection, self._key)
 
     def close(self) -> None:
         """Waits some seconds for pending releases, and disconnects once no lock is held. A later call reconnects.
@@ -217,10 +229,10 @@ class Client:
         also: Iterable[str],
         sharing: tuple[int, int] | bool | None,
         wait: object,
-        options: dict[str, object],
+        fields: dict[str, object],
     ) -> Lock:
         keys = [self._key(name), *map(self._key, also)]
-        request = _native.Request(keys, sharing, options)
+        request = _native.Request(keys, sharing, fields)
         return Lock(self._connection, keys, request, limit("wait", wait), self._on_event, self._name_prefix)
 
     def _key(self, name: str) -> str:
@@ -256,13 +268,3 @@ class Client:
         """`revoke` for asyncio."""
         arguments = self._key(name), optional_text("acquisition", acquisition)
         return _reports.holders(await suspend(self._connection.client().revoke(*arguments)))
-
-
-def _options(lease: object, min_hold: object, max_hold: object, fifo: object, note: object) -> dict[str, object]:
-    return {
-        "lease": seconds("lease", lease),
-        "min_hold": seconds("min_hold", min_hold),
-        "max_hold": seconds("max_hold", max_hold),
-        "fifo": flag("fifo", fifo),
-        "note": optional_text("note", note),
-    }

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import NoReturn
 
 from . import _arguments, _native, _process, _shutdown
@@ -66,6 +67,22 @@ class Held(_native.HeldBase):
         """`wait_lost` for asyncio."""
         return self._process is not _process.current() or self._notice(await suspend(self._hold.lost(math.inf)))
 
+    def set_time_limit(self, seconds: Seconds) -> None:
+        """Moves the time limit to this time from now, or gives the lock one. Call it when the work has made progress.
+
+        It renews the lock, and returns when the servers have confirmed that. It raises `LockLost` if the lock has
+        ended. After `Unavailable`, the limit has moved, and the renewals go on towards it.
+
+        A limit that is moved closer does not shorten `remaining()`. The lock then ends with its present lease.
+        """
+        with self._naming_errors():
+            block(self._hold.set_time_limit(_arguments.duration("time_limit", seconds)))
+
+    async def set_time_limit_async(self, seconds: Seconds) -> None:
+        """`set_time_limit` for asyncio."""
+        with self._naming_errors():
+            await suspend(self._hold.set_time_limit(_arguments.duration("time_limit", seconds)))
+
     def release(self) -> None:
         """Releases the lock, and raises `LockLost` if it has ended before. Further calls do nothing.
 
@@ -115,6 +132,8 @@ class Held(_native.HeldBase):
 
     def _remember(self) -> None:
         self._process.holds.add(self._hold)
+        if len(self._process.holds) > self._process.most_holds:
+            self._process.forget_ended_holds()
         for holder in self._holders:
             self._process.holders.setdefault(holder, self._hold)
 
@@ -142,17 +161,36 @@ class Held(_native.HeldBase):
         finally:
             self._forget()
 
+    @contextmanager
+    def _naming_errors(self) -> Iterator[None]:
+        """For a call that moves the time limit."""
+        try:
+            yield
+        except LockLost as error:
+            self._notice(True)
+            raise LockLost(self._describe_loss(error)) from None
+        except Unavailable as error:
+            problem = f"the time limit has moved, but no renewal has confirmed it yet: {error}"
+            raise Unavailable(f"{self._names()}: {problem}") from None
+
+    def _names(self) -> str:
+        return ", ".join(map(repr, self.tokens))
+
+    def _describe_loss(self, error: LockLost) -> str:
+        if self._hold.is_at_time_limit():
+            return f"{self._names()}: the lock has ended at its time limit"
+        return f"{self._names()}: {'the lock was revoked' if self._hold.is_revoked() else error}"
+
     def _report(self, error: LockLost | Unavailable, shutdown: str | None) -> None:
-        names = ", ".join(map(repr, self.tokens))
         if isinstance(error, LockLost):
-            loss = f"{names}: {'the lock was revoked' if self._hold.is_revoked() else error}"
+            loss = self._describe_loss(error)
             if not shutdown:
                 raise LockLost(loss) from None
             _shutdown.log_loss(loss, shutdown)
             return
         # The work was protected to its end.
         message = "%s: the release has failed, and is repeated in the background. The lock ends within %d s: %s"
-        _process.log.warning(message, names, math.ceil(self._hold.lasts), error)
+        _process.log.warning(message, self._names(), math.ceil(self._hold.lasts), error)
 
     # `copy.copy` would otherwise call `__reduce__`.
     def __copy__(self) -> Held:

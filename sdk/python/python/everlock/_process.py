@@ -19,6 +19,7 @@ from ._settings import Settings
 
 log = logging.getLogger("everlock")
 
+_FEW_HOLDS = 64
 _EXIT_WITHIN = 5.0
 # A call for which a loop has waited wakes no thread, so the exit looks at it after this many seconds.
 _EXIT_SLICE = 0.01
@@ -31,6 +32,7 @@ class Process:
         self.idle_bells: list[_native.Bell] = []
         # Only a release ends a lock. The garbage collector can't know whether the work goes on.
         self.holds: set[_native.Hold] = set()
+        self.most_holds = _FEW_HOLDS
         # The first of them for each client, caller and name.
         self.holders: dict[object, _native.Hold] = {}
         self.unfinished: deque[_native.Call[object]] = deque()
@@ -42,6 +44,15 @@ class Process:
         with suppress(IndexError, ValueError):
             while (oldest := self.unfinished[0]).wait(0):
                 self.unfinished.remove(oldest)
+
+    def forget_ended_holds(self) -> None:
+        """Drops the locks that have reached their time limits. A program that uses them as a throttle releases none."""
+        ended = {hold for hold in self.holds.copy() if hold.is_at_time_limit()}
+        self.holds -= ended
+        self.most_holds = 2 * len(self.holds) + _FEW_HOLDS
+        for holder, hold in self.holders.copy().items():
+            if hold in ended:
+                self.holders.pop(holder, None)
 
     def log_warnings(self) -> None:
         while (warning := self.runtime.next_warning()) is not None:

@@ -1,0 +1,107 @@
+"""Locks that one process takes and another releases."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from . import _native, _shutdown
+from ._arguments import Seconds, duration, limit, options, text
+from ._ending import ending
+from ._errors import EverlockError, LockLost
+from ._process import Connection
+from ._waiting import block, suspend
+
+
+@dataclass(frozen=True, kw_only=True)
+class ManualGrant:
+    """A lock that nothing renews. Later releases may add fields."""
+
+    owner: str
+    """New for each acquisition. Whoever knows it can extend and release the lock."""
+    token: int
+    """The fencing token, which is higher for each later holder."""
+    validity: float
+    """The seconds for which the lock lasts, from the return of the call."""
+
+
+class ManualLocks:
+    """The calls of `Client.manual`. Nothing renews such a lock, and nothing tells its holder of a loss."""
+
+    def __init__(self, connection: Connection, key_of: Callable[[str], str]) -> None:
+        self._connection = connection
+        self._key_of = key_of
+
+    def acquire(
+        self, name: str, *, lease: Seconds, wait: Seconds | None = None, fifo: bool = False, note: str | None = None
+    ) -> ManualGrant:
+        """Waits for the lock, which then lasts for the lease. Raises `Contended` after `wait`, and 0 tries once."""
+        with self._naming_errors(name):
+            owner, token, validity = block(self._acquire(name, lease, wait, fifo, note), wait != 0)
+        return ManualGrant(owner=owner, token=token, validity=validity)
+
+    async def acquire_async(
+        self, name: str, *, lease: Seconds, wait: Seconds | None = None, fifo: bool = False, note: str | None = None
+    ) -> ManualGrant:
+        """`acquire` for asyncio."""
+        with self._naming_errors(name):
+            owner, token, validity = await suspend(self._acquire(name, lease, wait, fifo, note))
+        return ManualGrant(owner=owner, token=token, validity=validity)
+
+    def extend(self, name: str, owner: str, *, lease: Seconds) -> float:
+        """Makes the lock last for at least the lease from now, and returns the seconds of its validity.
+
+        Raises `LockLost` if this owner does not hold it. After `Unavailable`, only the earlier validity is certain.
+        """
+        with self._naming_errors(name):
+            return block(self._extend(name, owner, lease))
+
+    async def extend_async(self, name: str, owner: str, *, lease: Seconds) -> float:
+        """`extend` for asyncio."""
+        with self._naming_errors(name):
+            return await suspend(self._extend(name, owner, lease))
+
+    def release(self, name: str, owner: str) -> None:
+        """Frees the lock. Raises `LockLost` if this owner does not hold it.
+
+        After `Unavailable`, the lock may stay until its lease ends, unless you repeat the call.
+        While a cancellation, an exit or a `KeyboardInterrupt` is under way, it only logs a loss.
+        """
+        shutdown = _shutdown.under_way()
+        try:
+            with self._naming_errors(name):
+                block(self._release(name, owner))
+        except LockLost as loss:
+            if not shutdown:
+                raise
+            _shutdown.log_loss(loss, shutdown)
+
+    @ending
+    async def release_async(self, name: str, owner: str) -> None:
+        """`release` for asyncio. The lock is also released if the task is cancelled, even before its first step."""
+        with self._naming_errors(name):
+            await suspend(self._release(name, owner), must_finish=True)
+
+    def _acquire(
+        self, name: str, lease: object, wait: object, fifo: object, note: object
+    ) -> _native.Call[tuple[str, int, float]]:
+        fields = options(duration("lease", lease), None, None, None, fifo, note)
+        request, seconds = _native.Request([self._key_of(name)], None, fields), limit("wait", wait)
+        return self._connection.client().acquire_manually(request, seconds)
+
+    def _extend(self, name: str, owner: str, lease: object) -> _native.Call[float]:
+        arguments = self._key_of(name), text("owner", owner), duration("lease", lease)
+        return self._connection.client().extend_manually(*arguments)
+
+    def _release(self, name: str, owner: str) -> _native.Call[object]:
+        arguments = self._key_of(name), text("owner", owner)
+        return self._connection.client().release_manually(*arguments)
+
+    @contextmanager
+    def _naming_errors(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except EverlockError as error:
+            error.args = (f"{self._key_of(name)!r}: {error}",)
+            raise

@@ -1,0 +1,398 @@
+"""Locks with the calls and the errors of redis-py's `Lock`. Only the line that makes the lock changes:
+
+    locks = Locks(everlock.Client(url, global_prefix=""))
+    lock = locks.lock("sync", timeout=120, blocking_timeout=5)  # was: redis_client.lock(…)
+
+docs/guides/switching-to-everlock.md lists the differences.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Coroutine
+from types import SimpleNamespace
+from typing import Any, Generic, Literal, NoReturn, TypeVar
+
+from . import _arguments, _lock, _native, _process
+from ._arguments import Seconds
+from ._client import Client
+from ._ending import ending
+from ._errors import Contended, LockLost, Unavailable
+from ._held import Held
+from ._origins import caller
+from ._reports import Status
+from ._waiting import block, suspend
+
+try:
+    from redis import exceptions
+except ModuleNotFoundError as missing:
+    if missing.name != "redis":
+        raise
+    raise ModuleNotFoundError(
+        "everlock.redis_py raises the errors of redis-py, which is not installed: run `pip install redis`,"
+        " or install everlock with its extra, as everlock[redis]",
+        name="redis",
+    ) from None
+
+__all__ = ["AsyncLock", "AsyncLocks", "Lock", "Locks"]
+
+_Name = str | bytes | memoryview
+_L = TypeVar("_L", bound="_BaseLock")
+
+_MANUAL = "To let another process release a lock, use `acquire` and `release` of `everlock.Client.manual`"
+
+
+class _BaseLock:
+    """The arguments, the acquisitions and the errors, which the plain and the asyncio form share."""
+
+    def __init__(
+        self,
+        client: Client,
+        name: _Name,
+        timeout: Seconds | None,
+        sleep: float,
+        blocking: bool,
+        blocking_timeout: Seconds | None,
+        thread_local: bool,
+        raise_on_release_error: bool,
+        min_hold: Seconds | None,
+    ) -> None:
+        self.name = name
+        self.timeout = timeout
+        self.sleep = sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self.thread_local = bool(thread_local)
+        self.raise_on_release_error = raise_on_release_error
+        self._client = client
+        self._min_hold = min_hold
+        # Its attribute `last` has the last acquisition, and the thread or task that has made it.
+        self._local = threading.local() if thread_local else SimpleNamespace()
+        # The expired acquisitions of those who shared that attribute with a later holder.
+        self._overtaken: dict[object, Held] = {}
+        self._made = self._make()
+
+    @property
+    def fencing_token(self) -> int | None:
+        """Higher for each later holder: send it with each write. It is `None` before `acquire` and after `release`."""
+        return held.token if (held := self._held()) else None
+
+    @property
+    def local(self) -> NoReturn:
+        """Programs use this attribute of redis-py to pass a lock to another process."""
+        raise AttributeError(f"everlock's lock has no `local.token`. {_MANUAL}")
+
+    def _make(self) -> tuple[object, object, _lock.Lock]:
+        timeout = None if self.timeout in (None, 0) else _arguments.duration("timeout", self.timeout)
+        fields = _arguments.options(None, self._min_hold, None, timeout, False, None)
+        fields["has_long_lease"] = True
+        return self.name, self.timeout, self._client._lock(_text_of(self.name), (), None, None, fields)
+
+    def _own_lock(self) -> _lock.Lock:
+        """A program may have changed the name or the timeout."""
+        name, timeout, lock = self._made
+        if name is not self.name or timeout is not self.timeout:
+            _, _, lock = self._made = self._make()
+        return lock
+
+    def _wait(self, blocking: bool | None, blocking_timeout: Seconds | None, token: object) -> float:
+        if token is not None:
+            raise ValueError(
+                f"token can't be chosen, since two holders with the same one would share the lock. {_MANUAL}"
+            )
+        if not (self.blocking if blocking is None else blocking):
+            return 0.0
+        wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
+        return math.inf if wait is None else max(_number("blocking_timeout", wait), 0.0)
+
+    def _keep(self, held: Held, who: object) -> None:
+        if last := getattr(self._local, "last", None):
+            self._overtake(last[0], last[1], who)
+        if self._overtaken:
+            self._overtaken.pop(who, None)
+        self._local.last = held, who
+
+    def _overtake(self, expired: Held, holder: object, successor: object) -> None:
+        """Keeps the earlier holder from releasing or extending the lock of its successor."""
+        expired._forget()
+        if holder != successor:
+            self._overtaken[holder] = expired
+        for task in self._overtaken.copy():
+            if not isinstance(task, int) and task.done():  # type: ignore[attr-defined]
+                self._overtaken.pop(task, None)
+
+    def _held(self) -> Held | None:
+        if self._overtaken and (held := self._overtaken.get(caller())):
+            return held
+        last: tuple[Held, object] | None = getattr(self._local, "last", None)
+        return last[0] if last else None
+
+    def _take_for_release(self) -> Held:
+        if self._overtaken and (held := self._overtaken.pop(caller(), None)):
+            return held
+        last: tuple[Held, object] | None = vars(self._local).pop("last", None)
+        if last is None:
+            raise self._error(exceptions.LockError, "Cannot release a lock that was not acquired, or is released")
+        return last[0]
+
+    def _held_for(self, action: str) -> Held:
+        if not (held := self._held()):
+            raise self._error(exceptions.LockError, f"Cannot {action} an unlocked lock")
+        if self.timeout is None:
+            raise self._error(exceptions.LockError, f"Cannot {action} a lock with no timeout")
+        return held
+
+    def _error(self, kind: type[exceptions.LockError], message: str) -> exceptions.LockError:
+        # Older versions of redis-py take no name.
+        error = kind(message)
+        error.lock_name = self.name  # type: ignore[assignment]
+        return error
+
+    def _translate(self, error: LockLost | Unavailable, action: str) -> Exception:
+        if isinstance(error, Unavailable):
+            return exceptions.ConnectionError(str(error))
+        return self._error(exceptions.LockNotOwnedError, f"Cannot {action} a lock that's no longer owned: {error}")
+
+    def _not_acquired(self) -> exceptions.LockError:
+        return self._error(exceptions.LockError, "Unable to acquire lock, since another holder has kept it")
+
+    def _after_exit(self, error: exceptions.LockError) -> None:
+        if self.raise_on_release_error:
+            raise error
+        _process.log.warning("%s", error)
+
+    def _check_moved(self, is_moved: object) -> Literal[True]:
+        if is_moved is False:
+            raise self._error(exceptions.LockNotOwnedError, "Cannot extend a lock that was acquired with no timeout")
+        return True
+
+    def __repr__(self) -> str:
+        return f"<everlock.redis_py.{type(self).__name__} {self.name!r}>"
+
+
+class Lock(_BaseLock):
+    """Behaves like `redis.lock.Lock`. `Locks.lock` makes one."""
+
+    def __enter__(self) -> Lock:
+        if not self.acquire():
+            raise self._not_acquired()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            self.release()
+        except exceptions.LockError as error:
+            self._after_exit(error)
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: Seconds | None = None,
+        token: None = None,
+    ) -> bool:
+        """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
+        attempt = _lock._Attempt(self._own_lock(), self._wait(blocking, blocking_timeout, token), who := caller())
+        try:
+            self._keep(attempt.take(block(attempt.call, attempt.waits)), who)
+        except BaseException as error:
+            attempt.call.cancel()
+            attempt.fail(error)
+            return _refuse(error)
+        return True
+
+    def release(self) -> None:
+        """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
+        try:
+            self._take_for_release().release()
+        except LockLost as error:
+            raise self._translate(error, "release") from None
+
+    def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
+        """Puts off the end of the lock by this time, or with `replace_ttl`, to this time from now."""
+        return self._move(self._held_for("extend"), "extend", additional_time, not replace_ttl)
+
+    def reacquire(self) -> Literal[True]:
+        """Puts off the end of the lock to its `timeout` from now."""
+        return self._move(self._held_for("reacquire"), "reacquire", self.timeout, False)
+
+    def owned(self) -> bool:
+        """Whether this object holds the lock. It asks no server."""
+        held = self._held()
+        return held is not None and held.valid
+
+    def locked(self) -> bool:
+        """Asks the servers whether any process holds the lock."""
+        try:
+            return _is_locked(self._client.status(_text_of(self.name)))
+        except Unavailable as error:
+            raise exceptions.ConnectionError(str(error)) from None
+
+    def _move(self, held: Held, action: str, time: object, adds: bool) -> Literal[True]:
+        try:
+            with held._naming_errors():
+                call = _begin_move(held, action, time, adds)
+                return self._check_moved(call and block(call))
+        except (LockLost, Unavailable) as error:
+            raise self._translate(error, action) from None
+
+
+class AsyncLock(_BaseLock):
+    """Behaves like `redis.asyncio.lock.Lock`. `AsyncLocks.lock` makes one."""
+
+    async def __aenter__(self) -> AsyncLock:
+        if not await self.acquire():
+            raise self._not_acquired()
+        return self
+
+    @ending
+    async def __aexit__(self, *_: object) -> None:
+        try:
+            await self.release()
+        except exceptions.LockError as error:
+            self._after_exit(error)
+
+    async def acquire(
+        self,
+        blocking: bool | None = None,
+        blocking_timeout: Seconds | None = None,
+        token: None = None,
+        *,
+        sleep: float | None = None,
+    ) -> bool:
+        """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
+        attempt = _lock._Attempt(self._own_lock(), self._wait(blocking, blocking_timeout, token), who := caller())
+        try:
+            self._keep(await attempt.take_async(), who)
+        except (Contended, Unavailable) as error:
+            return _refuse(error)
+        return True
+
+    @ending
+    async def release(self) -> None:
+        """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
+        try:
+            await self._take_for_release().release_async()
+        except LockLost as error:
+            raise self._translate(error, "release") from None
+
+    def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Coroutine[Any, Any, Literal[True]]:
+        """Puts off the end of the lock by this time, or with `replace_ttl`, to this time from now."""
+        return self._move(self._held_for("extend"), "extend", additional_time, not replace_ttl)
+
+    def reacquire(self) -> Coroutine[Any, Any, Literal[True]]:
+        """Puts off the end of the lock to its `timeout` from now."""
+        return self._move(self._held_for("reacquire"), "reacquire", self.timeout, False)
+
+    async def owned(self) -> bool:
+        """Whether this object holds the lock. It asks no server."""
+        held = self._held()
+        return held is not None and held.valid
+
+    async def locked(self) -> bool:
+        """Asks the servers whether any process holds the lock."""
+        try:
+            return _is_locked(await self._client.status_async(_text_of(self.name)))
+        except Unavailable as error:
+            raise exceptions.ConnectionError(str(error)) from None
+
+    async def _move(self, held: Held, action: str, time: object, adds: bool) -> Literal[True]:
+        try:
+            with held._naming_errors():
+                call = _begin_move(held, action, time, adds)
+                return self._check_moved(call and await suspend(call))
+        except (LockLost, Unavailable) as error:
+            raise self._translate(error, action) from None
+
+
+class _Factory(Generic[_L]):
+    _kind: type[_L]
+
+    def __init__(self, client: Client) -> None:
+        if not isinstance(client, Client):
+            raise TypeError(
+                f"client must be an everlock.Client, not {type(client).__name__}:"
+                ' make one with everlock.Client(url, global_prefix="")'
+            )
+        self._client = client
+
+    def lock(
+        self,
+        name: _Name,
+        timeout: Seconds | None = None,
+        sleep: float = 0.1,
+        blocking: bool = True,
+        blocking_timeout: Seconds | None = None,
+        lock_class: None = None,
+        thread_local: bool = True,
+        raise_on_release_error: bool = True,
+        *,
+        min_hold: Seconds | None = None,
+    ) -> _L:
+        """Takes the arguments of redis-py's `lock`. This only checks them; `acquire` or `with` takes the lock.
+
+        Args:
+            timeout: The lock ends after this time, unless you extend it. `None` and 0 are no limit.
+            sleep: Has no effect, since a release wakes the waiters.
+            min_hold: The lock stays for this long, even after a release or the end of the process.
+        """
+        if lock_class is not None:
+            raise TypeError("lock_class is not supported, since such a class sends its own commands: wrap the lock")
+        arguments = timeout, sleep, blocking, blocking_timeout, thread_local, raise_on_release_error, min_hold
+        return self._kind(self._client, name, *arguments)
+
+
+class Locks(_Factory[Lock]):
+    """Stands in for a `redis.Redis` where a program calls its `lock`."""
+
+    _kind = Lock
+
+
+class AsyncLocks(_Factory[AsyncLock]):
+    """Stands in for a `redis.asyncio.Redis` where a program calls its `lock`."""
+
+    _kind = AsyncLock
+
+
+def _text_of(name: object) -> str:
+    """Redis has the same key for a text, its UTF-8 and a number that reads like it."""
+    if isinstance(name, (bytes, bytearray, memoryview)):
+        try:
+            return bytes(name).decode()
+        except UnicodeDecodeError:
+            raise ValueError("name must be text or its UTF-8: encode other bytes, such as with hex()") from None
+    if isinstance(name, (int, float)) and not isinstance(name, bool):
+        return repr(name)
+    return _arguments.text("name", name)
+
+
+def _number(argument: str, value: object) -> float:
+    if math.isnan(seconds := _arguments.signed_seconds(argument, value)):
+        raise ValueError(f"{argument} must be a number of seconds, not nan")
+    return seconds
+
+
+def _refuse(error: BaseException) -> Literal[False]:
+    """The result of an `acquire` that has met this error."""
+    if isinstance(error, Contended):
+        return False
+    if isinstance(error, Unavailable):
+        raise exceptions.ConnectionError(str(error)) from None
+    raise error
+
+
+def _is_locked(status: Status) -> bool:
+    return bool(status.holders) or status.finished
+
+
+def _begin_move(held: Held, action: str, time: object, adds: bool) -> _native.Call[object] | None:
+    """As in redis-py, a time that is not positive leaves the lock as it is. The result is `None` then."""
+    seconds = _number("additional_time" if action == "extend" else "timeout", time)
+    if adds:
+        return held._hold.add_to_time_limit(seconds)
+    if seconds > 0:
+        return held._hold.set_time_limit(max(seconds, _arguments.SHORTEST_TIME))
+    if not held.valid:
+        raise LockLost("the lock is lost or released")
+    return None
