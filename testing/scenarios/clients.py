@@ -16,7 +16,7 @@ ON_NODES = {"rust", "python", "command"}
 OVER_HTTP = {"command-http", "typescript", "java", "go"}
 ALL = ON_NODES | OVER_HTTP
 WITH_BACKLOG = {"rust", "python", "typescript", "java", "go"}
-WITH_TIME_LIMIT = {"rust", "python", "typescript", "java", "go"}
+WITH_TIME_LIMIT = ALL - {"command", "command-http"}
 
 
 def command(name, drivers):

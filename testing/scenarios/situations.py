@@ -208,11 +208,12 @@ async def work_hangs_until_its_time_limit(stage: Stage, variant: tuple[int, int]
 
 @situation(WITH_TIME_LIMIT)
 async def a_time_limit_is_moved_in_the_restart_of_the_only_server(stage: Stage) -> None:
-    """The acquire asks for the limit. Later renewals have the whole lease, which is above the maximum here."""
+    """The acquire asks for the limit, and later renewals for the whole lease. Over HTTP, only these can show that the
+    lease is above the maximum."""
     await stage.start(proxy := await stage.cluster(1, "20s"))
 
     async def begin(client: Client) -> None:
-        await client.gets("held", lease=30, time_limit=10)
+        await client.gets("held", lease=30 if client.name in OVER_HTTP else 20, time_limit=10)
         assert await client.moves_limit(19) > 10
 
     async def in_the_outage(client: Client) -> None:
