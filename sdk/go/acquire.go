@@ -57,6 +57,9 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 			fields.Lease, w.isLeaseCut = 0, false
 			continue
 		}
+		if w.isManual && r.maxLease() > 0 {
+			return nil, manualLeaseTooLong(w, r)
+		}
 		if ctx.Err() != nil {
 			break
 		}

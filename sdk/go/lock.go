@@ -41,7 +41,8 @@ type Lock struct {
 	mu                  sync.Mutex
 	timer               *time.Timer
 	validUntil, renewAt time.Time
-	pending             *renewal // the latest one, until it fails or any succeeds
+	reserve             time.Duration // how much longer than the validity the servers keep the lock
+	pending             *renewal      // the latest one, until it fails or any succeeds
 	isRevoked           bool
 	endWork             context.CancelCauseFunc
 	failure             error // why the last renewal has not succeeded
@@ -55,6 +56,7 @@ type Lock struct {
 
 type renewal struct {
 	proxy      int32
+	began      time.Time
 	validUntil time.Time
 	lease      time.Duration
 	// With a time limit: the limit if the lease reaches it, and the number of its moves so far.
@@ -73,7 +75,7 @@ func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
 	l := newUnrenewedLock(ctx, c, w, grant)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.accept(grant)
+	l.accept(grant, grant.grantedAt.Add(w.firstLease()))
 	if w.hasTimeLimit {
 		l.limit = &timeLimit{end: grant.grantedAt.Add(w.timeLimit)}
 		if w.timeLimit <= w.lease {
@@ -206,9 +208,10 @@ func (l *Lock) tick() {
 		if l.limit.isAwaited() {
 			slow = min(slow, awaitedSlow)
 		}
-		l.began, l.pending = time.Now(), &renewal{proxy: l.client.current.Load(), validUntil: l.validUntil, lease: l.wish.lease}
+		l.began = time.Now()
+		l.pending = &renewal{proxy: l.client.current.Load(), began: l.began, validUntil: l.validUntil, lease: l.wish.lease}
 		l.renewAt = l.began.Add(slow)
-		l.limit.cut(l.pending, left)
+		l.limit.cut(l.pending, left+l.reserve)
 		next = min(next, slow, l.renewWithin)
 		go l.renew(l.pending)
 	}
@@ -225,7 +228,7 @@ func (l *Lock) renew(own *renewal) {
 	switch left = l.remaining(); {
 	case left == 0: // A late success does not bring it back.
 	case r.err == nil:
-		l.accept(r)
+		l.accept(r, own.began.Add(own.lease))
 		l.confirmLimit(own)
 	case r.isGone():
 		l.isRevoked = r.Code == "revoked"
@@ -252,7 +255,8 @@ func (l *Lock) untilRenewal() time.Duration {
 	return min(until(l.renewAt), until(l.began.Add(l.renewWithin)))
 }
 
-func (l *Lock) accept(r *reply) {
+// accept takes the validity of a success, whose request has asked for a lease until leaseEnd.
+func (l *Lock) accept(r *reply, leaseEnd time.Time) {
 	// With a time limit, a response may be about a shorter lease than the lock has. So it lifts no renewWithin.
 	if l.limit == nil || r.renewWithin() < l.renewWithin {
 		l.renewWithin = r.renewWithin()
@@ -265,6 +269,10 @@ func (l *Lock) accept(r *reply) {
 	if end.After(l.validUntil) {
 		l.validUntil, l.renewAt = end, end.Add(-l.wish.lease*2/3)
 		l.pending, l.failure = nil, nil
+		// A response about a longer lease than the requested one does not show its reserve.
+		if leaseEnd.After(r.validUntil) {
+			l.reserve = leaseEnd.Sub(r.validUntil)
+		}
 	}
 }
 

@@ -68,6 +68,8 @@ func (m Manual) Extend(ctx context.Context, name, owner string, lease time.Durat
 			return 0, fmt.Errorf("%w: %q: the response took longer than the lease: choose a longer one", ErrUnavailable, w.Key)
 		case ctx.Err() != nil:
 			return 0, ctx.Err()
+		case r.maxLease() > 0:
+			return 0, manualLeaseTooLong(w, r)
 		case r.isGone():
 			return 0, fmt.Errorf("%w: %q: %v", ErrLost, w.Key, r.err)
 		case !r.isUnknown() || untried == 0 || time.Until(end) < minLease:
@@ -115,6 +117,12 @@ func (m Manual) heldBy(name, owner string, lease time.Duration) (*wish, error) {
 	}
 	w.UUID = owner
 	return w, nil
+}
+
+// manualLeaseTooLong replaces the advice of the proxy, which says that a lease need not cover the work.
+func manualLeaseTooLong(w *wish, r *reply) error {
+	return invalid("%q: the lease is %v, but the maximum lease is %v. Nothing renews a manual lock, so ask for at most "+
+		"the maximum, and call Extend before it ends", w.Key, w.lease, r.maxLease())
 }
 
 func (m Manual) warnOfShortPause(w *wish, r *reply) {

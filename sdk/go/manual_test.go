@@ -63,6 +63,16 @@ func TestManualCallsRefuseBadArguments(t *testing.T) {
 	})
 }
 
+func TestAManualLeaseAboveTheMaximumIsNotSaidToBeRenewed(t *testing.T) {
+	t.Parallel()
+	manual := connect(t, startCluster(t, 1, "--max-lease=30s").startProxy(t).url()).Manual()
+	_, acquired := manual.Acquire(t.Context(), "a", time.Hour)
+	_, extended := manual.Extend(t.Context(), "a", "owner", time.Hour)
+	for _, err := range []error{acquired, extended} {
+		isRefused(t, err, "the maximum lease is 30s. Nothing renews a manual lock")
+	}
+}
+
 func TestAnotherClientReleasesAManualLockThroughTheProxyThatIsLeft(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 1)

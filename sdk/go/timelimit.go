@@ -37,8 +37,11 @@ func (l *Lock) SetTimeLimit(ctx context.Context, d time.Duration) error {
 	if l.isZero() {
 		return invalid("the lock is released")
 	}
-	if err := errors.Join(checkTimeLimit(d, l.wish.maxHold), ctx.Err()); err != nil {
+	if err := checkTimeLimit(d, l.wish.maxHold); err != nil {
 		return err
+	}
+	if ctx.Err() != nil {
+		return l.whyCancelled(ctx)
 	}
 	if rest := l.wish.minHold - time.Since(l.since); d < rest {
 		return invalid("TimeLimit is %v, and must be at least the rest of MinHold, %v", d, rest.Round(time.Millisecond))
@@ -59,7 +62,7 @@ func (l *Lock) SetTimeLimit(ctx context.Context, d time.Duration) error {
 	case <-l.ctx.Done():
 		return l.whyEnded()
 	case <-ctx.Done():
-		return ctx.Err()
+		return l.whyCancelled(ctx)
 	case <-time.After(responseTimeout):
 		return l.unconfirmed(ErrUnavailable, errors.New("no response in time"))
 	}
@@ -112,21 +115,29 @@ func (l *Lock) whyEnded() error {
 	return invalid("%q: the lock is released", l.wish.Key)
 }
 
+// whyCancelled adds the loss to the error of a context, which may be that of the lock.
+func (l *Lock) whyCancelled(ctx context.Context) error {
+	if cause := context.Cause(l.ctx); errors.Is(cause, ErrLost) {
+		return errors.Join(cause, ctx.Err())
+	}
+	return ctx.Err()
+}
+
 func (l *Lock) unconfirmed(kind, why error) error {
 	return fmt.Errorf("%w: %q: the time limit has moved, but no renewal has confirmed it yet: %v", kind, l.wish.Key, why)
 }
 
 // The callers of the following methods hold the mutex of the lock. A nil limit stands for none.
 
-// cut shortens the lease of a renewal to the limit. It still covers the validity, since a server that has lost the
-// lock stores it again for this time.
-func (t *timeLimit) cut(own *renewal, left time.Duration) {
+// cut shortens the lease of a renewal to the limit. It still lasts for the needed time, which is the validity with its
+// reserve for clock drift, since a server that has lost the lock stores it again for this lease.
+func (t *timeLimit) cut(own *renewal, needed time.Duration) {
 	if t == nil {
 		return
 	}
 	own.moves = t.moves
 	if rest := time.Until(t.end); rest <= own.lease {
-		own.lease, own.covers = min(max(rest, left, minLease), own.lease), t.end
+		own.lease, own.covers = min(max(rest, needed, minLease), own.lease), t.end
 	}
 }
 

@@ -22,6 +22,7 @@ func awaitLimit(t *testing.T, lock *everlock.Lock) {
 	eventually(t, "the lock ends", func() bool { return lock.Context().Err() != nil })
 	is(t, context.Cause(lock.Context()), everlock.ErrTimeLimit)
 	is(t, lock.SetTimeLimit(t.Context(), time.Hour), everlock.ErrTimeLimit)
+	is(t, lock.SetTimeLimit(lock.Context(), time.Hour), everlock.ErrTimeLimit)
 	is(t, lock.Unlock(t.Context()), everlock.ErrLost)
 }
 
@@ -123,6 +124,22 @@ func TestNoRequestReachesBeyondTheTimeLimit(t *testing.T) {
 	leases := sent()
 	equal(t, []int64{int64(len(leases)), leases[0], leases[2]}, []int64{3, 60_000, 300_000})
 	equal(t, 60_000 < leases[1] && leases[1] <= 120_000, true)
+}
+
+// A server that has lost the lock stores it again for the lease of the renewal, and its clock may be fast.
+func TestARenewalBeyondACloserLimitKeepsTheReserveForClockDrift(t *testing.T) {
+	t.Parallel()
+	client, sent := recordLeases(t, startCluster(t, 1, "--max-lease=12h").startProxy(t, "--drift-factor=0.1"))
+	const lease = 10 * time.Hour
+	lock := take(t, client, "a", everlock.Lease(lease))
+	for range 2 {
+		sent()
+		is(t, lock.SetTimeLimit(t.Context(), time.Second), nil)
+		asked := time.Duration(sent()[0]) * time.Millisecond
+		if asked > lease || asked-lock.Remaining() < lease/11 {
+			t.Fatalf("the renewal asks for %v, and the validity is %v", asked, lock.Remaining())
+		}
+	}
 }
 
 func TestATimeLimitWorksWithALowMaximumLease(t *testing.T) {
