@@ -71,7 +71,8 @@ async function valid(
   }
   if (remaining(validityOf(granted, lease)) === 0) {
     const key = JSON.stringify(String(options.key));
-    throw new UnavailableError("unavailable", `the response took longer than the lease: choose a longer one (key ${key})`);
+    const shortest = lease === options.timeLimit ? "time limit" : "lease";
+    throw new UnavailableError("unavailable", `the response took longer than the ${shortest}: choose a longer one (key ${key})`);
   }
   return granted;
 }

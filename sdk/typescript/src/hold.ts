@@ -20,7 +20,7 @@ import { isTransient } from "./retry.js";
 import { MIN_LEASE, type Plan, REACHED, TimeLimit, checkTimeLimit, lossOf, maxLeaseOf, unconfirmed } from "./time-limit.js";
 import type { Reply } from "./transport.js";
 import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock } from "./types.js";
-import { type Validity, remaining, validityOf } from "./validity.js";
+import { type Validity, answeredAt, remaining, reserveOf, validityOf } from "./validity.js";
 
 /**
  * The longest time between two checks whether the lock has expired, in milliseconds. A timer may stop
@@ -58,6 +58,8 @@ export interface Term {
   readonly isAcquiredAgain: () => boolean;
   step: string | undefined;
   validity: Validity;
+  /** How much longer than the validity the servers keep the lock, in milliseconds. */
+  reserve: number;
   /** The longest time between two renewals that the server allows, in milliseconds. */
   renewWithin: number;
   /** The kind of lock that the owner may have instead, after a conversion that has not succeeded here. */
@@ -146,8 +148,12 @@ export class Hold {
     try {
       if (this.#options.renew) {
         const { tries, timeoutMs } = this.#operations.patience;
-        const confirmed = limit.confirmation(tries, timeoutMs, either(term.over.signal, signal));
-        term.renewals.hurry();
+        // While an earlier call waits, one renewal follows the other.
+        const isFirst = !limit.isAwaited;
+        const confirmed = limit.confirmation(tries, timeoutMs, term.over.signal, signal);
+        if (isFirst) {
+          term.renewals.hurry();
+        }
         await confirmed;
       } else {
         await this.#extendOnce(term, { signal });
@@ -251,6 +257,7 @@ export class Hold {
       isAcquiredAgain: this.#operations.releases.watch(lock),
       step: granted.body.step,
       validity: validityOf(granted, lease, Math.min(this.#longestValidity(), Math.max(this.#limit?.rest ?? Infinity, promised))),
+      reserve: reserveOf(granted, lease, answeredAt(granted)) ?? 0,
       renewWithin: renewWithinOf(granted.body),
     };
     return term;
@@ -266,7 +273,7 @@ export class Hold {
   }
 
   #plan(term: Term, lease: number): Plan {
-    return this.#limit?.plan(lease, remaining(term.validity)) ?? { lease, covers: -Infinity, moves: 0 };
+    return this.#limit?.plan(lease, remaining(term.validity) + term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
   }
 
   /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
@@ -403,6 +410,7 @@ export class Hold {
       // Responses may arrive out of order, and an extension never shortens the lease.
       if (remaining(validity) > remaining(term.validity)) {
         term.validity = validity;
+        term.reserve = reserveOf(reply, plan.lease, reply.sentAt.monotonic) ?? term.reserve;
       }
       this.#limit?.succeeded(plan);
     }

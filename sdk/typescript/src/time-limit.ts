@@ -75,6 +75,8 @@ export class TimeLimit {
   /** The latest limit up to which the servers have confirmed a lease. */
   #covered: number;
   #moves = 0;
+  /** The signal that ends all waits. It has one listener, since Node.js warns of more than ten. */
+  #over: AbortSignal | undefined;
 
   /** The grant covers a limit that is no longer than the lease. */
   constructor(end: number, isCovered: boolean) {
@@ -98,8 +100,18 @@ export class TimeLimit {
     this.#moves += 1;
   }
 
-  /** Waits for a renewal that begins after the last move. Rejects after so many failures, or after the timeout. */
-  async confirmation(tries: number, timeoutMs: number, signal: AbortSignal): Promise<void> {
+  /**
+   * Waits for a renewal that begins after the last move. Rejects after so many failures, after the timeout, when the
+   * term is `over`, or with the caller's signal.
+   */
+  async confirmation(tries: number, timeoutMs: number, over: AbortSignal, signal: AbortSignal | undefined): Promise<void> {
+    if (this.#over !== over) {
+      this.#over = over;
+      over.addEventListener("abort", () => {
+        this.#waiters.forEach(({ reject }) => reject(over.reason));
+        this.#waiters.clear();
+      });
+    }
     let waiter!: Waiter;
     const result = new Promise<void>((resolve, reject) => {
       waiter = { move: this.#moves, triesLeft: tries, resolve, reject };
@@ -115,12 +127,12 @@ export class TimeLimit {
   }
 
   /**
-   * Shortens a lease to the limit. It still covers the rest of the validity, since a server that has lost the lock
-   * stores it again for this time.
+   * Shortens a lease to the limit. It still lasts for the `needed` time, which is the rest of the validity with its
+   * reserve for clock drift, since a server that has lost the lock stores it again for this lease.
    */
-  plan(lease: number, left: number): Plan {
+  plan(lease: number, needed: number): Plan {
     const { rest } = this;
-    const cut = Math.min(Math.max(Math.floor(rest), Math.ceil(left), MIN_LEASE), lease);
+    const cut = Math.min(Math.max(Math.floor(Math.max(rest, needed)), MIN_LEASE), lease);
     return { lease: cut, covers: rest <= lease ? this.#end : -Infinity, moves: this.#moves };
   }
 

@@ -30,6 +30,15 @@ export function answeredAt({ sentAt, handledMs = Infinity }: Reply<unknown>): nu
   return Math.min(sentAt.monotonic + handledMs, performance.now());
 }
 
+/**
+ * How much longer than the validity of a response the servers keep the lock, if the lease began at this point of the
+ * monotonic clock. It is `undefined` if the response is about a longer lease than the requested one.
+ */
+export function reserveOf(reply: Reply<{ validity?: number }>, lease: number, began: number): number | undefined {
+  const reserve = began + lease - reply.sentAt.monotonic - validityOf(reply, lease).millis;
+  return reserve > 0 ? reserve : undefined;
+}
+
 /** The milliseconds until a validity ends. */
 export function remaining({ since, millis }: Validity): number {
   return Math.max(millis - elapsedSince(since), 0);

@@ -118,6 +118,44 @@ test("no request reaches beyond the limit", async () => {
   assert.deepEqual(leases.map((lease) => Math.ceil(lease / MINUTE)), [1, 2, 60]);
 });
 
+// A server that has lost the lock stores it again for the lease of the renewal, and its clock may be fast.
+test("a renewal beyond a closer limit keeps the reserve for clock drift", async () => {
+  const { everlock, leases } = recording();
+  const lease = 10 * HOUR;
+  await using lock = await everlock.lock({ key: "reserve", lease });
+  await lock.setTimeLimit(1_000);
+  await lock.setTimeLimit(1_000);
+  assert.equal(leases.length, 3);
+  for (const asked of leases) {
+    assert.ok(asked <= lease && asked - lock.remainingMs > lease / 110, `${asked} ms for a validity of ${lock.remainingMs} ms`);
+  }
+});
+
+test("many reports of progress at once share their renewals, and cause no warning", async (t) => {
+  const { everlock, leases } = recording();
+  const warnings = t.mock.method(process, "emitWarning");
+  await using lock = await everlock.lock({ key: "reports", lease: HOUR, timeLimit: MINUTE });
+  await Promise.all(Array.from({ length: 50 }, (_, index) => lock.setTimeLimit(index < 49 ? MINUTE : 30 * MINUTE)));
+  assert.equal(minutesOf(lock), 30);
+  assert.deepEqual([warnings.mock.callCount(), leases.length < 10], [0, true]);
+});
+
+test("a release ends the wait for a move", async () => {
+  const everlock = new Everlock({
+    endpoint: server.url,
+    timeoutMs: HOUR,
+    fetch: async (url, init) => (url.endsWith("extend") ? sleep(HOUR, undefined as never, { signal: init.signal! }) : fetch(url, init)),
+  });
+  const lock = await everlock.lock({ key: "released", lease: HOUR });
+  await Promise.all([assert.rejects(lock.setTimeLimit(HOUR), { name: "NotHeldError", message: /released/ }), lock.release()]);
+});
+
+test("a grant that takes longer than the limit names the limit as its cause", async () => {
+  const slow = async (url: string, init: RequestInit): Promise<Response> => sleep(1_600, await fetch(url, init));
+  const locking = new Everlock({ endpoint: server.url, fetch: slow }).lock({ key: "slow", timeLimit: 1_500, wait: 0 });
+  await assert.rejects(locking, { name: "UnavailableError", message: /longer than the time limit/ });
+});
+
 test("the wait does not count if a gateway removes Server-Timing", async () => {
   const fetchWithoutTiming = async (url: string, init: RequestInit): Promise<Response> => {
     const response = await fetch(url, init);

@@ -61,7 +61,8 @@ async function valid(operations, options, first, left) {
     }
     if ((0, validity_js_1.remaining)((0, validity_js_1.validityOf)(granted, lease)) === 0) {
         const key = JSON.stringify(String(options.key));
-        throw new errors_js_1.UnavailableError("unavailable", `the response took longer than the lease: choose a longer one (key ${key})`);
+        const shortest = lease === options.timeLimit ? "time limit" : "lease";
+        throw new errors_js_1.UnavailableError("unavailable", `the response took longer than the ${shortest}: choose a longer one (key ${key})`);
     }
     return granted;
 }

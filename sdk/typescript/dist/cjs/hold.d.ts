@@ -40,6 +40,8 @@ export interface Term {
     readonly isAcquiredAgain: () => boolean;
     step: string | undefined;
     validity: Validity;
+    /** How much longer than the validity the servers keep the lock, in milliseconds. */
+    reserve: number;
     /** The longest time between two renewals that the server allows, in milliseconds. */
     renewWithin: number;
     /** The kind of lock that the owner may have instead, after a conversion that has not succeeded here. */

@@ -110,8 +110,12 @@ class Hold {
         try {
             if (this.#options.renew) {
                 const { tries, timeoutMs } = this.#operations.patience;
-                const confirmed = limit.confirmation(tries, timeoutMs, either(term.over.signal, signal));
-                term.renewals.hurry();
+                // While an earlier call waits, one renewal follows the other.
+                const isFirst = !limit.isAwaited;
+                const confirmed = limit.confirmation(tries, timeoutMs, term.over.signal, signal);
+                if (isFirst) {
+                    term.renewals.hurry();
+                }
                 await confirmed;
             }
             else {
@@ -211,6 +215,7 @@ class Hold {
             isAcquiredAgain: this.#operations.releases.watch(lock),
             step: granted.body.step,
             validity: (0, validity_js_1.validityOf)(granted, lease, Math.min(this.#longestValidity(), Math.max(this.#limit?.rest ?? Infinity, promised))),
+            reserve: (0, validity_js_1.reserveOf)(granted, lease, (0, validity_js_1.answeredAt)(granted)) ?? 0,
             renewWithin: (0, renewals_js_1.renewWithinOf)(granted.body),
         };
         return term;
@@ -223,7 +228,7 @@ class Hold {
         return performance.now() < this.#renewsUntil && this.#limit?.isTooNear((0, validity_js_1.remaining)(term.validity)) !== true;
     }
     #plan(term, lease) {
-        return this.#limit?.plan(lease, (0, validity_js_1.remaining)(term.validity)) ?? { lease, covers: -Infinity, moves: 0 };
+        return this.#limit?.plan(lease, (0, validity_js_1.remaining)(term.validity) + term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
     }
     /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
     #adoptsMaxLease(error) {
@@ -355,6 +360,7 @@ class Hold {
             // Responses may arrive out of order, and an extension never shortens the lease.
             if ((0, validity_js_1.remaining)(validity) > (0, validity_js_1.remaining)(term.validity)) {
                 term.validity = validity;
+                term.reserve = (0, validity_js_1.reserveOf)(reply, plan.lease, reply.sentAt.monotonic) ?? term.reserve;
             }
             this.#limit?.succeeded(plan);
         }

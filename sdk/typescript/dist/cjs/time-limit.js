@@ -60,6 +60,8 @@ class TimeLimit {
     /** The latest limit up to which the servers have confirmed a lease. */
     #covered;
     #moves = 0;
+    /** The signal that ends all waits. It has one listener, since Node.js warns of more than ten. */
+    #over;
     /** The grant covers a limit that is no longer than the lease. */
     constructor(end, isCovered) {
         this.#end = end;
@@ -78,8 +80,18 @@ class TimeLimit {
         this.#end = performance.now() + time;
         this.#moves += 1;
     }
-    /** Waits for a renewal that begins after the last move. Rejects after so many failures, or after the timeout. */
-    async confirmation(tries, timeoutMs, signal) {
+    /**
+     * Waits for a renewal that begins after the last move. Rejects after so many failures, after the timeout, when the
+     * term is `over`, or with the caller's signal.
+     */
+    async confirmation(tries, timeoutMs, over, signal) {
+        if (this.#over !== over) {
+            this.#over = over;
+            over.addEventListener("abort", () => {
+                this.#waiters.forEach(({ reject }) => reject(over.reason));
+                this.#waiters.clear();
+            });
+        }
         let waiter;
         const result = new Promise((resolve, reject) => {
             waiter = { move: this.#moves, triesLeft: tries, resolve, reject };
@@ -95,12 +107,12 @@ class TimeLimit {
         }
     }
     /**
-     * Shortens a lease to the limit. It still covers the rest of the validity, since a server that has lost the lock
-     * stores it again for this time.
+     * Shortens a lease to the limit. It still lasts for the `needed` time, which is the rest of the validity with its
+     * reserve for clock drift, since a server that has lost the lock stores it again for this lease.
      */
-    plan(lease, left) {
+    plan(lease, needed) {
         const { rest } = this;
-        const cut = Math.min(Math.max(Math.floor(rest), Math.ceil(left), exports.MIN_LEASE), lease);
+        const cut = Math.min(Math.max(Math.floor(Math.max(rest, needed)), exports.MIN_LEASE), lease);
         return { lease: cut, covers: rest <= lease ? this.#end : -Infinity, moves: this.#moves };
     }
     /** Whether the limit has moved since this plan was made. */

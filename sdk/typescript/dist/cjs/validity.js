@@ -3,6 +3,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.validityOf = validityOf;
 exports.answeredAt = answeredAt;
+exports.reserveOf = reserveOf;
 exports.remaining = remaining;
 const clock_js_1 = require("./clock.js");
 /** The fraction of a lease that is reserved for clock drift if the server does not send `validity`. */
@@ -22,6 +23,14 @@ function validityOf(reply, lease, longest = Infinity) {
 /** When the server has answered, on the monotonic clock. It is the present if a load balancer has removed that time. */
 function answeredAt({ sentAt, handledMs = Infinity }) {
     return Math.min(sentAt.monotonic + handledMs, performance.now());
+}
+/**
+ * How much longer than the validity of a response the servers keep the lock, if the lease began at this point of the
+ * monotonic clock. It is `undefined` if the response is about a longer lease than the requested one.
+ */
+function reserveOf(reply, lease, began) {
+    const reserve = began + lease - reply.sentAt.monotonic - validityOf(reply, lease).millis;
+    return reserve > 0 ? reserve : undefined;
 }
 /** The milliseconds until a validity ends. */
 function remaining({ since, millis }) {

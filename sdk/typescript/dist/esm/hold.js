@@ -17,7 +17,7 @@ import { endsWithin } from "./operations.js";
 import { Renewals, renewWithinOf } from "./renewals.js";
 import { isTransient } from "./retry.js";
 import { MIN_LEASE, REACHED, TimeLimit, checkTimeLimit, lossOf, maxLeaseOf, unconfirmed } from "./time-limit.js";
-import { remaining, validityOf } from "./validity.js";
+import { answeredAt, remaining, reserveOf, validityOf } from "./validity.js";
 /**
  * The longest time between two checks whether the lock has expired, in milliseconds. A timer may stop
  * while the machine is suspended.
@@ -107,8 +107,12 @@ export class Hold {
         try {
             if (this.#options.renew) {
                 const { tries, timeoutMs } = this.#operations.patience;
-                const confirmed = limit.confirmation(tries, timeoutMs, either(term.over.signal, signal));
-                term.renewals.hurry();
+                // While an earlier call waits, one renewal follows the other.
+                const isFirst = !limit.isAwaited;
+                const confirmed = limit.confirmation(tries, timeoutMs, term.over.signal, signal);
+                if (isFirst) {
+                    term.renewals.hurry();
+                }
                 await confirmed;
             }
             else {
@@ -208,6 +212,7 @@ export class Hold {
             isAcquiredAgain: this.#operations.releases.watch(lock),
             step: granted.body.step,
             validity: validityOf(granted, lease, Math.min(this.#longestValidity(), Math.max(this.#limit?.rest ?? Infinity, promised))),
+            reserve: reserveOf(granted, lease, answeredAt(granted)) ?? 0,
             renewWithin: renewWithinOf(granted.body),
         };
         return term;
@@ -220,7 +225,7 @@ export class Hold {
         return performance.now() < this.#renewsUntil && this.#limit?.isTooNear(remaining(term.validity)) !== true;
     }
     #plan(term, lease) {
-        return this.#limit?.plan(lease, remaining(term.validity)) ?? { lease, covers: -Infinity, moves: 0 };
+        return this.#limit?.plan(lease, remaining(term.validity) + term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
     }
     /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
     #adoptsMaxLease(error) {
@@ -352,6 +357,7 @@ export class Hold {
             // Responses may arrive out of order, and an extension never shortens the lease.
             if (remaining(validity) > remaining(term.validity)) {
                 term.validity = validity;
+                term.reserve = reserveOf(reply, plan.lease, reply.sentAt.monotonic) ?? term.reserve;
             }
             this.#limit?.succeeded(plan);
         }

@@ -36,13 +36,16 @@ export declare class TimeLimit {
     get isAwaited(): boolean;
     /** Moves the limit to this time from now. */
     move(time: number): void;
-    /** Waits for a renewal that begins after the last move. Rejects after so many failures, or after the timeout. */
-    confirmation(tries: number, timeoutMs: number, signal: AbortSignal): Promise<void>;
     /**
-     * Shortens a lease to the limit. It still covers the rest of the validity, since a server that has lost the lock
-     * stores it again for this time.
+     * Waits for a renewal that begins after the last move. Rejects after so many failures, after the timeout, when the
+     * term is `over`, or with the caller's signal.
      */
-    plan(lease: number, left: number): Plan;
+    confirmation(tries: number, timeoutMs: number, over: AbortSignal, signal: AbortSignal | undefined): Promise<void>;
+    /**
+     * Shortens a lease to the limit. It still lasts for the `needed` time, which is the rest of the validity with its
+     * reserve for clock drift, since a server that has lost the lock stores it again for this lease.
+     */
+    plan(lease: number, needed: number): Plan;
     /** Whether the limit has moved since this plan was made. */
     hasMovedSince({ moves }: Plan): boolean;
     /** Whether the shortest lease would outlast both the limit and the validity. */

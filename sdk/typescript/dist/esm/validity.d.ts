@@ -18,5 +18,12 @@ export declare function validityOf(reply: Reply<{
 }>, lease: number, longest?: number): Validity;
 /** When the server has answered, on the monotonic clock. It is the present if a load balancer has removed that time. */
 export declare function answeredAt({ sentAt, handledMs }: Reply<unknown>): number;
+/**
+ * How much longer than the validity of a response the servers keep the lock, if the lease began at this point of the
+ * monotonic clock. It is `undefined` if the response is about a longer lease than the requested one.
+ */
+export declare function reserveOf(reply: Reply<{
+    validity?: number;
+}>, lease: number, began: number): number | undefined;
 /** The milliseconds until a validity ends. */
 export declare function remaining({ since, millis }: Validity): number;

@@ -18,6 +18,14 @@ export function validityOf(reply, lease, longest = Infinity) {
 export function answeredAt({ sentAt, handledMs = Infinity }) {
     return Math.min(sentAt.monotonic + handledMs, performance.now());
 }
+/**
+ * How much longer than the validity of a response the servers keep the lock, if the lease began at this point of the
+ * monotonic clock. It is `undefined` if the response is about a longer lease than the requested one.
+ */
+export function reserveOf(reply, lease, began) {
+    const reserve = began + lease - reply.sentAt.monotonic - validityOf(reply, lease).millis;
+    return reserve > 0 ? reserve : undefined;
+}
 /** The milliseconds until a validity ends. */
 export function remaining({ since, millis }) {
     return Math.max(millis - elapsedSince(since), 0);

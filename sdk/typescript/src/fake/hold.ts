@@ -51,7 +51,7 @@ export class FakeHold implements Acquisition {
     this.#require(term);
     this.#limits.extend({ ...term.grant.config, lease });
     this.#table.admit({ key: term.grant.config.key, signal });
-    this.#extendedUntil = Math.max(this.#extendedUntil, Date.now() + lease);
+    this.#extendedUntil = Math.max(this.#extendedUntil, Math.min(Date.now() + lease, this.#holder.limitAt ?? Infinity));
     this.#holders.forEach((holder) => this.#table.extendTo(holder, this.#extendedUntil));
   }
 

@@ -45,7 +45,7 @@ class FakeHold {
         this.#require(term);
         this.#limits.extend({ ...term.grant.config, lease });
         this.#table.admit({ key: term.grant.config.key, signal });
-        this.#extendedUntil = Math.max(this.#extendedUntil, Date.now() + lease);
+        this.#extendedUntil = Math.max(this.#extendedUntil, Math.min(Date.now() + lease, this.#holder.limitAt ?? Infinity));
         this.#holders.forEach((holder) => this.#table.extendTo(holder, this.#extendedUntil));
     }
     async setTimeLimit(term, time, { signal }) {
