@@ -126,6 +126,30 @@ func TestNoRequestReachesBeyondTheTimeLimit(t *testing.T) {
 	equal(t, 60_000 < leases[1] && leases[1] <= 120_000, true)
 }
 
+func TestALateResponseNeitherConfirmsNorOutlastsALaterLimit(t *testing.T) {
+	t.Parallel()
+	var renewals atomic.Int64
+	proxy, answered, resume := startCluster(t, 1, "--max-lease=12h").startProxy(t), make(chan struct{}), make(chan struct{})
+	holdFirst := func(r *http.Request) (*http.Response, error) {
+		response, err := http.DefaultTransport.RoundTrip(r)
+		if strings.HasSuffix(r.URL.Path, "extend") && renewals.Add(1) == 1 {
+			close(answered)
+			<-resume
+		}
+		return response, err
+	}
+	client := connectWith(t, proxy, everlock.Config{Transport: roundTripper(holdFirst)})
+	lock := take(t, client, "a", everlock.Lease(time.Hour), everlock.TimeLimit(time.Minute))
+	first := make(chan error)
+	go func() { first <- lock.SetTimeLimit(t.Context(), time.Hour) }()
+	<-answered
+	time.AfterFunc(2*time.Second, func() { close(resume) })
+	is(t, lock.SetTimeLimit(t.Context(), 20*time.Minute), nil)
+	equal(t, renewals.Load() > 1, true)
+	is(t, <-first, nil)
+	equal(t, lock.Remaining().Round(10*time.Minute), 20*time.Minute)
+}
+
 // A server that has lost the lock stores it again for the lease of the renewal, and its clock may be fast.
 func TestARenewalBeyondACloserLimitKeepsTheReserveForClockDrift(t *testing.T) {
 	t.Parallel()

@@ -36,6 +36,15 @@ function recording(): { everlock: Everlock; leases: number[] } {
   return { everlock, leases };
 }
 
+async function fetchWithoutTiming(url: string, init: RequestInit): Promise<Response> {
+  const response = await fetch(url, init);
+  return Response.json(await response.json(), { status: response.status });
+}
+
+async function fetchSlowly(url: string, init: RequestInit): Promise<Response> {
+  return sleep(1_600, await fetch(url, init));
+}
+
 async function awaitLimit(lock: Lock): Promise<void> {
   await eventually("the lock ends", () => lock.signal.aborted);
   await assert.rejects(lock.setTimeLimit(HOUR), REACHED);
@@ -140,6 +149,12 @@ test("many reports of progress at once share their renewals, and cause no warnin
   assert.deepEqual([warnings.mock.callCount(), leases.length < 10], [0, true]);
 });
 
+test("the response to an earlier move does not outlast a later limit", async () => {
+  await using lock = await new Everlock({ endpoint: server.url }).lock({ key: "overtaken", lease: HOUR, timeLimit: MINUTE });
+  await Promise.all([lock.setTimeLimit(HOUR), lock.setTimeLimit(20 * MINUTE)]);
+  assert.equal(minutesOf(lock), 20);
+});
+
 test("a release ends the wait for a move", async () => {
   const everlock = new Everlock({
     endpoint: server.url,
@@ -151,16 +166,11 @@ test("a release ends the wait for a move", async () => {
 });
 
 test("a grant that takes longer than the limit names the limit as its cause", async () => {
-  const slow = async (url: string, init: RequestInit): Promise<Response> => sleep(1_600, await fetch(url, init));
-  const locking = new Everlock({ endpoint: server.url, fetch: slow }).lock({ key: "slow", timeLimit: 1_500, wait: 0 });
+  const locking = new Everlock({ endpoint: server.url, fetch: fetchSlowly }).lock({ key: "slow", timeLimit: 1_500, wait: 0 });
   await assert.rejects(locking, { name: "UnavailableError", message: /longer than the time limit/ });
 });
 
 test("the wait does not count if a gateway removes Server-Timing", async () => {
-  const fetchWithoutTiming = async (url: string, init: RequestInit): Promise<Response> => {
-    const response = await fetch(url, init);
-    return Response.json(await response.json(), { status: response.status });
-  };
   const everlock = new Everlock({ endpoint: server.url, fetch: fetchWithoutTiming });
   const { config } = await everlock.acquire({ key: "untimed", lease: HOUR });
   const waiting = everlock.lock({ key: "untimed", wait, lease: 9_000, timeLimit: 9_000 });
