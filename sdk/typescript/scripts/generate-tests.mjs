@@ -1,5 +1,5 @@
-// Generates files for the tests: a program for each example in README.md and in those of the releases,
-// and the types of the HTTP API from docs/openapi.json.
+// Generates files for the tests: a program for each example in README.md, in those of the releases and in the
+// page on other libraries, and the types of the HTTP API from docs/openapi.json.
 
 import { mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import openapiTS, { astToString } from "openapi-typescript";
@@ -10,12 +10,16 @@ rmSync(folder, { recursive: true, force: true });
 mkdirSync(folder);
 
 const releases = readdirSync(new URL("../test/releases/", import.meta.url));
-const pages = [["current", "../README.md"], ...releases.map((name) => [name, `../test/releases/${name}/examples.txt`])];
+const pages = [
+  ["example-current", "../README.md"],
+  ...releases.map((name) => [`example-${name}`, `../test/releases/${name}/examples.txt`]),
+  ["switching", "../../../docs/guides/switching-from-other-libraries.md"],
+];
 for (const [name, path] of pages) {
   const page = readFileSync(new URL(path, import.meta.url), "utf8");
   [...page.matchAll(/^```ts\n(.*?)^```$/gms)].forEach(([, code], index) => {
     const program = code.replaceAll('"http://127.0.0.1:8080"', 'process.env["EVERLOCK_ENDPOINT"]!');
-    writeFileSync(new URL(`example-${name}-${index + 1}.ts`, folder), program);
+    writeFileSync(new URL(`${name}-${index + 1}.ts`, folder), program);
   });
 }
 
