@@ -221,7 +221,9 @@ func TestRedsyncSharesAMutexOnlyUnderTheKeyOfTheProxy(t *testing.T) {
 
 func TestAWorkerWithBothLocksExcludesOldAndNewWorkers(t *testing.T) {
 	t.Parallel()
-	ctx, old, next := t.Context(), deploy(t, 1), deploy(t, 1)
+	old, next := deploy(t, 1), deploy(t, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
 	runs := 0
 	work := func(context.Context, uint64) error {
 		runs++
