@@ -61,4 +61,5 @@ pub use self::semaphore::Semaphore;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guides/rust.md")]
 #[doc = include_str!("../../docs/reference/rust-library.md")]
+#[doc = include_str!("../../docs/guides/switching-from-other-libraries.md")]
 struct Manual;

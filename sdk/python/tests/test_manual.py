@@ -85,7 +85,8 @@ def test_bad_arguments_name_their_cause(client, name):
     for call, cause in [
         (lambda: manual.acquire(name, lease=0), "lease must be at least"),
         (lambda: manual.acquire(name, lease=None), "lease must be a number"),
-        (lambda: manual.acquire(name, lease=301), "lease is 301000 ms"),
+        (lambda: manual.acquire(name, lease=301), "lease is 301000 ms.*call extend"),
+        (lambda: manual.extend(name, "owner", lease=301), "lease is 301000 ms.*call extend"),
         (lambda: manual.acquire("", lease=1), "name"),
         (lambda: manual.extend(name, "", lease=1), "owner"),
         (lambda: manual.extend(name, "owner", lease=-1), "lease must be at least"),
