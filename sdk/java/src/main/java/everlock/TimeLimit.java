@@ -69,11 +69,13 @@ final class TimeLimit {
 
     /**
      * Shortens the lease of a renewal to the limit. It still covers the rest of the validity, since a server that has
-     * lost the lock stores it again for this time.
+     * lost the lock stores it again for this time. That server's clock may be fast, so the rest gets the proxy's
+     * default reserve for drift.
      */
     Plan plan(long lease, long left) {
         long rest = -end.elapsed();
-        long cut = Math.min(Math.max(Math.max(rest, left), Lock.MIN_LEASE), lease);
+        long promised = left + left / 100 + 2;
+        long cut = Math.min(Math.max(Math.max(rest, promised), Lock.MIN_LEASE), lease);
         return new Plan(cut, rest <= lease ? end : null, moves);
     }
 

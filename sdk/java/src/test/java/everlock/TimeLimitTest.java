@@ -81,6 +81,15 @@ class TimeLimitTest {
         awaitLimit(unlimited);
     }
 
+    /** A server that has lost the lock stores it again for this lease, and its clock may be fast by 1 %. */
+    @Test
+    void aRenewalBeyondTheLimitKeepsTheReserveForDrift() {
+        var passed = new TimeLimit(Moment.now(), false);
+        long lease = passed.plan(60_000, 50_000).lease();
+        assertTrue(50_500 <= lease && lease < 50_600, lease + " ms");
+        assertEquals(60_000, passed.plan(60_000, 59_900).lease());
+    }
+
     /** Without its proxy, a call that sent a request would be unavailable. */
     @Test
     void aBadLimitSendsNothing() throws Exception {
