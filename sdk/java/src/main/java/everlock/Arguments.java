@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.time.Duration;
+import java.util.concurrent.TimeUnit;
 
 /** Checks arguments. Each error names its argument, and shows no text, which may be a secret. */
 final class Arguments {
@@ -24,6 +25,12 @@ final class Arguments {
         require(value != null && value.compareTo(Duration.ofMillis(least)) >= 0,
                 argument + " must be at least " + least + " ms, but is " + value);
         return value.compareTo(Duration.ofMillis(FOREVER)) < 0 ? value.toMillis() : FOREVER;
+    }
+
+    /** Rounds up. The result is 0 for a time that is not positive. */
+    static long millis(long time, TimeUnit unit) {
+        long nanos = unit.toNanos(time);
+        return nanos <= 0 ? 0 : Math.min((nanos - 1) / 1_000_000 + 1, FOREVER);
     }
 
     static String text(String argument, String value, int least, int most) {

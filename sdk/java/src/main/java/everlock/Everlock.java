@@ -2,8 +2,6 @@ package everlock;
 
 import java.util.Arrays;
 import java.util.List;
-import java.util.Map;
-import java.util.concurrent.ConcurrentHashMap;
 import javax.net.ssl.SSLContext;
 
 /** Takes distributed locks through everlock's proxy. Create one for each process; all threads may share it. */
@@ -11,7 +9,7 @@ public final class Everlock implements AutoCloseable {
     private final Service service;
     private final Prefix prefix;
     private final ProcessNote processNote;
-    private final Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries = new ConcurrentHashMap<>();
+    private final Entries entries = new Entries();
 
     Everlock(Service service, Prefix prefix, ProcessNote processNote) {
         this.prefix = prefix;
@@ -42,6 +40,16 @@ public final class Everlock implements AutoCloseable {
     /** The lock that excludes the readers. It is the mutex of that name. */
     public Lock writeLock(String name) {
         return mutex(name);
+    }
+
+    /** The mutex of this name as a reentrant lock. For other settings, use {@link Lock#asThreadLock}. */
+    public ThreadLock getLock(String name) {
+        return mutex(name).asThreadLock();
+    }
+
+    /** The reentrant locks for the readers and the writer of this name. See also {@link Lock#asReadWriteLock}. */
+    public ThreadReadWriteLock getReadWriteLock(String name) {
+        return mutex(name).asReadWriteLock();
     }
 
     /** The calls for a mutex that another process releases. */
@@ -91,7 +99,7 @@ public final class Everlock implements AutoCloseable {
         return ((ProxyService) service).releases();
     }
 
-    Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries() {
+    Entries entries() {
         return entries;
     }
 

@@ -232,7 +232,7 @@ final class FakeService implements Service {
                             grant.isManual = true;
                             grant.validUntil = now + request.lease();
                         } else {
-                            holders.add(grant);
+                            holders.add(grant, request.fields());
                             heldLocks.add(grant, request.fields(), closings);
                         }
                         return grant;
@@ -353,9 +353,16 @@ final class FakeService implements Service {
         }
 
         @Override
-        public boolean hasReachedTimeLimit() {
+        public long untilTimeLimit() {
             synchronized (FakeService.this) {
-                return TimeLimit.REACHED.equals(loss);
+                return hasTimeLimit ? Math.max(validUntil - now, 0) : Arguments.FOREVER;
+            }
+        }
+
+        @Override
+        public LockLostException loss() {
+            synchronized (FakeService.this) {
+                return loss == null ? null : LockLostException.of(request.fields(), loss);
             }
         }
 

@@ -59,7 +59,8 @@ public final class Held implements AutoCloseable {
 
     /** Whether the lock was lost at its time limit, and not for another reason. It asks no server. */
     public boolean hasReachedTimeLimit() {
-        return holding.hasReachedTimeLimit();
+        LockLostException loss = holding.loss();
+        return loss != null && loss.isTimeLimit();
     }
 
     /** Runs the action on another thread when the lock is lost, also if that has happened already. */

@@ -16,7 +16,11 @@ interface Holding {
 
     void setTimeLimit(long time) throws InterruptedException;
 
-    boolean hasReachedTimeLimit();
+    /** The time until the limit in milliseconds, or {@link Arguments#FOREVER} without one. */
+    long untilTimeLimit();
+
+    /** A new exception with the reason if the lock is lost, and otherwise null. */
+    LockLostException loss();
 
     void onLost(Runnable action);
 

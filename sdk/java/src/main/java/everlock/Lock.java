@@ -6,9 +6,14 @@ import com.google.gson.JsonPrimitive;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Optional;
+import java.util.Set;
 import java.util.UUID;
+import java.util.stream.Stream;
 
-/** The name of a lock with its settings. It is immutable: each setting returns a copy. See also {@link #asLock}. */
+/**
+ * The name of a lock with its settings. It is immutable: each setting returns a copy. It is not reentrant, but
+ * {@link #asThreadLock} is.
+ */
 public final class Lock {
     static final long DEFAULT_LEASE = 10_000;
     static final long MIN_LEASE = 10;
@@ -127,19 +132,52 @@ public final class Lock {
      * share their counts, and the settings of the outermost one apply.
      *
      * <p>Its methods throw {@link UnavailableException} if they get no decision. After a loss, each attempt to enter it
-     * again and the last {@code unlock} throw {@link LockLostException}.
+     * again and the last {@code unlock} throw {@link LockLostException}. {@link #asThreadLock} forgets a lost lock
+     * instead.
      */
     public java.util.concurrent.locks.Lock asLock() {
         Arguments.require(!fields.has("permits") && !fields.has("shared"), "asLock is only for a mutex");
-        return new ReentrantMutex(this, Json.names(fields), client.entries());
+        return new ReentrantMutex(new Entrance(this, Entry.Role.STRICT));
+    }
+
+    /** This mutex as a reentrant lock that forgets a loss. The settings of a thread's outermost lock apply. */
+    public ThreadLock asThreadLock() {
+        Arguments.require(!fields.has("permits") && !fields.has("shared"),
+                "asThreadLock is only for a mutex: for readers, use getReadWriteLock");
+        return new ThreadLock(new Entrance(this, Entry.Role.WRITER));
+    }
+
+    /** This mutex as the writer's lock, with a lock for readers that has the same settings. Both are reentrant. */
+    public ThreadReadWriteLock asReadWriteLock() {
+        Arguments.require(Stream.of("permits", "shared", "also", "minHold").noneMatch(fields::has),
+                "asReadWriteLock is only for a mutex with one name and without minHold");
+        return new ThreadReadWriteLock(new ThreadLock(new Entrance(shared(), Entry.Role.READER)), asThreadLock());
     }
 
     Held acquire(long wait) throws InterruptedException {
-        return new Held(client.service().acquire(request(), wait, times), client.prefix());
+        return new Held(hold(wait), client.prefix());
     }
 
-    Held acquireUninterruptibly(long wait) {
-        return new Held(client.service().acquireUninterruptibly(request(), wait, times), client.prefix());
+    Holding hold(long wait) throws InterruptedException {
+        return client.service().acquire(request(), wait, times);
+    }
+
+    Holding holdUninterruptibly(long wait) {
+        return client.service().acquireUninterruptibly(request(), wait, times);
+    }
+
+    Everlock client() {
+        return client;
+    }
+
+    /** The first name, with the client's prefix. */
+    String key() {
+        return Json.text(fields, "key");
+    }
+
+    /** All names, with the client's prefix. */
+    Set<String> keys() {
+        return Json.names(fields);
     }
 
     /** The fields of a new acquisition. */

@@ -25,8 +25,12 @@ record Prefix(String text) {
         return text + Arguments.text(argument, name, 1, Lock.MAX_NAME_BYTES - text.getBytes(UTF_8).length);
     }
 
+    String name(String key) {
+        return key.substring(text.length());
+    }
+
     Map<String, Long> byName(Map<String, Long> byKey) {
         return byKey.keySet().stream()
-                .collect(Collectors.toUnmodifiableMap(key -> key.substring(text.length()), byKey::get));
+                .collect(Collectors.toUnmodifiableMap(this::name, byKey::get));
     }
 }

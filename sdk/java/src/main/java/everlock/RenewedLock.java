@@ -61,7 +61,7 @@ final class RenewedLock implements Holding {
     static RenewedLock begin(ProxyService client, JsonObject request, Reply grant, HoldTimes times,
             long closingsBefore) {
         var held = new RenewedLock(client, request, grant.body(), times);
-        client.holders().add(held);
+        client.holders().add(held, request);
         client.transport().connections().keepFor(held);
         client.heldLocks().add(held, request, closingsBefore);
         held.lost.thenRun(held::leaveClient);
@@ -115,8 +115,15 @@ final class RenewedLock implements Holding {
     }
 
     @Override
-    public boolean hasReachedTimeLimit() {
-        return left() == 0 && TimeLimit.REACHED.equals(lost.getNow(null));
+    public long untilTimeLimit() {
+        synchronized (state) {
+            return timeLimit == null ? Arguments.FOREVER : timeLimit.left();
+        }
+    }
+
+    @Override
+    public LockLostException loss() {
+        return left() == 0 && lost.isDone() ? LockLostException.of(request, lost.join()) : null;
     }
 
     @Override

@@ -44,6 +44,11 @@ final class TimeLimit {
         return waiter.result;
     }
 
+    /** The time until the limit, or 0. */
+    long left() {
+        return end.left();
+    }
+
     /** Ends all waits with this reply. */
     void endWaits(Reply reply) {
         waiters.forEach(waiter -> waiter.result.complete(reply));

@@ -11,7 +11,10 @@ final class Warnings {
     /** Names the lock of these fields, and its note. The rest of the uuid is a secret. */
     static void log(JsonObject fields, String message) {
         String note = Json.note(fields).isEmpty() ? "" : " of " + new JsonPrimitive(Json.note(fields));
-        String line = fields.get("key") + note + ": " + message;
+        log(fields.get("key") + note + ": " + message);
+    }
+
+    static void log(String line) {
         System.getLogger("everlock").log(System.Logger.Level.WARNING, line);
         // A shutdown hook of java.util.logging removes all handlers, including Spring Boot's bridge to its own log.
         if (isShuttingDown()) {
