@@ -4,7 +4,7 @@
   <groupId>everlock</groupId>
   <artifactId>everlock</artifactId>
   <version>0.9.0</version>
-  <description>Distributed locks with fencing tokens through everlock's proxy, and a provider for ShedLock.</description>
+  <description>Distributed locks with fencing tokens through everlock's proxy, also for Spring and ShedLock.</description>
   <licenses>
     <license><name>MIT</name></license>
     <license><name>Apache-2.0</name></license>
@@ -16,6 +16,7 @@
     <!-- The same sources result in the same jar. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <shedlock.version>7.10.1</shedlock.version>
+    <spring.version>7.0.11</spring.version>
   </properties>
 
   <dependencies>
@@ -36,10 +37,47 @@
       <version>${shedlock.version}</version>
       <scope>test</scope>
     </dependency>
+    <!-- An application that uses these classes has Spring already. No other application gets it from here. -->
     <dependency>
       <groupId>org.springframework</groupId>
       <artifactId>spring-context</artifactId>
-      <version>7.0.11</version>
+      <version>${spring.version}</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-tx</artifactId>
+      <version>${spring.version}</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-autoconfigure</artifactId>
+      <version>4.0.10</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.integration</groupId>
+      <artifactId>spring-integration-core</artifactId>
+      <version>7.0.8</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-jdbc</artifactId>
+      <version>${spring.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.h2database</groupId>
+      <artifactId>h2</artifactId>
+      <version>2.4.240</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.redisson</groupId>
+      <artifactId>redisson</artifactId>
+      <version>4.8.0</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -59,6 +97,8 @@
           <compilerArgs>
             <arg>-Xlint:all</arg>
             <arg>-Werror</arg>
+            <!-- The keys in the tests of @Locked name parameters. -->
+            <arg>-parameters</arg>
           </compilerArgs>
         </configuration>
       </plugin>
