@@ -1,0 +1,31 @@
+package everlock;
+
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
+import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Lazy;
+import org.springframework.core.env.Environment;
+
+/**
+ * Gives a Spring Boot application an {@link Everlock} bean from the properties {@code everlock.urls},
+ * {@code everlock.api-key} and {@code everlock.prefix}. It reads none of them if the application has such a bean, or
+ * lacks {@code everlock.urls}.
+ */
+@AutoConfiguration
+@Import(LockedSupport.class)
+public final class EverlockAutoConfiguration {
+    /** Spring calls it. */
+    public EverlockAutoConfiguration() {
+    }
+
+    /** An application may have given the obvious names to other beans. A wrong property must also stop a lazy one. */
+    @Bean
+    @Lazy(false)
+    @Conditional(BootProperties.HasUrls.class)
+    @ConditionalOnMissingBean
+    Everlock autoConfiguredEverlock(Environment environment) {
+        return new BootProperties(environment).client();
+    }
+}

@@ -1,0 +1,73 @@
+package everlock;
+
+import java.lang.reflect.Method;
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
+import java.util.Map;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.core.annotation.MergedAnnotation;
+
+/** The settings of one {@link Locked} method. The constructor checks all of them. Times are in milliseconds. */
+final class LockedMethod {
+    private static final Pattern TIME = Pattern.compile("(\\d{1,9})(ms|s|m|h|d)");
+    private static final Map<String, ChronoUnit> UNITS = Map.of("ms", ChronoUnit.MILLIS, "s", ChronoUnit.SECONDS,
+            "m", ChronoUnit.MINUTES, "h", ChronoUnit.HOURS, "d", ChronoUnit.DAYS);
+
+    private final Method method;
+    private final LockedKey key;
+    private final long wait;
+    private final long timeLimit;
+
+    LockedMethod(Class<?> type, Method method, MergedAnnotation<Locked> annotation,
+            ConfigurableListableBeanFactory factory) {
+        this.method = method;
+        Method annotated = annotation.getSource() instanceof Method source ? source : method;
+        try {
+            LockedRules.check(type, method);
+            key = new LockedKey(annotation.getString("key"), annotated, factory);
+            wait = time("waitFor", annotation, factory, 0, Arguments.FOREVER);
+            timeLimit = time("timeLimit", annotation, factory, Lock.MIN_LEASE, 0);
+        } catch (IllegalArgumentException e) {
+            throw refusal(e.getMessage());
+        }
+    }
+
+    Method method() {
+        return method;
+    }
+
+    /** Takes the lock for a call with these arguments. */
+    Entry enter(Everlock client, Object[] arguments) throws InterruptedException {
+        Lock mutex;
+        try {
+            mutex = client.mutex(key.of(arguments));
+        } catch (IllegalArgumentException e) {
+            throw new IllegalArgumentException(this + " has no usable key: " + e.getMessage(), e);
+        }
+        return new Entrance(mutex, Entry.Role.WRITER).enter(wait, timeLimit);
+    }
+
+    IllegalStateException refusal(String causeAndRemedy) {
+        return new IllegalStateException(this + " can't take its lock: " + causeAndRemedy);
+    }
+
+    @Override
+    public String toString() {
+        return "@Locked " + method.getDeclaringClass().getName() + "." + method.getName();
+    }
+
+    private static long time(String attribute, MergedAnnotation<Locked> annotation,
+            ConfigurableListableBeanFactory factory, long least, long byDefault) {
+        String written = annotation.getString(attribute);
+        if (written.isEmpty()) {
+            return byDefault;
+        }
+        Matcher parts = TIME.matcher(String.valueOf(factory.resolveEmbeddedValue(written)).strip());
+        Arguments.require(parts.matches(), attribute + " is \"" + written + "\", which gives no time. Write a whole "
+                + "number with the unit ms, s, m, h or d, such as \"5s\", or name a property that has one");
+        Duration time = Duration.of(Long.parseLong(parts.group(1)), UNITS.get(parts.group(2)));
+        return Arguments.millis(attribute, time, least);
+    }
+}

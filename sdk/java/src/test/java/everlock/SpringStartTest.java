@@ -1,0 +1,280 @@
+package everlock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.PrintWriter;
+import java.io.StringWriter;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.Collectors;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.beans.factory.InitializingBean;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.core.PriorityOrdered;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
+import reactor.core.publisher.Mono;
+
+/** What the auto-configuration and {@link Locked} accept and refuse at the start of an application. */
+class SpringStartTest {
+    private static final String URLS = "everlock.urls=http://127.0.0.1:1";
+
+    private final AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext();
+
+    @AfterEach
+    void stop() {
+        context.close();
+    }
+
+    @Test
+    void thePropertiesGiveAClient() throws Exception {
+        try (var servers = new Servers(1)) {
+            var dead = servers.proxy();
+            dead.kill();
+            var proxy = servers.proxy();
+            context.getEnvironment().getPropertySources().addFirst(new SystemEnvironmentPropertySource(
+                    "systemEnvironment", Map.of("EVERLOCK_PREFIX", "staging", "EVERLOCK_NODES", "for the command")));
+            start("everlock.urls[0]=" + dead.url() + " everlock.urls[1]=" + proxy.url());
+            context.getBean(Everlock.class).getLock("a").lock();
+            assertTrue(proxy.client().status("staging:a").isLocked());
+        }
+    }
+
+    @Test
+    void withoutUrlsNothingIsRead() {
+        start("everlock.url=http://127.0.0.1:1 everlock.prefix=${missing}");
+        assertEquals(0, context.getBeanNamesForType(Everlock.class).length);
+    }
+
+    @Test
+    void theApplicationsOwnClientWins() {
+        Everlock own = new FakeEverlock().client();
+        context.registerBean(Everlock.class, () -> own);
+        start("everlock.urls=wrong everlock.lease=5s");
+        assertSame(own, context.getBean(Everlock.class));
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', value = {
+        "everlock.urls=                                  | everlock.urls is wrong: it is empty",
+        "everlock.urls=redis://:s3cret@127.0.0.1         | everlock.urls is wrong: urls takes http",
+        "everlock.urls=http://user:s3cret@127.0.0.1      | everlock.urls is wrong: urls takes http",
+        "everlock.urls[1]=http://s3cret                  | everlock.urls is wrong: Spring Boot can't read it",
+        URLS + " everlock.api-key=s3cretä                | everlock.api-key is wrong: apiKey must have only",
+        URLS + " everlock.api-key=s3cret${MISSING}       | everlock.api-key is wrong: it has a placeholder",
+        URLS + " everlock.prefix=${MISSING}              | everlock.prefix is wrong: it has a placeholder",
+        URLS + " everlock.api-kye=s3cret                 | everlock.api-kye is wrong: everlock has no such property",
+        URLS + " everlock.prefix[0]=a                    | everlock.prefix[0] is wrong: everlock has no such"})
+    void aWrongPropertyStopsItWithoutItsValue(String properties, String message) {
+        assertFalse(assertStops(properties, message).contains("s3cret"));
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', quoteCharacter = '`', value = {
+        "Private          | it is private",
+        "InheritsPrivate  | it is private",
+        "Static           | it is static",
+        "Final            | it is final",
+        "FinalClass       | FinalClass is final",
+        "Initializing     | Spring calls it without the proxy",
+        "ReturnsFuture    | it returns a CompletableFuture",
+        "ReturnsMono      | it returns a Mono",
+        "GenericFuture    | it returns a CompletableFuture",
+        "EmptyKey         | the key is empty",
+        "BrokenKey        | does not parse",
+        "UnquotedKey      | has the unknown name orders",
+        "WrongParameter   | has #number, which is no parameter",
+        "WrongBean        | has @keys, which is no bean",
+        "WrongWait        | waitFor is \"5\", which gives no time",
+        "WrongLimit       | timeLimit must be at least 10 ms"})
+    void aMethodThatCannotBeProtectedStopsItAlsoInALazyBean(String bean, String message) throws Exception {
+        Class<?> type = Class.forName(getClass().getName() + "$" + bean);
+        context.registerBean(type, definition -> definition.setLazyInit(true));
+        assertTrue(assertStops(URLS, message).contains("can't take its lock"));
+    }
+
+    @Test
+    void anInitMethodStopsIt() {
+        context.registerBean(Good.class, definition -> definition.setInitMethodName("work"));
+        assertStops(URLS, "Spring calls it without the proxy");
+    }
+
+    @Test
+    void aMissingClientStopsIt() {
+        context.registerBean(Good.class);
+        assertStops("everlock.url=http://127.0.0.1:1", "there is no Everlock bean. Set everlock.urls");
+    }
+
+    @Test
+    void twoClientsStopIt() {
+        context.registerBean(Good.class, definition -> definition.setScope("prototype"));
+        context.registerBean("first", Everlock.class, new FakeEverlock()::client);
+        context.registerBean("second", Everlock.class, new FakeEverlock()::client);
+        assertStops(URLS, "Mark one with @Primary");
+    }
+
+    @Test
+    void aBeanThatIsTooEarlyForAProxyStopsIt() {
+        context.registerBean(Good.class);
+        context.registerBean(Early.class, () -> new Early(context.getBean(Good.class)));
+        assertStops(URLS, "a BeanPostProcessor depends on it");
+    }
+
+    @Test
+    void aKeyMayUseAllOfTheLanguage() throws Exception {
+        var fake = new FakeEverlock();
+        context.registerBean(Everlock.class, fake::client);
+        context.registerBean("region", String.class, () -> "eu");
+        context.registerBean(Rich.class);
+        start(URLS);
+        fake.setBusy("EU:1:a:2", true);
+        Rich bean = context.getBean(Rich.class);
+        assertThrows(ContendedException.class, () -> bean.work(List.of("", "a"), Map.of("x", 2)));
+    }
+
+    private void start(String properties) {
+        Map<String, Object> values = Arrays.stream(properties.split(" +")).map(it -> it.split("=", 2))
+                .collect(Collectors.toMap(it -> it[0], it -> it[1]));
+        context.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", values));
+        context.register(EverlockAutoConfiguration.class);
+        context.refresh();
+    }
+
+    /** Returns the error with all of its causes. */
+    private String assertStops(String properties, String message) {
+        var report = new StringWriter();
+        assertThrows(RuntimeException.class, () -> start(properties)).printStackTrace(new PrintWriter(report));
+        assertTrue(report.toString().contains(message), report.toString());
+        return report.toString();
+    }
+
+    static class Good {
+        @Locked(key = "'a'")
+        void work() {
+        }
+    }
+
+    static class Rich {
+        @Locked(waitFor = "0s", key = "@region.toUpperCase() + ':' + T(Math).abs(-1) + ':' "
+                + "+ #names.?[length() > 0 and #this != 'b'][0] + ':' + #sizes[x]")
+        void work(List<String> names, Map<String, Integer> sizes) {
+        }
+    }
+
+    record Early(Good dependency) implements BeanPostProcessor, PriorityOrdered {
+        @Override
+        public int getOrder() {
+            return 0;
+        }
+    }
+
+    static class Private {
+        @Locked(key = "'a'")
+        private void work() {
+        }
+    }
+
+    static class InheritsPrivate extends Private {
+    }
+
+    static class Static {
+        @Locked(key = "'a'")
+        static void work() {
+        }
+    }
+
+    static class Final {
+        @Locked(key = "'a'")
+        final void work() {
+        }
+    }
+
+    static final class FinalClass {
+        @Locked(key = "'a'")
+        void work() {
+        }
+    }
+
+    static class Initializing implements InitializingBean {
+        @Override
+        @Locked(key = "'a'")
+        public void afterPropertiesSet() {
+        }
+    }
+
+    static class ReturnsFuture {
+        @Locked(key = "'a'")
+        CompletableFuture<String> work() {
+            return new CompletableFuture<>();
+        }
+    }
+
+    static class ReturnsMono {
+        @Locked(key = "'a'")
+        Mono<String> work() {
+            return Mono.empty();
+        }
+    }
+
+    static class Generic<T> {
+        @Locked(key = "'a'")
+        T work(T value) {
+            return value;
+        }
+    }
+
+    static class GenericFuture extends Generic<CompletableFuture<String>> {
+    }
+
+    static class EmptyKey {
+        @Locked(key = " ")
+        void work() {
+        }
+    }
+
+    static class BrokenKey {
+        @Locked(key = "account:#id")
+        void work(long id) {
+        }
+    }
+
+    static class UnquotedKey {
+        @Locked(key = "orders")
+        void work() {
+        }
+    }
+
+    static class WrongParameter {
+        @Locked(key = "'account:' + #number")
+        void work(long id) {
+        }
+    }
+
+    static class WrongBean {
+        @Locked(key = "@keys.of(#id)")
+        void work(long id) {
+        }
+    }
+
+    static class WrongWait {
+        @Locked(key = "'a'", waitFor = "5")
+        void work() {
+        }
+    }
+
+    static class WrongLimit {
+        @Locked(key = "'a'", timeLimit = "0s")
+        void work() {
+        }
+    }
+}
