@@ -1,7 +1,9 @@
 package everlock;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.google.gson.Gson;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -11,7 +13,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 
-/** Runs the examples outside the package, as users do. {@link SpringBootCheck} runs those that need Spring Boot. */
+/** Runs the examples outside the package, as users do. scripts/check-frameworks runs those that need Spring Boot. */
 @Execution(ExecutionMode.SAME_THREAD)
 class ReadmeTest {
     @TempDir
@@ -61,6 +63,71 @@ class ReadmeTest {
                 runExport(locks, owners.get(0), () -> { });
                 assertFalse(locks.status("export").isLocked());
                 """, "void enqueueExport");
+    }
+
+    @Test
+    void theReentrantLocksNeedOnlyGson() throws Exception {
+        String gson = Path.of(Gson.class.getProtectionDomain().getCodeSource().getLocation().toURI()).toString();
+        Path source = Files.writeString(folder.resolve("Plain.java"), """
+                import everlock.*; import java.util.concurrent.TimeUnit; import java.util.function.*;
+                class Plain {
+                    public static void main(String[] urls) throws Exception {
+                        var locks = Everlock.builder().urls(urls).build();
+                        var it = new Plain();
+                        it.ship(locks, 7, token -> System.out.println(token == locks.getLock("order:7").token()));
+                        System.out.println(it.read(locks, () -> "" + locks.getLock("catalog").isLocked()));
+                        System.out.println(locks.getLock("order:7").isLocked());
+                    }
+                    %s %s %s
+                }""".formatted(Readme.block("boolean ship"), Readme.block("String read"), Readme.block("void bill")));
+        try (var servers = new Servers(1)) {
+            assertEquals("true\nfalse\nfalse", Servers.run(Servers.java().subList(0, 3), "target/classes:" + gson,
+                    source, servers.proxy().url()));
+        }
+    }
+
+    /** In each step of the move and of the way back, two neighbouring versions run side by side. */
+    @Test
+    void eachVersionOfAFleetExcludesItsNeighbours() throws Exception {
+        try (var servers = new Servers(1)) {
+            runRecipes("""
+                    var config = new org.redisson.config.Config();
+                    config.useSingleServer().setAddress("redis://%s").setTimeout(30_000);
+                    RedissonClient redisson = org.redisson.Redisson.create(config);
+                    var locks = Everlock.builder().urls("%s").build();
+                    List<Consumer<Runnable>> versions = List.of(work -> under(redisson.getLock("a"), work),
+                            work -> underBoth(redisson, locks, "a", work), work -> under(locks.getLock("a"), work));
+                    try {
+                        for (int first = 0; first < 3; first++) {
+                            for (int second = 0; second < 3; second++) {
+                                boolean skips = Math.abs(first - second) == 2;
+                                assertEquals(skips, overlap(versions.get(first), versions.get(second), skips));
+                            }
+                        }
+                    } finally {
+                        redisson.shutdown();
+                    }
+                    """.formatted(servers.nodes.get(0).address(), servers.proxy().url()),
+                    List.of(Readme.block("void underBoth"), Readme.block("void bill"), """
+                    void under(java.util.concurrent.locks.Lock lock, Runnable work) {
+                        lock.lock();
+                        work.run();
+                        lock.unlock();
+                    }
+                    boolean overlap(Consumer<Runnable> first, Consumer<Runnable> second, boolean isExpected)
+                            throws Exception {
+                        var entered = new CountDownLatch(1);
+                        var overlaps = new AtomicBoolean();
+                        var rival = new FutureTask<>(() -> second.accept(entered::countDown), null);
+                        first.accept(() -> {
+                            new Thread(rival).start();
+                            long wait = isExpected ? 60_000 : 300;
+                            overlaps.set(assertDoesNotThrow(() -> entered.await(wait, TimeUnit.MILLISECONDS)));
+                        });
+                        rival.get();
+                        return overlaps.get();
+                    }"""));
+        }
     }
 
     @Test
@@ -117,7 +184,8 @@ class ReadmeTest {
     private void runRecipes(String statements, List<String> methods) throws Exception {
         run("""
                 import everlock.*; import java.time.*; import java.util.*; import java.util.concurrent.atomic.*;
-                import java.util.concurrent.Callable; import java.util.function.*; import org.junit.jupiter.api.*;
+                import java.util.concurrent.*; import java.util.function.*; import org.junit.jupiter.api.*;
+                import org.redisson.api.RLock; import org.redisson.api.RedissonClient;
                 import static org.junit.jupiter.api.Assertions.*;
                 class Recipes {
                     public static void main(String[] none) throws Exception { new Recipes().run(); }

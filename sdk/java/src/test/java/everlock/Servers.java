@@ -61,6 +61,13 @@ final class Servers implements AutoCloseable {
                 flags, List.of(options));
     }
 
+    /** An H2 server from this class path. */
+    Server database(String classPath) throws Exception {
+        var server = new Server();
+        return server.start(java().subList(0, 3), classPath, "-Dh2.bindAddress=" + server.host, "org.h2.tools.Server",
+                "-tcp", "-tcpPort", server.port, "-ifNotExists");
+    }
+
     Process spawn(ProcessBuilder builder) throws IOException {
         Process process = builder.start();
         processes.add(process);

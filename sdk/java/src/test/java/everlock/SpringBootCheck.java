@@ -18,7 +18,10 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** Runs the README's recipes in Spring Boot. scripts/check-frameworks starts it, and sets the properties. */
+/**
+ * Runs the README's recipes for an application with its own client in Spring Boot. scripts/check-frameworks starts it,
+ * and sets the properties.
+ */
 @Execution(ExecutionMode.SAME_THREAD)
 class SpringBootCheck {
     private static final String WARNING = "the job still runs at shutdown";
@@ -42,10 +45,11 @@ class SpringBootCheck {
                 @Configuration class Beans { %s }
                 @Service @Profile("job") class Jobs { @Autowired Runnable report; %s }
                 %s""".formatted(
-                Readme.block("@Bean").replace("\"http://127.0.0.1:8080\"", "System.getProperty(\"url\")"),
+                Readme.block("LockProvider lockProvider")
+                        .replace("\"http://127.0.0.1:8080\"", "System.getProperty(\"url\")"),
                 Readme.block("@Scheduled").replace("0 0 3 ", "* * * "),
                 Readme.block("class Deposits"));
-        classPath = classes + ":target/classes:" + Files.readString(Path.of(System.getProperty("boot.classpath")));
+        classPath = classes + ":" + BootLibraries.without("spring-integration");
         Path recipes = Files.writeString(classes.resolve("Recipes.java"), source);
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-cp", classPath, "-proc:none",
                 "--release", "17", "-d", classes.toString(), recipes.toString(), "spring-boot/Shop.java"));
