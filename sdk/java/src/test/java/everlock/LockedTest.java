@@ -18,6 +18,8 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Import;
@@ -162,9 +164,10 @@ class LockedTest {
         assertTrue(context.getBean("plain", PlainStore.class).save(7));
     }
 
-    @Test
-    void aCallThroughACircularReferenceHasTheLock() {
-        assertTrue(start(Circular.class).callItself());
+    @ParameterizedTest
+    @ValueSource(classes = {Circular.class, TransactionalCircular.class})
+    void aCallThroughACircularReferenceHasTheLock(Class<? extends Circular> bean) {
+        assertTrue(start(bean).callItself());
     }
 
     @Test
@@ -248,9 +251,16 @@ class LockedTest {
         }
 
         @Locked(key = "'circular'")
-        @Transactional
         public boolean isHeld() {
             return locks.getLock("circular").isHeldByCurrentThread();
+        }
+    }
+
+    static class TransactionalCircular extends Circular {
+        @Override
+        @Transactional
+        public boolean isHeld() {
+            return super.isHeld();
         }
     }
 

@@ -178,7 +178,7 @@ class RedissonTest {
         Servers.together(20, () -> {
             lock.lock();
             int before = counter;
-            Thread.sleep(2);
+            Thread.sleep(100);
             counter = before + 1;
             lock.unlock();
             return null;
