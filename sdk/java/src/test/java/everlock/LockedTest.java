@@ -23,6 +23,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Scope;
+import org.springframework.context.annotation.ScopedProxyMode;
 import org.springframework.core.Ordered;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -171,6 +173,11 @@ class LockedTest {
     }
 
     @Test
+    void aBeanOfAnotherScopeHasTheLockOnce() {
+        assertEquals(1, start(Scoped.class).holdCount());
+    }
+
+    @Test
     void aScheduledOrAsynchronousMethodHasTheLockInItsOwnThread() throws Exception {
         Background background = start(Background.class);
         var asynchronous = new CompletableFuture<Boolean>();
@@ -261,6 +268,16 @@ class LockedTest {
         @Transactional
         public boolean isHeld() {
             return super.isHeld();
+        }
+    }
+
+    @Scope(value = "prototype", proxyMode = ScopedProxyMode.TARGET_CLASS)
+    static class Scoped {
+        @Autowired Everlock locks;
+
+        @Locked(key = "'scoped'")
+        public int holdCount() {
+            return locks.getLock("scoped").getHoldCount();
         }
     }
 

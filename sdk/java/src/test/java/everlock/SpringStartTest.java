@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.PrintWriter;
 import java.io.StringWriter;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
@@ -15,6 +17,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.beans.factory.InitializingBean;
@@ -37,16 +40,18 @@ class SpringStartTest {
     }
 
     @Test
-    void thePropertiesGiveAClient() throws Exception {
+    void thePropertiesGiveAClient(@TempDir Path folder) throws Exception {
+        String flag = "--api-key-secret-file=" + Files.writeString(folder.resolve("a"), "0123456789abcdef".repeat(4));
+        String key = Servers.run(Servers.PROGRAM, "keys", "issue", "--identity=acme", flag);
         try (var servers = new Servers(1)) {
             var dead = servers.proxy();
             dead.kill();
-            var proxy = servers.proxy();
+            var proxy = servers.proxy("--auth=keys", flag);
             context.getEnvironment().getPropertySources().addFirst(new SystemEnvironmentPropertySource(
                     "systemEnvironment", Map.of("EVERLOCK_PREFIX", "staging", "EVERLOCK_NODES", "for the command")));
-            start("everlock.urls[0]=" + dead.url() + " everlock.urls[1]=" + proxy.url());
+            start("everlock.urls[0]=" + dead.url() + " everlock.urls[1]=" + proxy.url() + " everlock.apiKey=" + key);
             context.getBean(Everlock.class).getLock("a").lock();
-            assertTrue(proxy.client().status("staging:a").isLocked());
+            assertTrue(Everlock.builder().urls(proxy.url()).apiKey(key).build().status("staging:a").isLocked());
         }
     }
 
