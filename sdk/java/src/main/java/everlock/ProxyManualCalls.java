@@ -14,7 +14,12 @@ final class ProxyManualCalls implements ManualCalls {
 
     @Override
     public ManualGrant acquire(JsonObject request, long wait) throws InterruptedException {
-        Reply grant = new Acquisition(client, request, wait).run();
+        Reply grant;
+        try {
+            grant = new Acquisition(client, request, wait).run();
+        } catch (IllegalArgumentException refusal) {
+            throw withOwnAdvice(refusal);
+        }
         warnOfShortPause(request, grant);
         long token = Json.number(grant.body(), "fencingToken");
         return new ManualGrant(Json.text(request, "uuid"), token, grant.validUntil().left());
@@ -43,8 +48,15 @@ final class ProxyManualCalls implements ManualCalls {
             throw LockLostException.of(fields, reply.failure());
         }
         if (!reply.isSuccess()) {
-            throw reply.exception(fields);
+            throw withOwnAdvice(reply.exception(fields));
         }
+    }
+
+    /** The proxy answers a lease above the maximum with the advice that leases are renewed. */
+    private static RuntimeException withOwnAdvice(RuntimeException refusal) {
+        int advice = refusal.getMessage().indexOf("; ask for less");
+        return advice < 0 ? refusal : new IllegalArgumentException(refusal.getMessage().substring(0, advice)
+                + "; nothing renews a manual lock, so ask for less, and call extend in time");
     }
 
     private void warnOfShortPause(JsonObject fields, Reply success) {

@@ -20,6 +20,7 @@ import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Named;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
@@ -79,6 +80,17 @@ class ManualLocksTest {
         assertThrows(IllegalArgumentException.class, () -> manual.release("bad", ""));
         assertThrows(IllegalArgumentException.class, () -> manual.release("bad", null));
         assertThrows(IllegalArgumentException.class, () -> manual.release("", "owner"));
+    }
+
+    @Test
+    void aLeaseAboveTheMaximumGetsAdviceForALockThatNothingRenews() throws Exception {
+        ManualLocks manual = proxy.client().manual();
+        Duration lease = ofHours(13);
+        for (Executable call : List.<Executable>of(
+                () -> manual.acquire("long", lease), () -> manual.extend("long", "owner", lease))) {
+            String message = assertThrows(IllegalArgumentException.class, call).getMessage();
+            assertTrue(message.contains("lease is") && message.endsWith("call extend in time"), message);
+        }
     }
 
     @Test
