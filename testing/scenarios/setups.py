@@ -150,7 +150,7 @@ async def meet_fault(row, setup, stage):
             client.send("release")
         await client.expect("lost")
 
-    if row["holders"] == "continue":
+    if row["running jobs"] == "keep their locks":
         await contend(max(pause, 35) + MARGIN + 5)
         await stage.each(lambda client: client.release())
     else:
@@ -179,7 +179,8 @@ async def removal_leaves_only_other_keys(stage):
     assert sorted((await run("redis-cli", "-u", server.url, "--scan")).split()) == ["Everminds", "everlock:cache"]
 
 
-ROWS = table("start/choosing-a-setup.md", "Safe set-ups")
+TABLES = (table("start/choosing-a-setup.md", heading) for heading in ("Safe set-ups", "What each set-up survives"))
+ROWS = [settings | promises for settings, promises in zip(*TABLES, strict=True)]
 SETUPS = [three_servers, one_server, sentinel, fenced_failover, stale_address]
 # The section on Sentinel also has these settings.
 QUICK = {name: cell.replace("60", "30").replace("62", "32") for name, cell in ROWS[2].items()}

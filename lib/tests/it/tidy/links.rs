@@ -108,7 +108,7 @@ fn missing_files_and_headings_are_noticed() {
     let readme = root().join("README.md");
     assert!(
         works(&readme, "docs/reference/http-api.md#post-lockacquire")
-            && works(&readme, "#comparison")
+            && works(&readme, "#clients")
     );
     for target in [
         "docs/none.md",

@@ -34,8 +34,8 @@ enum Event {
 /// Each event, whether the server has a replica, and the beginning of its row on the page.
 const EVENTS: [(Event, bool, &str); 9] = [
     (Event::RestartFromSnapshot, false, "a restart from a snapshot"),
-    (Event::RestartFromSnapshot, true, "the same with a replica"),
-    (Event::RestartAfterBackup, false, "the same with a replica"),
+    (Event::RestartFromSnapshot, true, "that restart with a replica"),
+    (Event::RestartAfterBackup, false, "that restart with a replica"),
     (Event::RestartFromLog, false, "a restart from an append-only file"),
     (Event::RestartFromLog, true, "a restart from an append-only file"),
     (Event::Crash, false, "an empty restart"),
@@ -75,13 +75,13 @@ impl Recipe {
         rows.filter(|row| !row[1].contains("+sentinel")).map(of_row).collect()
     }
 
-    /// Whether the page says that holders continue. `None` if it promises nothing.
+    /// Whether the page says that holders keep their locks. `None` if it promises nothing.
     fn keeps_holders(&self, row: &str) -> Option<bool> {
         let outlives_failover = self.query.contains("fenced") || self.query.contains("pause");
         let column = if self.nodes > 1 { 3 } else { 1 + usize::from(outlives_failover) };
         let row =
             table("## What holders outlive").into_iter().find(|it| it[0].starts_with(row)).unwrap();
-        (!self.query.contains("init=test")).then(|| row[column] == "continue")
+        (!self.query.contains("init=test")).then(|| row[column] == "keep their locks")
     }
 }
 
