@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import celery
 
 import readme
-from servers import PATIENCE, Server, free_address, listens, running, source, until
+from servers import EVERLOCK, PATIENCE, Server, free_address, listens, running, source, until
 
 APPLICATION = """
 import redis
@@ -108,6 +108,8 @@ def test_the_examples_of_the_readme():
     tested_apart = ["Django and transactions", "Testing your code"]
     examples = [example for title in readme.SECTIONS if title not in tested_apart for example in readme.examples(title)]
     with Server() as server:
+        node = f"--node={server.url}?init=30s"
+        subprocess.run([EVERLOCK, "cluster", "init", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL)
         code = "\n".join([*examples, "report(); report()", FIFTY_REQUESTS])
         code = code.replace("redis://127.0.0.1:6379", server.url)
         printed = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE)

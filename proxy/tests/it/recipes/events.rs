@@ -33,9 +33,9 @@ enum Event {
 
 /// Each event, whether the server has a replica, and the beginning of its row on the page.
 const EVENTS: [(Event, bool, &str); 9] = [
-    (Event::RestartFromSnapshot, false, "a restart from a snapshot"),
-    (Event::RestartFromSnapshot, true, "that restart with a replica"),
-    (Event::RestartAfterBackup, false, "that restart with a replica"),
+    (Event::RestartFromSnapshot, false, "a restart from a snapshot, on"),
+    (Event::RestartFromSnapshot, true, "a restart from a snapshot, if"),
+    (Event::RestartAfterBackup, false, "a restart from a snapshot, if"),
     (Event::RestartFromLog, false, "a restart from an append-only file"),
     (Event::RestartFromLog, true, "a restart from an append-only file"),
     (Event::Crash, false, "an empty restart"),
