@@ -3,7 +3,7 @@
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use everlock::{ConfigError, Error, Vote};
+use everlock::{ConfigError, Error, FaultKind, Vote};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
@@ -94,7 +94,8 @@ impl Call {
         let work = Box::pin(work);
         let task = runtime.spawn(async move {
             let result = work.await;
-            completion.finish(Box::new(|py| result.map_err(|it| exception(&it))?.into_py_any(py)));
+            completion
+                .finish(Box::new(|py| result.map_err(|it| exception(py, &it))?.into_py_any(py)));
         });
         Self(Local::new((slot, task.abort_handle())), OnceLock::new())
     }
@@ -170,7 +171,19 @@ fn may_pass(error: &Error) -> bool {
     error.attempts() > 0 && !report.nodes.iter().any(|(_, vote)| lasts(vote))
 }
 
-fn exception(error: &Error) -> PyErr {
+/// Whether a server may only have been slow. One that refuses connections or pauses new locks is not.
+fn is_stall(error: &Error) -> bool {
+    use FaultKind::{Backlog, Disconnected, Timeout, Unconfirmed, Unreachable};
+    let is_slow = |vote: &Option<Vote>| match vote {
+        Some(Vote::Failed(fault)) => {
+            matches!(fault.kind, Timeout | Unreachable | Disconnected | Backlog | Unconfirmed)
+        }
+        _ => false,
+    };
+    error.report().is_some_and(|report| report.nodes.iter().any(|(_, vote)| is_slow(vote)))
+}
+
+fn exception(py: Python<'_>, error: &Error) -> PyErr {
     let message = error.to_string();
     match error {
         Error::Contended { .. } | Error::QueueFull { .. } => errors::Contended::new_err(message),
@@ -180,7 +193,9 @@ fn exception(error: &Error) -> PyErr {
             } else {
                 ""
             };
-            errors::Unavailable::new_err(message + advice)
+            let unavailable = errors::Unavailable::new_err(message + advice);
+            let marked = is_stall(error).then(|| unavailable.value(py).setattr("_is_stall", true));
+            marked.and_then(Result::err).unwrap_or(unavailable)
         }
         // Only the extension of a manual lock can fail as revoked.
         Error::Lost

@@ -8,6 +8,7 @@ import time
 import pytest
 
 import everlock
+from leftovers import without_leftovers
 from servers import PATIENCE, Server, output, until
 
 
@@ -105,7 +106,7 @@ def test_the_prefix_of_the_client_applies(nodes, locks, name):
 
 
 def test_a_short_pause_gets_one_warning(caplog):
-    with Server() as server:
+    with Server() as server, without_leftovers():
         client = everlock.Client(server.url + "?init=30s&pause=5s", patience=PATIENCE)
         for name in ("first", "second"):
             client.manual.acquire(name, lease=30)

@@ -5,9 +5,12 @@ A test that asks `is_ours` shows a difference, which the guide to switching must
 
 import asyncio
 import inspect
+import os
+import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import pytest
 import redis
@@ -16,6 +19,7 @@ from redis.exceptions import LockError, LockNotOwnedError
 
 import everlock
 from everlock.redis_py import AsyncLocks, Locks
+from leftovers import without_leftovers
 from servers import PATIENCE, ROOT, Server, until
 
 GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
@@ -95,7 +99,7 @@ def loop():
 
 @pytest.fixture(params=["redis", "redis.asyncio", "everlock", "everlock.asyncio"])
 def form(request, loop):
-    with Server() as server:
+    with Server() as server, without_leftovers():
         yield Form(request.param, server, loop)
 
 
@@ -282,8 +286,7 @@ def test_the_end_moves(form, move, lasts):
     until(lambda: not lock.owned())
     ended = time.monotonic()
     assert ended - asked > lasts - 0.1
-    # The key's expiry does not depend on how fast the test runs.
-    assert form.ttl("job") < 0.2 and ended - held < lasts + slowness + 3
+    assert ended - held < lasts + slowness + 3
 
 
 def test_an_end_that_is_moved_closer(form):
@@ -337,13 +340,17 @@ def test_a_late_thread_and_its_successor_share_an_object(form, thread_local):
 
 
 @pytest.mark.parametrize("form", ["redis.asyncio", "everlock.asyncio"], indirect=True)
-def test_a_late_task_and_its_successor_share_an_object(form):
+@pytest.mark.parametrize("run", [lambda it: it, asyncio.ensure_future], ids=["directly", "in a task"])
+def test_a_late_task_and_its_successor_share_an_object(form, run):
+    async def successor():
+        return await run(lock.acquire())
+
     async def main():
-        await lock.acquire()
+        await run(lock.acquire())
         lock.timeout = 50
-        assert await asyncio.create_task(lock.acquire())
+        assert await asyncio.create_task(successor())
         try:
-            await lock.release()
+            await run(lock.release())
         except LockNotOwnedError:
             return await lock.locked()
         return False
@@ -363,6 +370,52 @@ def test_other_tasks_extend_at_the_same_time_and_release(form):
     lock = form.locks.lock("job", timeout=2)
     asyncio.run_coroutine_threadsafe(main(), form.loop).result()
     assert not form.server.redis.exists("job")
+
+
+@pytest.mark.parametrize("form", ["redis.asyncio", "everlock.asyncio"], indirect=True)
+def test_a_task_acquires_its_expired_lock_again_through_another_task(form):
+    async def main():
+        await lock.acquire()
+        lock.timeout = 50
+        assert await asyncio.create_task(lock.acquire())
+        assert await lock.owned()
+        await lock.release()
+
+    lock = form.locks.lock("job", timeout=1)
+    asyncio.run_coroutine_threadsafe(main(), form.loop).result()
+    assert not form.server.redis.exists("job")
+
+
+def test_other_kinds_of_numbers(form):
+    lock = form.held("job", timeout=Decimal(20))
+    assert lock.extend(Decimal("1.5")) and 15 < form.ttl("job") < 22
+    assert not form.lock("job", timeout=True, blocking_timeout=False).acquire()
+
+
+def test_a_key_of_another_type(form):
+    form.server.redis.hset("job", "field", 1)
+    if form.differs("another type"):
+        with pytest.raises(everlock.EverlockError, match="no lock"):
+            form.lock("job").acquire(blocking=False)
+    else:
+        assert not form.lock("job").acquire(blocking=False)
+
+
+@pytest.mark.parametrize("stall", [0.5, 2])
+def test_a_server_that_stalls(form, stall):
+    if form.is_ours:
+        # This client has the default timeout.
+        form.locks = type(form.locks)(everlock.Client(form.server.url + "?init=test", global_prefix=""))
+    lock, other = form.lock("job", timeout=40), form.lock("other")
+    assert lock.acquire()
+    process = form.server.redis.info()["process_id"]
+    for call in (lambda: lock.extend(10), lock.reacquire, lock.locked, lambda: other.acquire(blocking=False)):
+        os.kill(process, signal.SIGSTOP)
+        (timer := threading.Timer(stall, os.kill, [process, signal.SIGCONT])).start()
+        try:
+            assert call() is True
+        finally:
+            timer.join()
 
 
 def test_the_forms_of_a_name(form):

@@ -14,6 +14,7 @@ import redis
 import everlock
 import readme
 from everlock.redis_py import AsyncLocks, Locks
+from leftovers import without_leftovers
 from servers import EVERLOCK, PATIENCE, ROOT, Server, running, until
 
 GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
@@ -22,7 +23,7 @@ GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
 
 @pytest.fixture
 def server():
-    with Server() as server:
+    with Server() as server, without_leftovers():
         node = f"--node={server.url}?init=30s"
         subprocess.run([EVERLOCK, "cluster", "init", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL)
         yield server
@@ -162,6 +163,19 @@ def test_only_the_module_for_redis_py_needs_redis():
     code = "import sys; sys.modules['redis'] = None; import everlock; print('imported'); import everlock.redis_py"
     ended = subprocess.run([sys.executable, "-c", code], text=True, capture_output=True, timeout=PATIENCE)
     assert ended.stdout == "imported\n" and "pip install redis" in ended.stderr
+
+
+def test_a_client_whose_keys_are_not_those_of_redis_py_gets_a_warning(server, caplog):
+    url, old = server.url + "?init=30s", server.redis.lock("job")
+    assert old.acquire()
+    for options, warns in [({}, True), ({"global_prefix": "Evermind"}, False), ({"global_prefix": ""}, False)]:
+        caplog.clear()
+        lock = Locks(everlock.Client(url, node_timeout=10, **options)).lock("job")
+        assert any("don't exclude each other" in message for message in caplog.messages) == warns
+        # The advice for programs that don't run beside redis-py keeps their keys.
+        assert lock.acquire(blocking=False) == warns
+    with pytest.raises(ValueError, match='must be ""'):
+        everlock.Client(url, global_prefix=":none")
 
 
 def test_a_redis_client_in_place_of_everlocks_gets_advice():

@@ -1,7 +1,6 @@
 """The time limit, on real servers and in memory. The shared situations have its outages."""
 
 import asyncio
-import gc
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -9,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 import everlock
-from servers import PATIENCE, Server, until
+from servers import PATIENCE, Server, output
 
 KINDS = {
     "lock": lambda locks, name, **options: locks.lock(name, **options),
@@ -88,11 +87,12 @@ def test_a_bad_move_leaves_the_lock_as_it_is(client, name):
                 held.set_time_limit(limit)
 
 
-def test_locks_that_end_at_their_limits_without_a_release_are_forgotten():
+def test_locks_that_end_at_their_limits_without_a_release_are_forgotten(nodes):
+    code = """
     client = everlock.Client.memory()
     for turn in range(5):
-        held = [client.lock(f"{turn}-{number}", time_limit=0.5).hold() for number in range(100)]
-        until(lambda held=held: all(it.wait_lost(0) for it in held))
-    del held
-    gc.collect()
-    assert len(everlock._process.current().holds) < 400
+        for held in [client.lock(f"{turn}-{number}", time_limit=1).hold() for number in range(100)]:
+            held.wait_lost()
+    print(len(everlock._process.current().holds))
+    """
+    assert int(*output(nodes, code)) < 300

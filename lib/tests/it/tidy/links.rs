@@ -107,8 +107,7 @@ fn each_alert_links_to_its_runbook() {
 fn missing_files_and_headings_are_noticed() {
     let readme = root().join("README.md");
     assert!(
-        works(&readme, "docs/reference/http-api.md#post-lockacquire")
-            && works(&readme, "#clients")
+        works(&readme, "docs/reference/http-api.md#post-lockacquire") && works(&readme, "#clients")
     );
     for target in [
         "docs/none.md",

@@ -84,6 +84,8 @@ class Client:
             raise ValueError("urls must have at least one URL, such as redis://127.0.0.1:6379")
         if nodes != [_MEMORY] and any(url.lower().startswith(_MEMORY) for url in nodes):
             raise ValueError(f"urls must be exactly {_MEMORY} for locks in memory, without a host or another URL")
+        if global_prefix == ":none":
+            raise ValueError('global_prefix must be "" for keys without a prefix: only the command takes ":none"')
         has_certificate = cert_file is not None or key_file is not None
         self._configure(
             urls=None if nodes == [_MEMORY] else nodes,

@@ -26,8 +26,10 @@ def ending(method: M) -> M:
     return cast(M, _EndingMethod(method))
 
 
-class _EndingMethod:
-    def __init__(self, method: Method) -> None:
+class AsyncMethod:
+    """Passes for an `async def`, so that a subclass can act at the call, before the coroutine's first step."""
+
+    def __init__(self, method: Callable[..., Coroutine[Any, Any, Any]]) -> None:
         self._method = method
         functools.update_wrapper(self, method)
 
@@ -45,6 +47,11 @@ class _EndingMethod:
     def __get__(self, instance: object, _: type | None = None) -> object:
         return self if instance is None else MethodType(self, instance)
 
+    def __call__(self, /, *args: object, **kwargs: object) -> object:
+        return self._method(*args, **kwargs)
+
+
+class _EndingMethod(AsyncMethod):
     def __call__(self, /, *args: object, **kwargs: object) -> _Ending:
         # With `gather`, the coroutine runs in another task, which does not see the exception of this one.
         if shutdown := _shutdown.under_way():

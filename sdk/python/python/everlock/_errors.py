@@ -12,6 +12,9 @@ class Contended(EverlockError):
 class Unavailable(EverlockError):
     """Too few Redis servers can grant locks at present, or this client is overloaded."""
 
+    # Whether a server may only have been slow.
+    _is_stall = False
+
 
 class LockLost(EverlockError):
     """The lock ended before its release, so another holder may have worked at the same time."""

@@ -170,8 +170,8 @@ class Held(_native.HeldBase):
             self._notice(True)
             raise LockLost(self._describe_loss(error)) from None
         except Unavailable as error:
-            problem = f"the time limit has moved, but no renewal has confirmed it yet: {error}"
-            raise Unavailable(f"{self._names()}: {problem}") from None
+            error.args = (f"{self._names()}: the time limit has moved, but no renewal has confirmed it yet: {error}",)
+            raise
 
     def _names(self) -> str:
         return ", ".join(map(repr, self.tokens))

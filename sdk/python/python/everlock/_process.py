@@ -82,6 +82,9 @@ class Connection:
     def __reduce__(self) -> tuple[type[Connection], tuple[Settings]]:
         return Connection, (self._settings,)
 
+    def has_default_prefix(self) -> bool:
+        return self._settings.has_default_prefix()
+
     def client(self) -> _native.Client:
         process, settings = current(), self._settings
         return process.clients.get(settings) or process.clients.setdefault(

@@ -37,6 +37,10 @@ class Settings:
             self._checked = _native.Settings(fields)
         return self._checked
 
+    def has_default_prefix(self) -> bool:
+        """Whether the locks are on Redis, and the program has not chosen a global prefix."""
+        return self._arguments.get("urls") is not None and self._arguments.get("global_prefix") is None
+
     def _file(self, argument: str) -> tuple[str, bytes] | None:
         path = self._arguments.get(argument)
         return None if path is None else (path, content(argument, path))

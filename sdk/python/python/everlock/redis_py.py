@@ -8,16 +8,21 @@ docs/guides/switching-to-everlock.md lists the differences.
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
+import time
 from collections.abc import Coroutine
+from contextvars import ContextVar
+from decimal import Decimal
+from numbers import Real
 from types import SimpleNamespace
-from typing import Any, Generic, Literal, NoReturn, TypeVar
+from typing import Any, Generic, Literal, NoReturn, TypeVar, cast
 
 from . import _arguments, _lock, _native, _process
 from ._arguments import Seconds
 from ._client import Client
-from ._ending import ending
+from ._ending import AsyncMethod, ending
 from ._errors import Contended, LockLost, Unavailable
 from ._held import Held
 from ._origins import caller
@@ -41,6 +46,28 @@ _Name = str | bytes | memoryview
 _L = TypeVar("_L", bound="_BaseLock")
 
 _MANUAL = "To let another process release a lock, use `acquire` and `release` of `everlock.Client.manual`"
+# The seconds for which a call is repeated if a server does not answer in time. redis-py waits for such a server, too.
+_STALL = 5.0
+_STALL_STEP = 0.05
+
+_M = TypeVar("_M")
+# The task that has called a method of an `AsyncLock`. With `wait_for` or `gather`, another task runs the coroutine.
+_calling_task: ContextVar[object] = ContextVar("everlock.redis_py", default=None)
+
+
+class _NotingCaller(AsyncMethod):
+    def __call__(self, /, *args: object, **kwargs: object) -> object:
+        _calling_task.set(caller())
+        return super().__call__(*args, **kwargs)
+
+
+def _noting_caller(method: _M) -> _M:
+    return cast(_M, _NotingCaller(cast(Any, method)))
+
+
+def _outlasts(error: Unavailable, started: float) -> bool:
+    """Whether the call that has met this error should be repeated."""
+    return error._is_stall and time.monotonic() < started + _STALL
 
 
 class _BaseLock:
@@ -84,7 +111,9 @@ class _BaseLock:
         raise AttributeError(f"everlock's lock has no `local.token`. {_MANUAL}")
 
     def _make(self) -> tuple[object, object, _lock.Lock]:
-        timeout = None if self.timeout in (None, 0) else _arguments.duration("timeout", self.timeout)
+        timeout = (
+            None if self.timeout in (None, 0) else _arguments.duration("timeout", _number("timeout", self.timeout))
+        )
         fields = _arguments.options(None, self._min_hold, None, timeout, False, None)
         fields["has_long_lease"] = True
         return self.name, self.timeout, self._client._lock(_text_of(self.name), (), None, None, fields)
@@ -128,8 +157,8 @@ class _BaseLock:
         last: tuple[Held, object] | None = getattr(self._local, "last", None)
         return last[0] if last else None
 
-    def _take_for_release(self) -> Held:
-        if self._overtaken and (held := self._overtaken.pop(caller(), None)):
+    def _take_for_release(self, who: object) -> Held:
+        if self._overtaken and (held := self._overtaken.pop(who, None)):
             return held
         last: tuple[Held, object] | None = vars(self._local).pop("last", None)
         if last is None:
@@ -193,19 +222,25 @@ class Lock(_BaseLock):
         token: None = None,
     ) -> bool:
         """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
-        attempt = _lock._Attempt(self._own_lock(), self._wait(blocking, blocking_timeout, token), who := caller())
-        try:
-            self._keep(attempt.take(block(attempt.call, attempt.waits)), who)
-        except BaseException as error:
-            attempt.call.cancel()
-            attempt.fail(error)
-            return _refuse(error)
-        return True
+        lock, wait, who = self._own_lock(), self._wait(blocking, blocking_timeout, token), caller()
+        started, rest = time.monotonic(), wait
+        while True:
+            attempt = _lock._Attempt(lock, rest, who)
+            try:
+                self._keep(attempt.take(block(attempt.call, attempt.waits)), who)
+                return True
+            except BaseException as error:
+                attempt.call.cancel()
+                attempt.fail(error)
+                if not isinstance(error, Unavailable) or not _outlasts(error, started):
+                    return _refuse(error)
+            time.sleep(_STALL_STEP)
+            rest = max(started + wait - time.monotonic(), 0.0)
 
     def release(self) -> None:
         """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
         try:
-            self._take_for_release().release()
+            self._take_for_release(caller()).release()
         except LockLost as error:
             raise self._translate(error, "release") from None
 
@@ -224,18 +259,28 @@ class Lock(_BaseLock):
 
     def locked(self) -> bool:
         """Asks the servers whether any process holds the lock."""
-        try:
-            return _is_locked(self._client.status(_text_of(self.name)))
-        except Unavailable as error:
-            raise exceptions.ConnectionError(str(error)) from None
+        started = time.monotonic()
+        while True:
+            try:
+                return _is_locked(self._client.status(_text_of(self.name)))
+            except Unavailable as error:
+                if not _outlasts(error, started):
+                    raise exceptions.ConnectionError(str(error)) from None
+            time.sleep(_STALL_STEP)
 
-    def _move(self, held: Held, action: str, time: object, adds: bool) -> Literal[True]:
-        try:
-            with held._naming_errors():
-                call = _begin_move(held, action, time, adds)
-                return self._check_moved(call and block(call))
-        except (LockLost, Unavailable) as error:
-            raise self._translate(error, action) from None
+    def _move(self, held: Held, action: str, seconds: object, adds: bool) -> Literal[True]:
+        started = time.monotonic()
+        while True:
+            try:
+                with held._naming_errors():
+                    call = _begin_move(held, action, seconds, adds)
+                    return self._check_moved(call and block(call))
+            except (LockLost, Unavailable) as error:
+                if isinstance(error, LockLost) or not _outlasts(error, started):
+                    raise self._translate(error, action) from None
+            time.sleep(_STALL_STEP)
+            # The limit has moved, and only its confirmation is missing.
+            seconds, adds = 0, True
 
 
 class AsyncLock(_BaseLock):
@@ -253,6 +298,7 @@ class AsyncLock(_BaseLock):
         except exceptions.LockError as error:
             self._after_exit(error)
 
+    @_noting_caller
     async def acquire(
         self,
         blocking: bool | None = None,
@@ -262,18 +308,24 @@ class AsyncLock(_BaseLock):
         sleep: float | None = None,
     ) -> bool:
         """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
-        attempt = _lock._Attempt(self._own_lock(), self._wait(blocking, blocking_timeout, token), who := caller())
-        try:
-            self._keep(await attempt.take_async(), who)
-        except (Contended, Unavailable) as error:
-            return _refuse(error)
-        return True
+        lock, wait = self._own_lock(), self._wait(blocking, blocking_timeout, token)
+        who, started, rest = _calling_task.get() or caller(), time.monotonic(), wait
+        while True:
+            try:
+                self._keep(await _lock._Attempt(lock, rest, who).take_async(), who)
+                return True
+            except (Contended, Unavailable) as error:
+                if isinstance(error, Contended) or not _outlasts(error, started):
+                    return _refuse(error)
+            await asyncio.sleep(_STALL_STEP)
+            rest = max(started + wait - time.monotonic(), 0.0)
 
     @ending
+    @_noting_caller
     async def release(self) -> None:
         """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
         try:
-            await self._take_for_release().release_async()
+            await self._take_for_release(_calling_task.get() or caller()).release_async()
         except LockLost as error:
             raise self._translate(error, "release") from None
 
@@ -292,18 +344,27 @@ class AsyncLock(_BaseLock):
 
     async def locked(self) -> bool:
         """Asks the servers whether any process holds the lock."""
-        try:
-            return _is_locked(await self._client.status_async(_text_of(self.name)))
-        except Unavailable as error:
-            raise exceptions.ConnectionError(str(error)) from None
+        started = time.monotonic()
+        while True:
+            try:
+                return _is_locked(await self._client.status_async(_text_of(self.name)))
+            except Unavailable as error:
+                if not _outlasts(error, started):
+                    raise exceptions.ConnectionError(str(error)) from None
+            await asyncio.sleep(_STALL_STEP)
 
-    async def _move(self, held: Held, action: str, time: object, adds: bool) -> Literal[True]:
-        try:
-            with held._naming_errors():
-                call = _begin_move(held, action, time, adds)
-                return self._check_moved(call and await suspend(call))
-        except (LockLost, Unavailable) as error:
-            raise self._translate(error, action) from None
+    async def _move(self, held: Held, action: str, seconds: object, adds: bool) -> Literal[True]:
+        started = time.monotonic()
+        while True:
+            try:
+                with held._naming_errors():
+                    call = _begin_move(held, action, seconds, adds)
+                    return self._check_moved(call and await suspend(call))
+            except (LockLost, Unavailable) as error:
+                if isinstance(error, LockLost) or not _outlasts(error, started):
+                    raise self._translate(error, action) from None
+            await asyncio.sleep(_STALL_STEP)
+            seconds, adds = 0, True
 
 
 class _Factory(Generic[_L]):
@@ -314,6 +375,11 @@ class _Factory(Generic[_L]):
             raise TypeError(
                 f"client must be an everlock.Client, not {type(client).__name__}:"
                 ' make one with everlock.Client(url, global_prefix="")'
+            )
+        if client._connection.has_default_prefix():
+            _process.log.warning(
+                "this client's keys begin with everlock's default prefix, so its locks and those of redis-py don't"
+                ' exclude each other. Give it global_prefix="" if both run at once, or else global_prefix="Evermind"'
             )
         self._client = client
 
@@ -368,6 +434,8 @@ def _text_of(name: object) -> str:
 
 
 def _number(argument: str, value: object) -> float:
+    if not isinstance(value, (int, float)) or isinstance(value, bool):
+        value = float(value) if isinstance(value, (Real, Decimal)) else value
     if math.isnan(seconds := _arguments.signed_seconds(argument, value)):
         raise ValueError(f"{argument} must be a number of seconds, not nan")
     return seconds
@@ -386,9 +454,9 @@ def _is_locked(status: Status) -> bool:
     return bool(status.holders) or status.finished
 
 
-def _begin_move(held: Held, action: str, time: object, adds: bool) -> _native.Call[object] | None:
+def _begin_move(held: Held, action: str, value: object, adds: bool) -> _native.Call[object] | None:
     """As in redis-py, a time that is not positive leaves the lock as it is. The result is `None` then."""
-    seconds = _number("additional_time" if action == "extend" else "timeout", time)
+    seconds = _number("additional_time" if action == "extend" else "timeout", value)
     if adds:
         return held._hold.add_to_time_limit(seconds)
     if seconds > 0:

@@ -56,7 +56,7 @@ pub(super) fn check_time_limit(
     max_hold: Option<Duration>,
 ) -> Result<(), ConfigError> {
     let bounds = if max_hold.is_some() {
-        "no value beside max_hold; remove max_hold".to_owned()
+        "no value if max_hold is set, too; remove max_hold".to_owned()
     } else if time < MIN_LEASE {
         format!("at least {} ms; for a lock without a limit, leave it out", MIN_LEASE.as_millis())
     } else if time < min_hold {

@@ -11,8 +11,9 @@ import java.lang.annotation.Target;
  * on by itself. Without Spring Boot, import {@link LockedSupport}.
  *
  * <p>The lock wraps {@code @Transactional}, so the commit comes before the release. If the caller's transaction is
- * active already, the lock is released when that has completed. A lock that is lost before the commit rolls the
- * transaction back. After any loss, the call throws {@link LockLostException}.
+ * active already, the lock is released when that has completed. A lock that is lost before the commit rolls that
+ * transaction back, but not one that begins inside the method. After any loss, the call throws
+ * {@link LockLostException}.
  *
  * <p><b>A call on {@code this} takes no lock</b>, since it does not pass Spring's proxy. A method that can't be
  * protected, such as a private one or one that returns a future, stops the application at its start.
