@@ -101,6 +101,7 @@ impl NodeState {
         let seen = |owner: &str, entry: Entry, expires: WallTime, total| SeenHolder {
             owner: owner.to_owned(),
             kind: ListedKind::of(owner, total),
+            total,
             entry: Some(entry),
             remaining: Some(expires.saturating_since(now)),
             is_revoked: self.if_revoked(name, owner, entry, now).is_some(),

@@ -87,6 +87,8 @@ impl Seen {
 pub(crate) struct SeenHolder {
     pub(crate) owner: String,
     pub(crate) kind: ListedKind,
+    /// The total that it has asked for; zero for an ordinary lock.
+    pub(crate) total: u16,
     /// `None` if another Redlock client wrote the key.
     pub(crate) entry: Option<Entry>,
     /// `None` if the key never expires.
@@ -105,7 +107,7 @@ impl SeenHolder {
         let entry = Entry::parse(value);
         let owner = entry.map_or(value, |(_, owner)| owner).to_owned();
         let kind = ListedKind::of(&owner, total);
-        Self { owner, kind, entry: entry.map(|(entry, _)| entry), remaining, is_revoked }
+        Self { owner, kind, total, entry: entry.map(|(entry, _)| entry), remaining, is_revoked }
     }
 
     pub(crate) fn acquired_at(&self) -> Option<u64> {
@@ -173,6 +175,17 @@ pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
         .collect();
     owners.sort_by_key(Owner::acquired_at);
     owners
+}
+
+/// The limit of a semaphore: the lowest total that these owners of permits have asked for. A node that has missed a
+/// release may have the total of an earlier acquisition, which does not count.
+pub(crate) fn limit(owners: &[Owner<'_>]) -> Option<u16> {
+    let total = |owner: &Owner<'_>| {
+        let acquired_at = owner.acquired_at();
+        let present = owner.copies.iter().find(|copy| copy.acquired_at() == acquired_at)?;
+        (present.kind == ListedKind::Permits).then_some(present.total)
+    };
+    owners.iter().filter_map(total).min()
 }
 
 /// The placeholders of all nodes, as one owner.
@@ -247,6 +260,21 @@ mod tests {
         assert!(!is_unanimous(&[&old, &new]));
         assert_eq!(owners(&[&old, &new, &new], 3)[0].acquired_at(), Some(17));
         assert_eq!(owners(&[&new, &old, &old], 3)[0].acquired_at(), Some(11));
+    }
+
+    #[test]
+    fn the_limit_is_the_lowest_total_of_the_present_acquisitions() {
+        let holder = |owner: &str, since, total| {
+            let value = format!("{}{owner}", Entry::Held { number: 20, since }.head());
+            SeenHolder::of(&value, None, false, total)
+        };
+        let stale = Seen::new(vec![holder("a", 11, 2)], 0);
+        let present = Seen::new(vec![holder("a", 17, 5), holder("b", 18, 3)], 0);
+        assert_eq!(limit(&owners(&[&stale, &present, &present], 3)), Some(3));
+        for total in [0, UPGRADABLE_PERMIT] {
+            let other = Seen::new(vec![holder("a", 11, total)], 0);
+            assert_eq!(limit(&owners(&[&other], 1)), None);
+        }
     }
 
     #[test]

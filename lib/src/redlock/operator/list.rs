@@ -17,7 +17,9 @@ use self::cursor::{Cursor, hash, unknown};
 use super::survey::{Leftover, ListedHolder, of_lock};
 use crate::core::members::marker::stored::Marked;
 use crate::core::names::Resource;
-use crate::core::operator::survey::{ListedKind, is_blocked, is_unanimous, owners, placeholders};
+use crate::core::operator::survey::{
+    ListedKind, is_blocked, is_unanimous, limit, owners, placeholders,
+};
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 use crate::redlock::{Client, Inner};
@@ -53,6 +55,10 @@ pub struct ListedLock {
     pub waiters: u32,
     /// Empty unless the list is one [with leftovers](crate::Redlock::list_with_leftovers).
     pub leftovers: Vec<Leftover>,
+    /// The lowest number of permits that the holders of a semaphore have given as its limit. This is for the proxy, and
+    /// not part of the stable interface.
+    #[doc(hidden)]
+    pub limit: Option<u16>,
 }
 
 impl Client {
@@ -194,6 +200,7 @@ impl Inner {
                 name: Resource::new(key.as_str().strip_prefix(prefix)?).ok()?,
                 kind,
                 leftovers,
+                limit: limit(&owners),
                 holders: owners.iter().map(|owner| ListedHolder::of(owner, now)).collect(),
                 waiters: seen.iter().map(|node| node.waiters).max().unwrap_or_default(),
             })

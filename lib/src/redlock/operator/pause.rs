@@ -15,7 +15,7 @@ use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::marker::{Cause, NotVoting};
 use crate::core::names::Resource;
-use crate::core::operator::survey::{Seen, owners};
+use crate::core::operator::survey::{Seen, limit, owners};
 use crate::core::vote::{Fault, majority};
 use crate::node::{Node, RecoveryClient, serves};
 
@@ -138,6 +138,7 @@ async fn lasting(node: &dyn Node, keys: Arc<[Resource]>) -> Result<Vec<ListedLoc
             holders: owners.iter().map(|owner| ListedHolder::of(owner, now)).collect(),
             waiters: second.waiters,
             leftovers: Vec::new(),
+            limit: limit(&owners),
         })
     };
     Ok(keys.iter().zip(first.iter().zip(&second)).filter_map(listed).collect())
