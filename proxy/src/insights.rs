@@ -19,7 +19,7 @@ pub use self::samples::{Highest, Samples, Suggestion};
 pub(crate) use self::troubles::TroubleKind;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +69,8 @@ struct State {
     waiting: BTreeMap<u64, Moment>,
     /// The same acquires by key, each with the time of the first release since its start.
     waiters: HashMap<Name, BTreeMap<u64, Option<Moment>>>,
+    /// Those of them that continue a long wait: the key, the start of the whole wait, and the number.
+    continued: BTreeSet<(Name, Moment, u64)>,
     next_number: u64,
 }
 
@@ -165,6 +167,9 @@ impl Drop for PendingAcquire<'_> {
             return;
         };
         let freed = waiters.remove(&self.number).flatten();
+        if let Some(earlier) = &self.earlier {
+            state.continued.remove(&(self.name.clone(), since - earlier.took, self.number));
+        }
         let end = EndedAcquire {
             outcome: self.outcome,
             setting: self.setting,
@@ -198,6 +203,7 @@ impl Insights {
             requests: 0,
             waiting: BTreeMap::new(),
             waiters: HashMap::new(),
+            continued: BTreeSet::new(),
             next_number: 0,
         }))))
     }
@@ -216,11 +222,15 @@ impl Insights {
         let mut locked = state.lock();
         let number = locked.next_number;
         locked.next_number += 1;
-        locked.waiting.insert(number, SystemClock.now());
+        let since = SystemClock.now();
+        locked.waiting.insert(number, since);
         locked.waiters.entry(name.clone()).or_default().insert(number, None);
         let grant_id = locked.groups.grant_id(&name, owner);
         locked.end_long_waits(SystemClock.now());
         let earlier = locked.long_waits.resume(grant_id).map(Box::new);
+        if let Some(earlier) = &earlier {
+            locked.continued.insert((name.clone(), since - earlier.took, number));
+        }
         let (attempts, outcome) = (attempts.clone(), Outcome::Cancelled);
         Some(PendingAcquire { state, number, name, grant_id, setting, attempts, earlier, outcome })
     }
@@ -285,6 +295,28 @@ impl Insights {
             count = state.waiters.get(name).map_or(0, BTreeMap::len);
         });
         count.try_into().unwrap_or(u32::MAX)
+    }
+
+    /// How long the earliest waiter for a key has waited, with the earlier requests of a long wait. `None` if no
+    /// acquire for it is in progress.
+    pub(crate) fn waited_for(&self, identity: &str, key: &str) -> Option<Duration> {
+        let mut waited = None;
+        self.update(identity, key, |state, name, now| {
+            let first = state.waiters.get(name).and_then(|waiters| waiters.keys().next());
+            let first = first.and_then(|number| state.waiting.get(number));
+            let continued = state.continued.range((name.clone(), Moment::default(), 0)..).next();
+            let continued = continued.filter(|(of, ..)| of == name).map(|(_, since, _)| since);
+            waited = first.into_iter().chain(continued).min().map(|it| now.saturating_since(*it));
+        });
+        waited
+    }
+
+    /// Like [`Insights::waited_for`], for all keys.
+    pub(crate) fn waited(&self) -> Option<Duration> {
+        let state = self.0.as_ref()?.lock();
+        let continued = state.continued.iter().map(|(_, since, _)| since);
+        let since = state.waiting.values().take(1).chain(continued).min()?;
+        Some(SystemClock.now().saturating_since(*since))
     }
 
     /// The recorded requests; `None` if nothing is recorded.
@@ -410,6 +442,29 @@ mod tests {
         // The lease of one lock has ended before its release.
         insights.late_release("a", "k", "u");
         assert_eq!(suggestion().unwrap().lease_ms, 15_000);
+    }
+
+    #[test]
+    fn a_wait_includes_its_earlier_requests_until_it_ends() {
+        let (insights, attempts) = (Insights::on(), AttemptCounter::default());
+        let begin =
+            |key, owner| insights.begin_acquire("a", key, owner, SETTING, &attempts).unwrap();
+        let part = Duration::from_millis(600);
+        let mut first = begin("long", "u");
+        std::thread::sleep(part);
+        first.outcome = Outcome::Contended;
+        drop(first);
+        let between = SystemClock.now();
+        let (later, second, other) = (begin("long", "v"), begin("long", "u"), begin("brief", "u"));
+        let is_recent = |key| {
+            insights.waited_for("a", key).unwrap() <= SystemClock.now().saturating_since(between)
+        };
+        assert!(insights.waited_for("a", "long") >= Some(part) && insights.waited() >= Some(part));
+        assert!(is_recent("brief"));
+        drop(second);
+        assert!(is_recent("long"));
+        drop((later, other));
+        assert_eq!((insights.waited_for("a", "long"), insights.waited()), (None, None));
     }
 
     #[test]

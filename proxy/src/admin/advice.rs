@@ -30,15 +30,22 @@ struct Response {
     groups: Vec<Group>,
 }
 
-/// The response, in which each key has its `occupiedMs`. Null if nothing is recorded.
+/// The response, in which each key has its `occupiedMs`. It and each key also have the `waitedMs` of their earliest
+/// waiter. Null if nothing is recorded.
 pub(super) async fn with_holders(app: &App, drift_factor: f64) -> Value {
     let Some(report) = app.insights.report() else { return Value::Null };
+    // These are read before the wait for the nodes, so that they agree with the report's numbers of waiters.
+    let waited_for = |key: &BusyKey| app.insights.waited_for(&key.identity, &key.key);
+    let (longest, waited) =
+        (app.insights.waited(), Vec::from_iter(report.keys.iter().map(waited_for)));
     // The advice counts the present holders, too.
     let occupied = join_all(report.keys.iter().map(|key| occupied(app, key))).await;
     let Some(response) = response(&app.insights, report, drift_factor) else { return Value::Null };
     let mut json = json!(response);
-    for (index, millis) in occupied.into_iter().enumerate() {
-        json["keys"][index]["occupiedMs"] = millis.into();
+    json["waitedMs"] = longest.map(millis).into();
+    for (index, (occupied, waited)) in occupied.into_iter().zip(waited).enumerate() {
+        json["keys"][index]["occupiedMs"] = occupied.into();
+        json["keys"][index]["waitedMs"] = waited.map(millis).into();
     }
     json
 }
