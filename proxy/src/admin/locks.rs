@@ -11,12 +11,11 @@ use serde_json::json;
 use tokio::sync::Mutex;
 
 use super::inspect::Subject;
-use crate::api::{
-    ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length, keep_first,
-};
+use crate::api::{ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length};
 use crate::app::App;
 use crate::handlers::listing::revoke_key;
 use crate::handlers::{failure, pause};
+use crate::millis::millis;
 use crate::problem::{Answer, Handled, Problem};
 
 /// The locks in each table.
@@ -30,11 +29,21 @@ pub(super) struct Search {
     search: Option<String>,
     /// During the pause, return the known locks instead of an error.
     partial: Option<bool>,
+    /// Put each lock in one table only: `held` leaves out the locks with waiters, and the search applies to both.
+    split: Option<bool>,
 }
 
 #[derive(Default)]
 pub(super) struct Locks {
     reading: Mutex<()>,
+}
+
+/// A lock whose key begins with its identity.
+#[derive(Clone)]
+struct Found {
+    lock: ListedLock,
+    limit: Option<u16>,
+    waited_ms: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -46,11 +55,14 @@ struct Row {
     holder_count: usize,
     /// The latest acquisition of all holders and leftovers, for a release by force.
     latest: String,
+    /// The number of permits of a semaphore.
+    limit: Option<u16>,
+    /// How long the earliest waiter at this proxy has waited. The nodes don't report that of the others.
+    waited_ms: Option<u64>,
 }
 
 impl Row {
-    /// The key of this lock begins with its identity.
-    fn of(mut lock: ListedLock) -> Self {
+    fn of(Found { mut lock, limit, waited_ms }: Found) -> Self {
         let (identity, key) = lock.key.split_once(':').unwrap_or(("", &lock.key));
         let (identity, key, holder_count) =
             (identity.to_owned(), key.to_owned(), lock.holders.len());
@@ -59,7 +71,7 @@ impl Row {
         let latest = all.flatten().max().cloned().unwrap_or_else(|| format!("{:016}", 0));
         lock.holders.truncate(MAX_HOLDERS);
         lock.leftovers.truncate(MAX_HOLDERS);
-        Self { identity, lock: ListedLock { key, ..lock }, holder_count, latest }
+        Self { identity, lock: ListedLock { key, ..lock }, holder_count, latest, limit, waited_ms }
     }
 }
 
@@ -76,7 +88,8 @@ impl Locks {
         }
         let (search, start) = (search.to_lowercase(), app.start_of_keys());
         let _reading = self.reading.lock().await;
-        let (mut tables, mut cursor) = (Tables::default(), None);
+        let is_split = request.split == Some(true);
+        let (mut tables, mut cursor) = (Tables { is_split, ..Tables::default() }, None);
         let error = loop {
             match app.redlock.list_with_leftovers(&start, cursor.as_deref()).await {
                 Ok(mut page) => {
@@ -92,7 +105,7 @@ impl Locks {
         if request.partial == Some(true)
             && let Some(pause) = pause::behind(&app.redlock, &error).await
         {
-            let mut tables = Tables { is_partial: true, ..Tables::default() };
+            let mut tables = Tables { is_split, is_partial: true, ..Tables::default() };
             if pause.locks(&start, |page| tables.add(app, page, &search)).await.is_ok() {
                 // Nodes that wait take no revocations.
                 return Ok(tables.answer(false));
@@ -105,35 +118,53 @@ impl Locks {
 /// The first locks of the console's two tables, and the numbers of all.
 #[derive(Default)]
 struct Tables {
-    held: Vec<ListedLock>,
-    awaited: Vec<ListedLock>,
+    held: Vec<Found>,
+    awaited: Vec<Found>,
     total: usize,
+    /// The locks that belong in `held`.
     matching: usize,
+    /// The locks that belong in `awaited`.
     with_waiters: usize,
+    is_split: bool,
     is_partial: bool,
 }
 
 impl Tables {
     fn add(&mut self, app: &App, page: LockPage, search: &str) {
-        for mut lock in ListResponse::of(page, app.start_of_keys().len()).locks {
+        let limits: Vec<_> = page.locks.iter().map(|lock| lock.limit).collect();
+        let locks = ListResponse::of(page, app.start_of_keys().len()).locks;
+        for (lock, limit) in locks.into_iter().zip(limits) {
             self.total += 1;
-            // The nodes know only one waiter of this proxy.
-            if let Some((identity, key)) = lock.key.split_once(':').filter(|_| lock.waiters > 0) {
-                lock.waiters = lock.waiters.max(app.insights.waiting_for(identity, key));
-                self.with_waiters += 1;
-                self.awaited.push(lock.clone());
+            let is_match = matches(&lock, search);
+            let mut found = Found { lock, limit, waited_ms: None };
+            let name = found.lock.key.split_once(':').filter(|_| found.lock.waiters > 0);
+            if let Some((identity, key)) = name {
+                // The nodes know only one waiter of this proxy.
+                found.lock.waiters =
+                    found.lock.waiters.max(app.insights.waiting_for(identity, key));
+                found.waited_ms = app.insights.waited_for(identity, key).map(millis);
+                if is_match || !self.is_split {
+                    self.with_waiters += 1;
+                    self.awaited.push(found.clone());
+                }
+                if self.is_split {
+                    continue;
+                }
             }
-            if matches(&lock, search) {
+            if is_match {
                 self.matching += 1;
-                self.held.push(lock);
+                self.held.push(found);
             }
         }
-        keep_first(&mut self.held, MAX_LOCKS, ListedLock::by_age);
-        keep_first(&mut self.awaited, MAX_LOCKS, |lock| (Reverse(lock.waiters), lock.by_age()));
+        self.held.sort_by_cached_key(|found| found.lock.by_age());
+        self.held.truncate(MAX_LOCKS);
+        self.awaited
+            .sort_by_cached_key(|Found { lock, .. }| (Reverse(lock.waiters), lock.by_age()));
+        self.awaited.truncate(MAX_LOCKS);
     }
 
     fn answer(self, can_revoke: bool) -> Answer {
-        let rows = |locks: Vec<ListedLock>| locks.into_iter().map(Row::of).collect::<Vec<_>>();
+        let rows = |locks: Vec<Found>| locks.into_iter().map(Row::of).collect::<Vec<_>>();
         let body = json!({
             "total": self.total, "matching": self.matching, "held": rows(self.held),
             "withWaiters": self.with_waiters, "awaited": rows(self.awaited),
