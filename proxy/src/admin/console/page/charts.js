@@ -3,16 +3,25 @@
 import { byId, number } from './dom.js';
 
 const HEIGHT = 140;
+/** The series of a chart differ in more than their colour. */
+const DASHES = [[], [5, 3], [2, 3]];
 const millis = (micros) => (micros === null ? null : micros / 1_000);
+
+/** The acquires that have ended, whatever their outcome. */
+export const ended = (it) => it.acquired + it.contended + it.unavailable + it.cancelled;
 
 /** The series of each chart: a name, a colour of the style sheet, and the value of a second. */
 const CHARTS = {
   rate: [
-    ['all', 'first', (it) => it.acquired + it.contended + it.unavailable + it.cancelled],
+    ['all', 'first', ended],
     ['acquired', 'good', (it) => it.acquired],
   ],
   wait: [['median', 'first', (it) => millis(it.p50Micros)], ['99 %', 'warn', (it) => millis(it.p99Micros)]],
-  errors: [['held by others', 'warn', (it) => it.contended], ['no quorum', 'bad', (it) => it.unavailable]],
+  errors: [
+    ['held by others', 'warn', (it) => it.contended],
+    ['no quorum', 'bad', (it) => it.unavailable],
+    ['other', 'first', (it) => it.cancelled],
+  ],
 };
 
 const plots = new Map();
@@ -32,7 +41,7 @@ function create(id, data) {
       label,
       stroke: colour(stroke),
       width: 2,
-      dash: index ? [5, 3] : [],
+      dash: DASHES[index],
       // Without the pointer on the chart, the legend has the last second.
       value: (plot, value, series, at) => {
         const shown = at === null ? plot.data[series].at(-1) : value;

@@ -1,12 +1,19 @@
 // The console: requests the state of the proxy every two seconds, and shows it.
 
-import { showCharts } from './charts.js';
+import { ended, showCharts } from './charts.js';
 import { TOKEN, byId, duration, element, number, pause, post, request, say, table, time } from './dom.js';
 import { followLocks } from './locks.js';
 
 const INTERVAL = 2_000;
 
-const percent = (part, whole) => (whole ? `${((100 * part) / whole).toFixed(1)} %` : '–');
+/** A share that is never rounded to none or to all. */
+function percent(part, whole) {
+  if (!whole) return '–';
+  if (part > 0 && 1_000 * part < whole) return '< 0.1 %';
+  if (part < whole && 1_000 * (whole - part) < whole) return '> 99.9 %';
+  return `${((100 * part) / whole).toFixed(1)} %`;
+}
+
 const average = (total, count) => (count ? (total / count).toFixed(1) : '–');
 const wait = ({ waitMs, acquires }) => Math.round(waitMs / (acquires || 1));
 
@@ -64,17 +71,26 @@ function showNodes({ ready, code, message, warning, quorum, nodes }, rebuilds, p
     : nodes.map((node) => tile(node.node, paused && node.state === 'guarded' ? 'paused' : node.state, details(node))));
 }
 
-function showInsights({ load, waiting, longestWaitMs, keys, version }) {
+/** The figures count the same minute as the charts below them. Without that, they count the `load`, and no chart is drawn. */
+function showLoad({ load, waiting, longestWaitMs }, minute) {
+  const { acquires, acquired, attempts, windowMs } = minute
+    ? { ...minute.counts, acquires: ended(minute.counts), windowMs: 1_000 * minute.seconds.length } : load;
   const figures = {
-    'acquires per second': average(1_000 * load.acquires, load.windowMs),
-    'attempts per acquire': average(load.attempts, load.acquires),
-    acquired: percent(load.acquired, load.acquires),
-    'average wait': duration(wait(load)),
+    'acquires per second': average(1_000 * acquires, windowMs),
+    'attempts per acquire': average(attempts, acquires),
+    acquired: percent(acquired, acquires),
+    failed: `${number(acquires - acquired)} of ${number(acquires)}`,
+    ...minute
+      ? { 'median wait': duration(minute.p50Micros === null ? null : Math.round(minute.p50Micros / 1_000)) }
+      : { 'average wait': duration(wait(load)) },
     waiting: number(waiting),
     'longest wait now': duration(longestWaitMs),
   };
   byId('load').replaceChildren(...Object.entries(figures)
     .map(([name, value]) => element('div', {}, element('dt', {}, name), element('dd', {}, value))));
+}
+
+function showKeys({ keys, version }) {
   table('keys', keys.map((row) => [row.key, row.identity, number(row.acquires), row.waiting,
     average(row.attempts, row.acquires), percent(row.acquires - row.acquired, row.acquires), duration(wait(row)), percent(row.occupiedMs, row.windowMs),
     ...row.suggestion ? [duration(row.suggestion.leaseMs), duration(row.suggestion.retryDelayMs)] : ['–', '–']]));
@@ -115,7 +131,9 @@ async function update() {
   const [readiness, activity] = await Promise.all([request('/readyz'), post('activity', {}).catch(() => null)]);
   showNodes(await readiness.json(), activity?.rebuilds ?? [], activity?.pause);
   showPause(activity?.pause);
-  showInsights(await insights.json());
+  const report = await insights.json();
+  showLoad(report, activity?.seen.minute);
+  showKeys(report);
   byId('content').hidden = false;
   byId('stale').hidden = true;
   if (activity) {
