@@ -94,7 +94,7 @@ test('it shows nodes, load and suggestions, without errors or requests to other 
   await page.waitForSelector('#keys tr >> text=nightly-report');
   // A suggestion appears after enough holds.
   await seen(page, 'a suggestion', () => [...document.querySelectorAll('#keys tr')]
-    .some((row) => row.cells[8]?.textContent === '1 s'));
+    .some((row) => row.cells[9]?.textContent === '1 s'));
   assert.deepEqual(wrong, []);
   await close();
 });
@@ -123,6 +123,7 @@ test('markup in names is shown as text', { timeout: 3 * SOON }, async () => {
   for (let turn = 0; turn < 40; turn += 1) await ask(served, '/lock/acquire', { key: HOSTILE, uuid: 'x', retryAttempts: 0 });
   const { page, wrong, close } = await open();
   await seen(page, 'the key', (key) => [...document.querySelectorAll('#keys td')].some((cell) => cell.textContent === key), HOSTILE);
+  await page.fill('#search', 'onerror');
   await page.waitForSelector('#held tr >> text=onerror');
   assert.equal(await page.evaluate(() => globalThis.pwned), undefined);
   assert.equal(await page.locator('main img').count(), 0);
@@ -146,13 +147,16 @@ test('it shows the locks of other proxies, longest first, with their waiters and
   const batch = await Promise.all(Array.from({ length: 120 }, (_, number) => hold(`batch:${number}`, `id#Worker-${number}`, other)));
   const waiting = [1, 2, 3].map(() => ask(served, '/lock/acquire', { key: 'batch:7', wait: 60_000, lease: 10 }));
   const { page, wrong, close } = await open();
-  await page.waitForSelector('#awaited tr:has-text("batch:7"):has(td:nth-child(7):text-is("3"))');
+  await page.waitForSelector('#awaited tr:has-text("batch:7"):has(td[data-name=Waiters]:text-is("3"))');
   assert.equal((await column(page, 'held', 1))[0], 'stuck-import');
   assert.equal(await page.getAttribute('#held tr:nth-child(2) td:first-child span', 'title'), LONG);
-  assert.match(await text(page, '#held-count'), /^the first 100 of 1[23]\d, longest first/);
+  assert.match(await text(page, '#held-count'), /^1[23]\d, held longest first/);
+  await page.click('#held-fold:text-is("Show the first 100")');
+  assert.match(await text(page, '#held-shown'), /^This table shows 100 of 1[23]\d locks. Use the search/);
+  assert.equal((await column(page, 'held', 1)).filter(Boolean).length, 100);
   assert.ok(!(await page.content()).includes('s3cret'));
   await page.fill('#search', 'worker-119');
-  await page.waitForSelector('#held-count:has-text("1 found among")');
+  await page.waitForSelector('#locks-count:has-text("1 found among")');
   assert.deepEqual(await column(page, 'held', 1), ['batch:119']);
   await Promise.all(batch.map(({ config }) => ask(other, '/lock/release', config)));
   await Promise.all(waiting);
@@ -160,7 +164,7 @@ test('it shows the locks of other proxies, longest first, with their waiters and
 
   await page.goto(other.admin);
   await page.waitForSelector('#no-revoke:visible');
-  assert.equal(await page.locator('#held button').count(), 0);
+  assert.equal(await page.locator('#held button, #awaited button').count(), 0);
   await close();
   await other.stop();
 });
@@ -185,12 +189,167 @@ test('the charts draw the rate, the wait and the failures', { timeout: 3 * SOON 
   await close();
 });
 
+/** Starts proxies on a node of their own, so that a test knows all locks and requests. */
+async function quiet(t, count = 1) {
+  const server = await cluster(1);
+  const flags = [...server.flags, '--node-timeout', '5s', '--admin-listen', '127.0.0.1:0', '--allow-force-release'];
+  const proxies = await Promise.all(Array.from({ length: count }, () => proxy(flags)));
+  t.after(async () => {
+    await Promise.all(proxies.map((each) => each.stop()));
+    await server.stop();
+  });
+  return { server, proxies };
+}
+
+/** Sends a request that waits until its proxy stops. */
+const waitAt = (at, lock) => ask(at, '/lock/acquire', { wait: 60_000, ...lock }).catch(() => {});
+const waitersAt = (at, key, count) => until(`${count} waiters for ${key}`, async () => {
+  const { locks } = await ask(at, '/lock/list', { prefix: key });
+  return locks.find((lock) => lock.key === key)?.waiters === count;
+});
+/** The cells of a column that have a text, in the rows that a selector finds. */
+const cells = async (page, rows, name) => (await page.locator(`${rows} td[data-name="${name}"]`).allTextContents()).filter(Boolean);
+const figures = (page) => page.locator('#load div').evaluateAll((all) => Object.fromEntries(
+  all.map(({ children: [name, value] }) => [name.textContent, value.textContent])));
+
+test('the figures count the failures that the charts draw', { timeout: 3 * SOON }, async (t) => {
+  const { server, proxies: [own] } = await quiet(t);
+  // The first request of this long wait fails, and the second one gets the lock.
+  await hold('report', 'first', own);
+  assert.equal((await ask(own, '/lock/acquire', { key: 'report', uuid: 'second', wait: 1_000 })).acquired, false);
+  const second = waitAt(own, { key: 'report', uuid: 'second' });
+  await ask(own, '/lock/release', { key: 'report', uuid: 'first' });
+  assert.equal((await second).acquired, true);
+  const { page, close } = await open({ url: own.admin });
+  await until('two of three', async () => (await figures(page)).acquired === '66.7 %');
+  assert.equal((await figures(page)).failed, '1 of 3');
+
+  await server.kill(0);
+  assert.equal((await ask(own, '/lock/acquire', { key: 'other', retryAttempts: 0 })).status, 503);
+  await until('two of four', async () => (await figures(page)).acquired === '50.0 %');
+  assert.equal((await figures(page)).failed, '2 of 4');
+  await close();
+});
+
+test('one failure among more than a thousand acquires is not rounded away', { timeout: 4 * SOON }, async (t) => {
+  const { proxies: [own] } = await quiet(t);
+  await Promise.all(Array.from({ length: 30 }, async (_, client) => {
+    for (let turn = 0; turn < 35; turn += 1) await hold(`job:${client}`, 'owner', own);
+  }));
+  assert.equal((await ask(own, '/lock/acquire', { key: 'job:0', retryAttempts: 0 })).acquired, false);
+  const { page, close } = await open({ url: own.admin });
+  await until('almost all', async () => (await figures(page)).acquired === '> 99.9 %');
+  await close();
+});
+
+test('each lock is in one table, and a table says how many it leaves out', { timeout: 3 * SOON }, async (t) => {
+  const { proxies: [own] } = await quiet(t);
+  const keys = Array.from({ length: 32 }, (_, index) => `tenant:${String(index).padStart(2, '0')}`);
+  for (const key of keys) await hold(key, 'id#web-1', own);
+  for (const key of keys.slice(0, 6)) waitAt(own, { key });
+  for (const key of keys.slice(0, 6)) await waitersAt(own, key, 1);
+  const { page, wrong, close } = await open({ url: own.admin });
+  await page.waitForSelector('#awaited tr:nth-child(6)');
+  assert.deepEqual(await cells(page, '.locks', 'Key'), keys.slice(0, 16));
+  assert.match(await text(page, '#locks-count'), /^32, at/);
+  assert.equal(await text(page, '#held-shown'), 'This table shows 10 of 26 locks.');
+  assert.equal(await page.locator('#awaited-fold:visible').count(), 0);
+  await page.click('#held-fold:text-is("Show all 26")');
+  assert.deepEqual(await cells(page, '.locks', 'Key'), keys);
+  for (const viewport of [DESKTOP, PHONE]) {
+    await page.setViewportSize(viewport);
+    const cut = await page.locator('.scroll').evaluateAll((all) => all.filter((box) => box.scrollHeight > box.clientHeight + 1).length);
+    assert.equal(cut, 0, 'a table hides rows behind a scroll bar');
+  }
+  assert.deepEqual(await violations(page), []);
+
+  // The search covers both tables, and an update leaves the table open.
+  await page.fill('#search', '3');
+  await page.waitForSelector('#locks-count:has-text("5 found among 32")');
+  assert.deepEqual(await cells(page, '#awaited', 'Key'), ['tenant:03']);
+  assert.deepEqual(await cells(page, '#held', 'Key'), ['tenant:13', 'tenant:23', 'tenant:30', 'tenant:31']);
+  await page.fill('#search', '');
+  await page.waitForSelector('#held tr:nth-child(26)');
+  await page.click('#held-fold:text-is("Show only 10")');
+  assert.equal(await page.locator('#held tr').count(), 10);
+
+  // Without `split`, the route returns all locks as held, and searches only among these.
+  const headers = { 'x-everlock-console': '1', 'content-type': 'application/json' };
+  const whole = await (await fetch(`${own.admin}/console/locks`, { method: 'POST', headers, body: '{"search":"3"}' })).json();
+  assert.deepEqual([whole.matching, whole.held.length, whole.withWaiters, whole.awaited.length], [5, 5, 6, 6]);
+  assert.deepEqual(wrong, []);
+  await close();
+});
+
+test('a semaphore has its limit and its waiters once, and a row for each holder', { timeout: 3 * SOON }, async (t) => {
+  const { proxies: [other, own] } = await quiet(t, 2);
+  const take = async (key, note, permits) => {
+    assert.equal((await ask(other, '/lock/acquire', { key, uuid: `id#${note}`, permits, lease: 300_000 })).acquired, true);
+  };
+  // The lowest limit of the holders is the one that counts.
+  for (const [note, permits] of [['web-1', 3], [HOSTILE, 3], ['web-3', 5]]) await take('exports', note, permits);
+  for (let index = 0; index < 23; index += 1) await take('crawlers', `crawler-${index}`, 50);
+  await ask(other, '/lock/acquire', { key: 'catalogue', shared: true, lease: 300_000 });
+  waitAt(own, { key: 'exports', permits: 3 });
+  await waitersAt(own, 'exports', 1);
+  const { page, wrong, close } = await open({ url: own.admin });
+  await page.waitForSelector('#awaited tr:nth-child(3)');
+  assert.deepEqual(await cells(page, '#awaited', 'Waiters'), ['1']);
+  assert.deepEqual(await cells(page, '#awaited', 'Kind'), ['semaphore, limit 3, 3 holders']);
+  assert.deepEqual(await cells(page, '#awaited', 'Holder'), ['web-1', HOSTILE, 'web-3']);
+  assert.deepEqual(await cells(page, '#held', 'Kind'), ['semaphore, limit 50, 23 holders', 'shared']);
+  assert.equal((await cells(page, '#held', 'Holder'))[20], 'and 3 more holders');
+  assert.deepEqual(await violations(page), []);
+  await shoot(page, 'semaphore');
+
+  await page.click('#awaited tr:has-text("web-3") button');
+  assert.equal(await text(page, '#revoke-key'), 'exports');
+  await page.click('#revoke-yes');
+  await page.waitForSelector('#awaited tr:has-text("web-3") >> text="revoked"');
+  assert.equal(await page.locator('#awaited >> text="revoked"').count(), 1);
+  assert.deepEqual(wrong, []);
+  await close();
+});
+
+test('a key shows the longest wait at this proxy, with all of its requests', { timeout: 3 * SOON }, async (t) => {
+  const { proxies: [own, other] } = await quiet(t, 2);
+  for (const key of ['here', 'there']) await hold(key, 'id#web-1', own);
+  waitAt(other, { key: 'there' });
+  await waitersAt(own, 'there', 1);
+  const { page, wrong, close } = await open({ url: own.admin });
+  await page.waitForSelector('#awaited tr >> text=there');
+  assert.deepEqual(await cells(page, '#awaited', 'Longest wait'), ['unknown']);
+  assert.match(await page.locator('#own-waits:visible').innerText(), /at this proxy.*elsewhere may have waited longer/);
+
+  // No request of this wait lasts for more than a second, unless the machine is slow.
+  let isWaiting = true;
+  const began = Date.now();
+  const waiting = (async () => { while (isWaiting) await waitAt(own, { key: 'here', uuid: 'patient', wait: 1_000 }); })();
+  t.after(() => { isWaiting = false; });
+  for (const [where, shown] of Object.entries({
+    lock: async () => (await cells(page, '#awaited tr:has(td:text-is("here"))', 'Longest wait'))[0],
+    key: async () => (await cells(page, '#keys tr:has(td:text-is("here"))', 'Longest wait now'))[0],
+    load: async () => (await figures(page))['longest wait now'],
+  })) {
+    const seconds = await until(`a wait of 5 s for the ${where}`, async () => {
+      const value = Number(/^([\d.]+) s$/.exec(await shown())?.[1]);
+      return value >= 5 && value;
+    });
+    assert.ok(seconds <= (Date.now() - began) / 1_000 + 0.1, `${seconds} s for the ${where}`);
+  }
+  isWaiting = false;
+  await waiting;
+  await until('no wait', async () => (await figures(page))['longest wait now'] === '–');
+  assert.deepEqual(wrong, []);
+  await close();
+});
+
 test('a lock is revoked after a question, and never a later holder', { timeout: 3 * SOON }, async () => {
   const key = `revoke-me/${LONG.slice(0, 400)}`;
   await hold(key, 'first#web-1');
   const { page, close } = await open({ viewport: PHONE });
   await page.fill('#search', 'revoke-me');
-  await page.waitForSelector('#held-count:has-text("1 found among")');
+  await page.waitForSelector('#locks-count:has-text("1 found among")');
   await page.click('#held button');
   await page.keyboard.press('Enter');
   await page.waitForSelector('#revoke', { state: 'hidden' });

@@ -1,7 +1,7 @@
 // The console: requests the state of the proxy every two seconds, and shows it.
 
 import { ended, showCharts } from './charts.js';
-import { TOKEN, byId, duration, element, number, pause, post, request, say, table, time } from './dom.js';
+import { TOKEN, byId, duration, element, foldedTable, number, pause, post, request, say, table, time } from './dom.js';
 import { followLocks } from './locks.js';
 
 const INTERVAL = 2_000;
@@ -72,7 +72,7 @@ function showNodes({ ready, code, message, warning, quorum, nodes }, rebuilds, p
 }
 
 /** The figures count the same minute as the charts below them. Without that, they count the `load`, and no chart is drawn. */
-function showLoad({ load, waiting, longestWaitMs }, minute) {
+function showLoad({ load, waiting, waitedMs }, minute) {
   const { acquires, acquired, attempts, windowMs } = minute
     ? { ...minute.counts, acquires: ended(minute.counts), windowMs: 1_000 * minute.seconds.length } : load;
   const figures = {
@@ -84,21 +84,22 @@ function showLoad({ load, waiting, longestWaitMs }, minute) {
       ? { 'median wait': duration(minute.p50Micros === null ? null : Math.round(minute.p50Micros / 1_000)) }
       : { 'average wait': duration(wait(load)) },
     waiting: number(waiting),
-    'longest wait now': duration(longestWaitMs),
+    'longest wait now': duration(waitedMs),
   };
   byId('load').replaceChildren(...Object.entries(figures)
     .map(([name, value]) => element('div', {}, element('dt', {}, name), element('dd', {}, value))));
 }
 
 function showKeys({ keys, version }) {
-  table('keys', keys.map((row) => [row.key, row.identity, number(row.acquires), row.waiting,
+  table('keys', keys.map((row) => [row.key, row.identity, number(row.acquires), row.waiting, duration(row.waitedMs),
     average(row.attempts, row.acquires), percent(row.acquires - row.acquired, row.acquires), duration(wait(row)), percent(row.occupiedMs, row.windowMs),
     ...row.suggestion ? [duration(row.suggestion.leaseMs), duration(row.suggestion.retryDelayMs)] : ['–', '–']]));
   byId('version').textContent = `everlock ${version}`;
 }
 
 function showProblems(troubles) {
-  table('problems', troubles.map(({ at, about, what, times }) => [time(at), about, what, number(times)]));
+  const rows = ({ at, about, what, times }) => [[time(at), about, what, number(times)]];
+  foldedTable('problems', troubles, rows, { noun: 'problems' });
 }
 
 /** Waits until the operator has entered a token. */

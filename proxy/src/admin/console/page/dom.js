@@ -5,6 +5,8 @@
 
 const TIMEOUT = 5_000;
 const LONGEST_CELL = 120;
+/** The items that a table shows until the operator asks for more. */
+const FOLDED = 10;
 export const TOKEN = 'everlock-admin-token';
 
 export const byId = (id) => document.getElementById(id);
@@ -51,6 +53,29 @@ export function table(id, rows, empty = 'None') {
 
 export const number = (value) => value.toLocaleString('en');
 export const time = (ms) => new Date(ms).toLocaleTimeString([], { hourCycle: 'h23' });
+
+/**
+ * Fills a table with the rows of its first items, and says below it how many it leaves out. A button there shows the
+ * other `items`. `all` is their number, with those that the proxy has not sent.
+ */
+export function foldedTable(id, items, rowsOf, { noun, all = items.length, empty }) {
+  const button = byId(`${id}-fold`);
+  const isOpen = () => button.getAttribute('aria-expanded') === 'true';
+  const show = () => {
+    const shown = isOpen() ? items : items.slice(0, FOLDED);
+    table(id, shown.flatMap(rowsOf), empty);
+    const advice = isOpen() && shown.length < all ? ' Use the search to find the others.' : '';
+    say(`${id}-shown`, `This table shows ${number(shown.length)} of ${number(all)} ${noun}.${advice}`);
+    const more = `Show ${items.length < all ? 'the first' : 'all'} ${number(items.length)}`;
+    say(button.id, isOpen() ? `Show only ${FOLDED}` : more);
+    button.parentElement.hidden = all <= FOLDED;
+  };
+  button.onclick = () => {
+    button.setAttribute('aria-expanded', !isOpen());
+    show();
+  };
+  show();
+}
 
 export function duration(ms) {
   if (ms === null) return '–';

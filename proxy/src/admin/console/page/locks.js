@@ -2,7 +2,7 @@
 //
 // Each update reads all locks from the nodes. So the pause grows with the time of that, and a hidden page reads none.
 
-import { byId, duration, element, number, pause, post, say, table, time } from './dom.js';
+import { byId, duration, element, foldedTable, number, pause, post, say, time } from './dom.js';
 
 const SHORTEST_PAUSE = 3_000;
 /** The pause is this many times as long as an update. */
@@ -13,6 +13,8 @@ const TYPING = 300;
 
 /** Ends the pause before the next update. */
 let wake = () => {};
+
+const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
 
 function action(lock, { acquisition, note, revoked }, canRevoke) {
   const { identity, key } = lock;
@@ -30,34 +32,51 @@ function force({ identity, key, latest, holders, holderCount, kind }, canRevoke)
   return element('button', { type: 'button', 'data-force': JSON.stringify({ identity, key, latest, held }) }, 'Release by force');
 }
 
-/** One row for each holder, and one for each leftover. The holder of a placeholder only stands for that. */
-function rows(locks, canRevoke) {
-  return locks.flatMap((lock) => {
-    const leftovers = lock.leftovers ?? [];
-    const holders = lock.kind === 'placeholder' && leftovers.length > 0 ? [] : lock.holders;
-    return [
-      ...holders.map((holder) => [
-        lock.key, lock.identity, lock.holderCount > 1 ? `${lock.kind}, ${number(lock.holderCount)} holders` : lock.kind,
-        holder.note ?? '–', duration(holder.heldFor), duration(holder.remaining), number(lock.waiters), action(lock, holder, canRevoke),
-      ]),
-      ...leftovers.map(({ kind, nodes, note, remaining }) => [
-        lock.key, lock.identity, `${kind} on ${number(nodes)} ${nodes === 1 ? 'node' : 'nodes'}`,
-        note ?? '–', '–', duration(remaining), number(lock.waiters), holders.length > 0 ? '' : force(lock, canRevoke),
-      ]),
-    ];
-  });
+/** How a lock is held, such as `semaphore, limit 3, 2 holders`. */
+function kindOf({ kind, limit, holderCount }) {
+  const isSemaphore = kind === 'permits';
+  return [
+    isSemaphore ? 'semaphore' : kind,
+    limit && `limit ${number(limit)}`,
+    (isSemaphore || holderCount > 1) && counted(holderCount, 'holder'),
+  ].filter(Boolean).join(', ');
 }
 
-const part = (shown, all) => (shown < all ? `the first ${number(shown)} of ${number(all)}` : number(all));
+/**
+ * One row for each holder of a lock, and one for each leftover. The holder of a placeholder only stands for that.
+ * Only the first row has the facts of the whole lock, among which are the cells about its `waiters`.
+ */
+function rows(lock, waiters, canRevoke) {
+  const leftovers = lock.leftovers ?? [];
+  const holders = lock.kind === 'placeholder' && leftovers.length > 0 ? [] : lock.holders;
+  const unlisted = lock.holderCount - lock.holders.length;
+  return [
+    ...holders.map((holder, index) => [
+      index ? '' : kindOf(lock), holder.note ?? '–', duration(holder.heldFor), duration(holder.remaining), action(lock, holder, canRevoke),
+    ]),
+    ...unlisted ? [['', element('small', {}, `and ${counted(unlisted, 'more holder')}`), '', '', '']] : [],
+    ...leftovers.map(({ kind, nodes, note, remaining }) => [
+      `${kind} on ${counted(nodes, 'node')}`, note ?? '–', '–', duration(remaining), holders.length > 0 ? '' : force(lock, canRevoke),
+    ]),
+  ].map(([kind, ...ofHolder], index) => (index
+    ? ['', '', kind, ...waiters.map(() => ''), ...ofHolder]
+    : [lock.key, lock.identity, kind, ...waiters, ...ofHolder]));
+}
+
+/** A proxy measures only the waits of its own requests. */
+const waitersOf = ({ waiters, waitedMs }) => [number(waiters), waitedMs === null ? 'unknown' : duration(waitedMs)];
 
 async function update() {
   const search = byId('search').value;
-  const { total, matching, held, withWaiters, awaited, canRevoke, partial } = await post('locks', { search, partial: true }, TIMEOUT);
-  table('held', rows(held, canRevoke), partial ? 'None is known' : 'None');
-  table('awaited', rows(awaited, canRevoke));
-  const found = part(held.length, matching);
-  say('held-count', `${search ? `${found} found among ${number(total)}` : found}, longest first, at ${time(Date.now())}`);
-  say('awaited-count', `${part(awaited.length, withWaiters)}, most waiters first`);
+  const { total, matching, held, withWaiters, awaited, canRevoke, partial } = await post('locks', { search, partial: true, split: true }, TIMEOUT);
+  const both = { noun: 'locks', empty: partial ? 'None is known' : 'None' };
+  foldedTable('awaited', awaited, (lock) => rows(lock, waitersOf(lock), canRevoke), { ...both, all: withWaiters });
+  foldedTable('held', held, (lock) => rows(lock, [], canRevoke), { ...both, all: matching });
+  const found = search ? `${number(withWaiters + matching)} found among ` : '';
+  say('locks-count', `${found}${number(total)}, at ${time(Date.now())}`);
+  say('awaited-count', `${number(withWaiters)}, most waiters first`);
+  say('held-count', `${number(matching)}, held longest first`);
+  byId('own-waits').hidden = withWaiters === 0;
   byId('no-revoke').hidden = canRevoke || partial;
   byId('partial').hidden = !partial;
 }
