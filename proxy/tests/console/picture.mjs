@@ -21,8 +21,18 @@ const served = await proxy([...nodes.flags, '--admin-listen', '127.0.0.1:0', '--
 for (const [key, note] of [['billing:close-month', 'web-1/close.sh'], ['leader', 'scheduler-2']]) {
   await ask(served, '/lock/acquire', { key, uuid: `id#${note}`, lease: 120_000 });
 }
+for (const number of [1, 2, 3]) {
+  await ask(served, '/lock/acquire', { key: 'exports', permits: 3, uuid: `id#worker-${number}`, lease: 120_000 });
+}
+for (let number = 1; number <= 24; number += 1) {
+  await ask(served, '/lock/acquire', { key: `tenant:${number}:import`, uuid: `id#web-${1 + (number % 3)}/import.sh`, lease: 120_000 });
+}
 // The last of these still wait when the pictures are taken.
-const waiters = setInterval(() => ask(served, '/lock/acquire', { key: 'billing:close-month', wait: 12_000 }).catch(() => {}), 4_000);
+const wait = (lock) => ask(served, '/lock/acquire', lock).catch(() => {});
+const waiters = setInterval(() => {
+  wait({ key: 'billing:close-month', wait: 12_000 });
+  wait({ key: 'exports', permits: 3, wait: 7_000 });
+}, 4_000);
 const clients = load(served, KEYS, { clients: 8, hold: 90, pause: 200 });
 const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
