@@ -36,8 +36,8 @@ pub(super) async fn with_holders(app: &App, drift_factor: f64) -> Value {
     let Some(report) = app.insights.report() else { return Value::Null };
     // These are read before the wait for the nodes, so that they agree with the report's numbers of waiters.
     let waited_for = |key: &BusyKey| app.insights.waited_for(&key.identity, &key.key);
-    let (longest, waited) =
-        (app.insights.waited(), Vec::from_iter(report.keys.iter().map(waited_for)));
+    let waited: Vec<_> = report.keys.iter().map(waited_for).collect();
+    let longest = app.insights.waited();
     // The advice counts the present holders, too.
     let occupied = join_all(report.keys.iter().map(|key| occupied(app, key))).await;
     let Some(response) = response(&app.insights, report, drift_factor) else { return Value::Null };

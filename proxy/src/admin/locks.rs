@@ -24,7 +24,7 @@ const MAX_LOCKS: usize = 100;
 const MAX_HOLDERS: usize = 20;
 
 #[derive(Deserialize)]
-pub(super) struct Search {
+pub(super) struct Request {
     /// A part of an identity, a key or a note, in any case.
     search: Option<String>,
     /// During the pause, return the known locks instead of an error.
@@ -81,7 +81,7 @@ fn matches(lock: &ListedLock, search: &str) -> bool {
 }
 
 impl Locks {
-    pub(super) async fn list(&self, app: &App, request: Search, can_revoke: bool) -> Handled {
+    pub(super) async fn list(&self, app: &App, request: Request, can_revoke: bool) -> Handled {
         let search = request.search.unwrap_or_default();
         if !search.is_empty() {
             check_length("search", &search, MAX_KEY_BYTES)?;
