@@ -197,6 +197,8 @@ async fn a_quorum_that_cannot_grant_locks_is_unavailable() {
         nodes.restart(node);
     }
     watched.until("everlock_node_guarded", &[], 3.0).await;
+    // The proxy keeps the result of a health check for a moment, and the restarts may be faster than that.
+    watched.until("everlock_ready", &[], 0.0).await;
     for round in 0..5 {
         let key = format!("k{round}");
         assert_eq!(client.release(&key, "u").await.status, 404);
