@@ -50,7 +50,7 @@ pub(crate) struct Request {
     names: Vec<Resource>,
     options: AcquireOptions,
     lasts: f64,
-    has_max_hold: bool,
+    has_maximum: bool,
     /// If the lease depends on the maximum lease: the longest one.
     long_lease: Option<Duration>,
 }
@@ -90,7 +90,7 @@ impl Request {
             Ok([name]) => redlock.lock(name, options).await?,
             Err(names) => Box::pin(redlock.lock_all(names, options)).await?,
         };
-        Ok(Hold::new(guard, lasts, self.has_max_hold))
+        Ok(Hold::new(guard, lasts, self.has_maximum))
     }
 
     /// Acquires its only name without a guard.
@@ -132,7 +132,7 @@ impl Request {
             names,
             options,
             lasts: lease.max(fields.min_hold.unwrap_or_default()),
-            has_max_hold: fields.max_hold.is_some(),
+            has_maximum: fields.max_hold.is_some(),
             long_lease: (fields.has_long_lease == Some(true)).then_some(long_lease),
         })
     }
@@ -175,12 +175,13 @@ pub(crate) struct Hold {
     /// The most seconds for which the lock stays without a release.
     #[pyo3(get)]
     lasts: f64,
-    has_max_hold: bool,
+    /// Whether it has a `max_hold`, which ends it with the same reason as a time limit.
+    has_maximum: bool,
     guarded: Local<Guarded>,
 }
 
 impl Hold {
-    fn new(guard: Guard, lasts: f64, has_max_hold: bool) -> Self {
+    fn new(guard: Guard, lasts: f64, has_maximum: bool) -> Self {
         let tokens = guard.tokens().into_iter();
         Self {
             token: guard.token().as_u64(),
@@ -189,7 +190,7 @@ impl Hold {
                 .collect(),
             permits: guard.permits(),
             lasts,
-            has_max_hold,
+            has_maximum,
             guarded: Local::new(Guarded {
                 has_warned: Arc::default(),
                 runtime: Handle::current(),
@@ -226,7 +227,7 @@ impl Hold {
     fn is_at_time_limit(&self) -> bool {
         let Some(Guarded { held, .. }) = self.guarded.get() else { return false };
         let loss = pin!(held.lost()).poll(&mut Context::from_waker(Waker::noop()));
-        loss == Poll::Ready(LossReason::HeldTooLong) && !self.has_max_hold
+        loss == Poll::Ready(LossReason::HeldTooLong) && !self.has_maximum
     }
 
     fn set_time_limit(&self, seconds: f64) -> PyResult<Call> {

@@ -73,7 +73,9 @@ async fn the_lock_of_a_holder_that_is_cut_off_expires_at_its_limit() {
         let started = Instant::now();
         let guard = client.mutex("r").time_limit(SECOND * limit).lock().await.unwrap();
         sleep(SECOND * cut_at).await;
-        links.iter().for_each(|link| link.always(REFUSED));
+        for link in &links {
+            link.always(REFUSED);
+        }
         sleep((SECOND * limit).saturating_sub(started.elapsed() + ms(5))).await;
         assert!(world.held_by("r", guard.owner()) >= 2, "{limit}");
         sleep(ms(10)).await;

@@ -172,14 +172,14 @@ impl Guard {
     async fn request(
         &self,
         want: Want,
-        wait: Wait,
+        limits: Wait,
         valid_until: Moment,
     ) -> Result<Tentative, Error> {
         let client = &self.hold.client;
         // The maximum lease may have been lowered since the acquisition.
         let lease = checked_lease(Some(self.hold.tenure.lease), client.lease_limit())?;
         let (owner, cut) = (Some(self.owner().clone()), self.hold.limit.cut(valid_until));
-        let spec = Spec { owner, wait, cut, ..Spec::new(want, lease) };
+        let spec = Spec { owner, cut, wait: limits, ..Spec::new(want, lease) };
         client.enter(Locks::One(self.resource().clone()), spec).await
     }
 }

@@ -304,8 +304,8 @@ impl Hold {
     }
 
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
-        let (signal, hold) = (Arc::clone(&self.signal), Arc::<Self>::downgrade(self));
-        let held = Held { grant: grant.clone(), signal, hold };
+        let signal = Arc::clone(&self.signal);
+        let held = Held { grant: grant.clone(), signal, hold: Arc::<Self>::downgrade(self) };
         let (renewals, first) =
             Renewals::begin(&self.client, &grant, &self.tenure, self.since, now);
         let term = Arc::new(Term {
