@@ -109,7 +109,7 @@ def compare_with_plain(url: str) -> None:
         rates = [(await task_turn(ours), await task_turn(client.lock)) for _ in range(TASK_ROUNDS)]
         report("AsyncLocks", rates, "everlock's own lock")
 
-    client = everlock.Client(url)
+    client = everlock.Client(url, global_prefix="")
     ours, theirs = partial(redis_py.Locks(client).lock, timeout=10), partial(redis.Redis.from_url(url).lock, timeout=10)
     rates = [(turn(ours), turn(client.lock), turn(theirs)) for _ in range(TASK_ROUNDS + 1)][1:]
     report("Locks", [(own, plain) for own, plain, _ in rates], "everlock's own lock")
