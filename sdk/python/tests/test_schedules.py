@@ -1,4 +1,4 @@
-"""The README's recipe for scheduled jobs, with each row of its table, on real servers and with scaled times."""
+"""The README's recipe for scheduled jobs, with each row of the guide's table, on real servers in scaled time."""
 
 import json
 import re
@@ -9,11 +9,13 @@ import pytest
 
 import everlock
 import readme
-from servers import Server, until
+from servers import ROOT, Server, until
 
 PERIODS = {"a day": 86_400, "an hour": 3_600, "5 minutes": 300}
-ROWS = re.findall(r"\| (.+) \| (\d+) \| (\d+) \|", readme.SECTIONS["Scheduled jobs"])
-TIMES = {PERIODS[period]: (int(min_hold), int(patience)) for period, min_hold, patience in ROWS}
+GUIDE = (ROOT / "docs/guides/scheduled-jobs.md").read_text()
+ROWS = re.findall(r"\| (.+) \| `--min-hold (\w+) .*--patience (\w+)`", GUIDE)
+UNITS = {"m": 60, "h": 3_600}
+TIMES = {PERIODS[period]: tuple(int(it[:-1]) * UNITS[it[-1]] for it in times) for period, *times in ROWS}
 (RECIPE,) = readme.examples("Scheduled jobs")
 # Each row is scaled so that its minimum hold lasts this many seconds.
 HOLD = 3

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -47,7 +48,7 @@ class ScheduledJobTest {
         }
     }
 
-    /** The two examples, and each row of the table with and without ShedLock. */
+    /** The two examples, and each row of the guide's table with and without ShedLock. */
     private static Set<Recipe> recipes() throws IOException {
         var recipes = new HashSet<Recipe>();
         for (var it : Readme.find("lockAtLeastFor = \"(\\w+)\", lockAtMostFor = \"(\\w+)\"")) {
@@ -56,8 +57,10 @@ class ScheduledJobTest {
         for (var it : Readme.find("minHold.Duration.ofHours.(\\d+).*tryAcquire.Duration.ofMinutes.(\\d+)")) {
             recipes.add(new Recipe(DAY, millis(it.group(1) + "h"), millis(it.group(2) + "m"), 0));
         }
-        for (var row : Readme.find("\\| (\\d+ \\w+) ".repeat(3))) {
-            long period = millis(row.group(1));
+        var periods = Map.of("a day", "24h", "an hour", "1h", "5 minutes", "5m");
+        Path guide = Path.of("../../docs/guides/scheduled-jobs.md");
+        for (var row : Readme.find(guide, "\\| (.+) \\| `--min-hold (\\w+) .*--patience (\\w+)`")) {
+            long period = millis(periods.get(row.group(1)));
             recipes.add(new Recipe(period, millis(row.group(2)), millis(row.group(3)), 0));
             recipes.add(new Recipe(period, millis(row.group(2)), 0, period / 2));
         }
@@ -65,7 +68,7 @@ class ScheduledJobTest {
     }
 
     private static long millis(String time) {
-        return Duration.parse("PT" + time.replace(" ", "").replace("min", "m")).toMillis();
+        return Duration.parse("PT" + time).toMillis();
     }
 
     @Test
