@@ -7,6 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+# Celery imports this class at its first use, which fails if several threads do that at once.
+from celery import Celery  # noqa: F401
+
 import everlock
 import readme
 from servers import ROOT, Server, until
