@@ -61,11 +61,13 @@ struct Report {
     groups: Vec<Group>,
 }
 
-/// The JSON of a key, with the field that `/insights` adds to [`BusyKey`].
+/// The JSON of a key, with the fields that `/insights` adds to [`BusyKey`].
 fn row(busy: &BusyKey, original: &Value) -> Value {
     let mut row = json!(busy);
-    if let Some(occupied) = original.get("occupiedMs") {
-        row["occupiedMs"] = occupied.clone();
+    for field in ["occupiedMs", "waitedMs"] {
+        if let Some(value) = original.get(field) {
+            row[field] = value.clone();
+        }
     }
     row
 }
