@@ -6,7 +6,7 @@
 //! Invariant: a round may be dropped at any await point, and several clients may make one at once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -32,6 +32,8 @@ use crate::observer::{Event, Observer};
 
 /// The interval between two looks at a rebuild that another task is at.
 const REBUILD_INTERVAL: Duration = Duration::from_millis(50);
+/// Before a program exits, it waits for a node that has never answered for the node timeout, and at most for this time.
+const LONGEST_FIRST_ANSWER: Duration = Duration::from_secs(1);
 
 /// The nodes of one client, and what it has learnt about them.
 pub(crate) struct Maintenance {
@@ -50,6 +52,8 @@ pub(crate) struct Maintenance {
     awaits_rebuild: AtomicBool,
     /// Whether a node has answered since then that it waits.
     has_met_wait: AtomicBool,
+    /// The number of nodes that the last round has read.
+    nodes_read: AtomicUsize,
 }
 
 /// Knowledge that nodes may lose.
@@ -101,6 +105,7 @@ impl Maintenance {
             token_lead,
             awaits_rebuild,
             has_met_wait: AtomicBool::new(false),
+            nodes_read: AtomicUsize::new(usize::MAX),
         }
     }
 
@@ -263,16 +268,22 @@ impl Maintenance {
             };
             self.awaits_rebuild.store((0..markers.len()).any(awaits), Ordering::Relaxed);
             self.has_met_wait.store(false, Ordering::Relaxed);
+            self.nodes_read.store(markers.iter().flatten().count(), Ordering::Relaxed);
         }
         markers
     }
 
-    /// Returns when no node awaits a rebuild, or one has failed. It sends nothing unless such a node is known.
+    /// Returns when no node awaits a rebuild, or one has failed. It sends nothing if the last round has read all nodes
+    /// that answer, and found none.
     pub(crate) async fn finish_rebuilds(&self) {
-        let new = Admissions::last(&self.nodes).new;
+        // A short job can end before a slow or distant node has answered at all, and that may be the one without data.
+        let unknown = self.nodes.iter().filter(|it| it.admission().is_none());
+        let first_answers = join_all(unknown.map(|it| it.check()));
+        let _ = tokio::time::timeout(self.timeout.min(LONGEST_FIRST_ANSWER), first_answers).await;
+        let Admissions { new, members, .. } = Admissions::last(&self.nodes);
         // The check guards a server that answered before a quorum had named the cluster.
         join_all(self.nodes.iter().filter(|it| new.contains(it.id())).map(|it| it.check())).await;
-        let mut is_due = !new.is_empty();
+        let mut is_due = !new.is_empty() || members.len() > self.nodes_read.load(Ordering::Relaxed);
         while std::mem::take(&mut is_due) || self.awaits_rebuild.load(Ordering::Relaxed) {
             if !self.rebuild(self.round().await).await.is_empty() {
                 return;

@@ -3,6 +3,7 @@
 pub(crate) mod late_ends;
 mod late_jobs;
 pub(crate) mod missed_releases;
+mod short_jobs;
 pub(crate) mod tombstones;
 
 use everlock::cluster::Recovery;

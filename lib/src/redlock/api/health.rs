@@ -118,8 +118,9 @@ impl Redlock {
         self.client.groups.iter().map(|group| group.cleanup.pending()).sum()
     }
 
-    /// Finishes the rebuild of nodes that have lost data, for `within` at most. It returns at once if this client
-    /// knows no such node. Programs that run only briefly should call it before they exit: if no client finishes a
+    /// Finishes the rebuild of nodes that have lost data, for `within` at most. It returns at once if all nodes
+    /// have answered or are down, and none has lost data. For a node that has never answered, it waits for the node
+    /// timeout, but at most for a second. Programs that run only briefly should call it before they exit: if no client finishes a
     /// rebuild, the restart of a second node stops all locks.
     pub async fn finish_rebuilds(&self, within: Duration) {
         let all =
