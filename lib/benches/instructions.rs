@@ -74,7 +74,7 @@ fn cases() -> Vec<Case> {
         case("release settled by 3 of 5", [1_000, 11_000], 84, Of::This(settled)),
         case("a node's rules, a lock and its release", [1_000, 11_000], 2_500, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 48_639, Of::This(memory)),
-        case("client over one server, a guard", [500, 2_500], 80_800, Of::This(released_guards)),
+        case("client over one server, a guard", [500, 2_500], 80_000, Of::This(released_guards)),
         case(
             "client over one server, a dropped guard",
             [500, 2_500],
