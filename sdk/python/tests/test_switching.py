@@ -70,8 +70,20 @@ def test_a_holder_outlives_an_empty_restart_and_a_rival_is_told_of_the_pause(ser
         server.start()
         with pytest.raises(redis.ConnectionError):
             rival.acquire()
-        until(lambda: server.redis.exists("job"))
         assert lock.reacquire() and lock.owned()
+        assert server.redis.exists("job")
+
+
+def test_a_heartbeat_right_after_an_empty_restart_raises_no_error(server):
+    async def main():
+        async with new_locks(server, AsyncLocks).lock("task", timeout=600) as task_lock:
+            with new_locks(server).lock("thread", timeout=600, thread_local=False) as thread_lock:
+                server.close()
+                server.start()
+                assert all(await asyncio.gather(task_lock.extend(60), asyncio.to_thread(thread_lock.extend, 60)))
+                assert server.redis.exists("task", "thread") == 2
+
+    asyncio.run(main())
 
 
 def test_only_a_throttle_with_a_minimum_hold_outlasts_its_lease(server):

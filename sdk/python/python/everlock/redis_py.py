@@ -70,6 +70,11 @@ def _outlasts(error: Unavailable, started: float) -> bool:
     return error._is_stall and time.monotonic() < started + _STALL
 
 
+def _move_outlasts(error: Unavailable, started: float) -> bool:
+    """The same for a call that moves the time limit. No renewal counts in the first two seconds of a pause."""
+    return (error._is_stall or error._is_pause) and time.monotonic() < started + _STALL
+
+
 class _BaseLock:
     """The arguments, the acquisitions and the errors, which the plain and the asyncio form share."""
 
@@ -276,7 +281,7 @@ class Lock(_BaseLock):
                     call = _begin_move(held, action, seconds, adds)
                     return self._check_moved(call and block(call))
             except (LockLost, Unavailable) as error:
-                if isinstance(error, LockLost) or not _outlasts(error, started):
+                if isinstance(error, LockLost) or not _move_outlasts(error, started):
                     raise self._translate(error, action) from None
             time.sleep(_STALL_STEP)
             # The limit has moved, and only its confirmation is missing.
@@ -361,7 +366,7 @@ class AsyncLock(_BaseLock):
                     call = _begin_move(held, action, seconds, adds)
                     return self._check_moved(call and await suspend(call))
             except (LockLost, Unavailable) as error:
-                if isinstance(error, LockLost) or not _outlasts(error, started):
+                if isinstance(error, LockLost) or not _move_outlasts(error, started):
                     raise self._translate(error, action) from None
             await asyncio.sleep(_STALL_STEP)
             seconds, adds = 0, True
