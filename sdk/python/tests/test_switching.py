@@ -24,13 +24,13 @@ GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
 @pytest.fixture
 def server():
     with Server() as server, without_leftovers():
-        node = f"--node={server.url}?init=30s"
+        node = f"--node={server.url}?init=60s"
         subprocess.run([EVERLOCK, "cluster", "init", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL)
         yield server
 
 
 def new_locks(server, kind=Locks):
-    return kind(everlock.Client(server.url + "?init=30s", global_prefix="", node_timeout=10))
+    return kind(everlock.Client(server.url + "?init=60s", global_prefix="", node_timeout=10))
 
 
 @pytest.mark.parametrize("timeout", [None, 600])
@@ -91,7 +91,7 @@ def test_only_a_throttle_with_a_minimum_hold_outlasts_its_lease(server):
         'locks.lock("plain", timeout=600).acquire()\nlocks.lock("mail", timeout=600, min_hold=600).acquire()'
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=PATIENCE)
-    assert server.redis.ttl("plain") <= 15 < 500 < server.redis.ttl("mail")
+    assert server.redis.ttl("plain") <= 30 < 500 < server.redis.ttl("mail")
     assert not server.redis.lock("mail").acquire(blocking=False)
 
 
@@ -153,10 +153,10 @@ def test_a_task_with_a_heartbeat_outlasts_its_timeout_beside_a_rival(server, mak
 
 def test_a_celery_worker_releases_the_lock_that_its_scheduler_took(server, tmp_path):
     (example,) = readme.examples("A lock that another process releases")
-    code = 'import celery, everlock\nlocks = everlock.Client("redis://127.0.0.1:6379?init=30s", node_timeout=10)\n'
+    code = 'import celery, everlock\nlocks = everlock.Client("redis://127.0.0.1:6379?init=60s", node_timeout=10)\n'
     code += example[: example.index("schedule_export(run_export)")]
     code += 'app = celery.Celery(broker="redis://127.0.0.1:6379")\nrun_export = app.task(name="export")(run_export)\n'
-    rival = everlock.Client(server.url + "?init=30s", node_timeout=10).lock("export", wait=PATIENCE)
+    rival = everlock.Client(server.url + "?init=60s", node_timeout=10).lock("export", wait=PATIENCE)
     # The worker is ready before the lease begins.
     code += '@app.task(name="ready")\ndef ready():\n    open("ready", "w").close()'
     with worker(server, code, tmp_path) as process, celery.Celery(broker=server.url) as app:
@@ -178,7 +178,7 @@ def test_only_the_module_for_redis_py_needs_redis():
 
 
 def test_a_client_whose_keys_are_not_those_of_redis_py_gets_a_warning(server, caplog):
-    url, old = server.url + "?init=30s", server.redis.lock("job")
+    url, old = server.url + "?init=60s", server.redis.lock("job")
     assert old.acquire()
     for options, warns in [({}, True), ({"global_prefix": "Evermind"}, False), ({"global_prefix": ""}, False)]:
         caplog.clear()
