@@ -183,12 +183,6 @@ fn is_stall(error: &Error) -> bool {
     error.report().is_some_and(|report| report.nodes.iter().any(|(_, vote)| is_slow(vote)))
 }
 
-/// Whether a server pauses new locks, since it may have lost data.
-fn is_pause(error: &Error) -> bool {
-    let pauses = |vote: &Option<Vote>| matches!(vote, Some(Vote::Guarded { .. }));
-    error.report().is_some_and(|report| report.nodes.iter().any(|(_, vote)| pauses(vote)))
-}
-
 fn exception(py: Python<'_>, error: &Error) -> PyErr {
     let message = error.to_string();
     match error {
@@ -200,11 +194,8 @@ fn exception(py: Python<'_>, error: &Error) -> PyErr {
                 ""
             };
             let unavailable = errors::Unavailable::new_err(message + advice);
-            let marks = [("_is_stall", is_stall(error)), ("_is_pause", is_pause(error))];
-            let marked = marks
-                .into_iter()
-                .try_for_each(|(name, is)| unavailable.value(py).setattr(name, is));
-            marked.err().unwrap_or(unavailable)
+            let marked = is_stall(error).then(|| unavailable.value(py).setattr("_is_stall", true));
+            marked.and_then(Result::err).unwrap_or(unavailable)
         }
         // Only the extension of a manual lock can fail as revoked.
         Error::Lost

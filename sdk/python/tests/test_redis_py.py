@@ -210,7 +210,7 @@ def test_a_waiter_gets_the_lock_after_the_release(form):
 
 
 def test_a_wait_that_is_shorter_than_the_sleep(form):
-    form.held("job", timeout=1)
+    form.held("job", timeout=4)
     is_acquired = form.lock("job", sleep=900, blocking_timeout=PATIENCE).acquire()
     assert is_acquired == form.differs("`sleep` has no effect")
 
@@ -242,6 +242,7 @@ def test_an_expired_lock_is_not_owned_and_leaves_its_successor_alone(form):
         lock.release()
     assert successor.owned()
     successor.release()
+    lock.timeout = 50
     assert lock.acquire(blocking=False) and lock.owned()
 
 
@@ -416,6 +417,19 @@ def test_a_server_that_stalls(form, stall):
             assert call() is True
         finally:
             timer.join()
+
+
+def test_a_free_lock_is_acquired_after_a_stall_that_ends_the_connection(form):
+    if form.is_ours:
+        form.locks = type(form.locks)(everlock.Client(form.server.url + "?init=test", global_prefix=""))
+    assert form.lock("other").acquire()
+    process = form.server.redis.info()["process_id"]
+    os.kill(process, signal.SIGSTOP)
+    (timer := threading.Timer(2.8, os.kill, [process, signal.SIGCONT])).start()
+    try:
+        assert form.lock("job", timeout=40).acquire(blocking=False)
+    finally:
+        timer.join()
 
 
 def test_the_forms_of_a_name(form):

@@ -14,8 +14,6 @@ class Unavailable(EverlockError):
 
     # Whether a server may only have been slow.
     _is_stall = False
-    # Whether a server pauses new locks, since it may have lost data.
-    _is_pause = False
 
 
 class LockLost(EverlockError):

@@ -49,6 +49,8 @@ _MANUAL = "To let another process release a lock, use `acquire` and `release` of
 # The seconds for which a call is repeated if a server does not answer in time. redis-py waits for such a server, too.
 _STALL = 5.0
 _STALL_STEP = 0.05
+# The seconds that the client gets to remove the key of an attempt which the server has executed late.
+_UNDO = 1.0
 
 _M = TypeVar("_M")
 # The task that has called a method of an `AsyncLock`. With `wait_for` or `gather`, another task runs the coroutine.
@@ -70,9 +72,30 @@ def _outlasts(error: Unavailable, started: float) -> bool:
     return error._is_stall and time.monotonic() < started + _STALL
 
 
-def _move_outlasts(error: Unavailable, started: float) -> bool:
-    """The same for a call that moves the time limit. No renewal counts in the first two seconds of a pause."""
-    return (error._is_stall or error._is_pause) and time.monotonic() < started + _STALL
+def _move_outlasts(started: float) -> bool:
+    """A move of the time limit is repeated in any outage, since no renewal counts for two seconds after a restart."""
+    return time.monotonic() < started + _STALL
+
+
+class _Tries:
+    """Decides whether a failed `acquire` tries again."""
+
+    def __init__(self, wait: float) -> None:
+        # For how long the next attempt may wait.
+        self.wait = wait
+        self._started = time.monotonic()
+        self._end = self._started + wait
+        self._has_stalled = False
+
+    def go_on(self, error: BaseException) -> bool:
+        if isinstance(error, Unavailable) and _outlasts(error, self._started):
+            self._has_stalled, self.wait = True, max(self._end - time.monotonic(), 0.0)
+            return True
+        # After a stall, the key may be that of our own earlier attempt.
+        if isinstance(error, Contended) and self._has_stalled:
+            self._has_stalled, self.wait = False, _UNDO
+            return True
+        return False
 
 
 class _BaseLock:
@@ -228,19 +251,18 @@ class Lock(_BaseLock):
     ) -> bool:
         """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
         lock, wait, who = self._own_lock(), self._wait(blocking, blocking_timeout, token), caller()
-        started, rest = time.monotonic(), wait
+        tries = _Tries(wait)
         while True:
-            attempt = _lock._Attempt(lock, rest, who)
+            attempt = _lock._Attempt(lock, tries.wait, who)
             try:
                 self._keep(attempt.take(block(attempt.call, attempt.waits)), who)
                 return True
             except BaseException as error:
                 attempt.call.cancel()
                 attempt.fail(error)
-                if not isinstance(error, Unavailable) or not _outlasts(error, started):
+                if not tries.go_on(error):
                     return _refuse(error)
             time.sleep(_STALL_STEP)
-            rest = max(started + wait - time.monotonic(), 0.0)
 
     def release(self) -> None:
         """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
@@ -281,7 +303,7 @@ class Lock(_BaseLock):
                     call = _begin_move(held, action, seconds, adds)
                     return self._check_moved(call and block(call))
             except (LockLost, Unavailable) as error:
-                if isinstance(error, LockLost) or not _move_outlasts(error, started):
+                if isinstance(error, LockLost) or not _move_outlasts(started):
                     raise self._translate(error, action) from None
             time.sleep(_STALL_STEP)
             # The limit has moved, and only its confirmation is missing.
@@ -314,16 +336,15 @@ class AsyncLock(_BaseLock):
     ) -> bool:
         """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
         lock, wait = self._own_lock(), self._wait(blocking, blocking_timeout, token)
-        who, started, rest = _calling_task.get() or caller(), time.monotonic(), wait
+        who, tries = _calling_task.get() or caller(), _Tries(wait)
         while True:
             try:
-                self._keep(await _lock._Attempt(lock, rest, who).take_async(), who)
+                self._keep(await _lock._Attempt(lock, tries.wait, who).take_async(), who)
                 return True
             except (Contended, Unavailable) as error:
-                if isinstance(error, Contended) or not _outlasts(error, started):
+                if not tries.go_on(error):
                     return _refuse(error)
             await asyncio.sleep(_STALL_STEP)
-            rest = max(started + wait - time.monotonic(), 0.0)
 
     @ending
     @_noting_caller
@@ -366,7 +387,7 @@ class AsyncLock(_BaseLock):
                     call = _begin_move(held, action, seconds, adds)
                     return self._check_moved(call and await suspend(call))
             except (LockLost, Unavailable) as error:
-                if isinstance(error, LockLost) or not _move_outlasts(error, started):
+                if isinstance(error, LockLost) or not _move_outlasts(started):
                     raise self._translate(error, action) from None
             await asyncio.sleep(_STALL_STEP)
             seconds, adds = 0, True
