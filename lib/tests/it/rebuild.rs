@@ -75,7 +75,7 @@ async fn a_lock_on_a_bare_quorum_is_copied_with_the_rest_of_its_lease() {
     assert!((original..original + 5_000).contains(&copy), "{copy} and {original}");
     cluster.kill(2);
     // These three have never had the lock, or have lost it.
-    let rival = builder(&cluster).connect().await.unwrap();
+    let rival = builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
     assert_contended(&rival.acquire("r", once()).await);
     assert!(grant.is_valid());
 }

@@ -4,6 +4,7 @@ package switching
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -17,6 +18,20 @@ import (
 )
 
 func nothing() {}
+
+// runNow repeats a request that the scheduler has not taken within its 100 ms. After a second, it may have taken it.
+func runNow(t *testing.T, job gocron.Job) {
+	t.Helper()
+	eventually(t, "the scheduler takes the run", func() bool {
+		began := time.Now()
+		err := job.RunNow()
+		if errors.Is(err, gocron.ErrJobRunNowFailed) && time.Since(began) < time.Second {
+			return false
+		}
+		is(t, err, nil)
+		return true
+	})
+}
 
 // A machine has a scheduler with one job, which is not due during a test.
 type machine struct {
@@ -63,7 +78,7 @@ func (m *machine) start(t *testing.T, l gocron.Locker, task any, options ...gocr
 
 // run returns the result of one run.
 func (m *machine) run(t *testing.T) error {
-	is(t, m.job.RunNow(), nil)
+	runNow(t, m.job)
 	select {
 	case err := <-m.ended:
 		return err
@@ -95,7 +110,7 @@ func TestTheRecipeForGocronRunsAJobOnceOnThreeMachines(t *testing.T) {
 		scheduler, err := scheduleReport(locks, func() { runs.Add(1) })
 		is(t, err, nil)
 		scheduler.Start()
-		is(t, scheduler.Jobs()[0].RunNow(), nil)
+		runNow(t, scheduler.Jobs()[0])
 		eventually(t, "the machine has finished", func() bool { return finished.Load() > i })
 		is(t, scheduler.Shutdown(), nil)
 	}

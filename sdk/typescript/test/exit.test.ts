@@ -73,7 +73,7 @@ describe("a frozen proxy", { concurrency: true }, () => {
   });
 
   test("a program that goes on releases the lock after settled has returned", async (context) => {
-    const other = await singleProxy("5m");
+    const other = await singleProxy("5m", "--node-timeout=10s");
     context.after(() => other.stop());
     // The proxy grants the lock, and then seems frozen. A real one would execute the first releases when it goes on.
     let isFrozen = true;

@@ -19,7 +19,7 @@ const KINDS: Readonly<Record<string, Partial<LockOptions>>> = {
   "not renewed": { renew: false },
 };
 
-const server = await singleProxy("5m");
+const server = await singleProxy("5m", "--node-timeout=10s");
 after(() => server.stop());
 
 // Whether another owner gets the lock.

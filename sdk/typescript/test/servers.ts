@@ -88,7 +88,10 @@ export async function proxyOver(servers: number, program: string, proxyFlags: st
 }
 
 // A proxy over one redis-server, which can be restarted without its data.
-export async function singleProxy(maxLease: string): Promise<Freezable & { restart(): Promise<void> }> {
+export async function singleProxy(
+  maxLease: string,
+  ...proxyFlags: string[]
+): Promise<Freezable & { restart(): Promise<void> }> {
   const [port] = await freePorts(1);
   let node = redis(port!);
   const flags = ["--node", `redis://127.0.0.1:${port}`];
@@ -97,7 +100,7 @@ export async function singleProxy(maxLease: string): Promise<Freezable & { resta
   if (init.status !== 0) {
     throw new Error(`cluster init failed: ${init.stdout}${init.stderr}`);
   }
-  const served = await proxy(flags);
+  const served = await proxy([...flags, ...proxyFlags]);
   return {
     url: served.url,
     freeze: served.freeze,

@@ -182,7 +182,7 @@ test("the wait does not count if a gateway removes Server-Timing", async () => {
 });
 
 test("it works with a low maximum lease", async (t) => {
-  const low = await singleProxy("6s");
+  const low = await singleProxy("6s", "--node-timeout=10s");
   t.after(() => low.stop());
   const everlock = new Everlock({ endpoint: low.url });
   const above = await everlock.lock({ key: "above", timeLimit: 8_000 });

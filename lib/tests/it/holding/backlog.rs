@@ -29,7 +29,7 @@ fn a_release_outlasts_the_work_of_other_clients() {
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let ((cluster, rival), busy) = (real(3).await, Arc::<BusyOnce>::default());
             let other = builder(&cluster).observer(busy.clone()).connect().await.unwrap();
-            let client = Redlock::builder().node_urls(cluster.urls()).connect().await.unwrap();
+            let client = builder(&cluster).connect().await.unwrap();
             let guard = client.mutex("r").lock().await.unwrap();
 
             let (sender, is_busy) = mpsc::channel();

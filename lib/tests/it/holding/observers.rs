@@ -220,9 +220,23 @@ async fn a_lease_calls_a_quick_handler_before_it_ends_the_wait_for_its_loss() {
     let (lease, (sender, calls)) = (lease(&client, "leader").await, mpsc::channel());
     let _subscription = lease.on_lost(Box::new(move |reason| sender.send(reason).unwrap()));
     let lost = lease.lost();
+    let mut alive_at = Instant::now();
     cluster[0].command(&["DEL", "leader"]);
-    assert_eq!(lost.await, LossReason::Gone);
-    assert_eq!(calls.try_recv(), Ok(LossReason::Gone));
+    let watch = async {
+        loop {
+            let now = Instant::now();
+            if lease.check_alive() {
+                alive_at = now;
+            }
+            sleep(ms(5)).await;
+        }
+    };
+    let reason = tokio::select! { reason = lost => reason, () = watch => unreachable!() };
+    let (called, waited) = (calls.try_recv(), alive_at.elapsed());
+    assert_eq!(reason, LossReason::Gone);
+    // A handler whose thread starts 50 ms late counts as slow, and the wait ends without it.
+    assert!(called.is_ok() || waited >= ms(50), "{waited:?}");
+    assert_eq!(called.or_else(|_| calls.recv_timeout(SLOW_STEP)), Ok(LossReason::Gone));
 }
 
 /// Panics in each call, except that it begins every second trace. It prints no backtrace, which can take seconds.

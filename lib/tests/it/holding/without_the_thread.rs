@@ -47,8 +47,8 @@ fn the_errors_of_a_daemon_name_the_fork_and_a_remedy_that_works() {
         let client = builder.node_timeout(SECOND * 5).connect().await.unwrap();
         let guard = client.mutex(name).lease(LEASE_TIME).lock().await.unwrap();
         let lease = client.lease(LeaseOptions::builder(name, "a").build().unwrap()).unwrap();
-        // No other thread may hold a mutex during the fork.
-        sleep(ms(250)).await;
+        // No other thread may hold a mutex during the fork. They wake every 100 ms and every 250 ms.
+        sleep(ms(350)).await;
         if matches!(fork::fork().unwrap(), fork::Fork::Parent(_)) {
             exit(0);
         }

@@ -4,6 +4,15 @@ use crate::support::prelude::*;
 
 const MAX_LEASE: Duration = Duration::from_secs(6);
 
+/// A server that syncs every write may have to wait for a busy disk.
+fn builder(cluster: &RedisCluster) -> RedlockBuilder {
+    crate::support::redis::builder(cluster).node_timeout(2 * SECOND)
+}
+
+async fn client(cluster: &RedisCluster, max_lease: Duration) -> Redlock {
+    builder(cluster).initialise(Some(max_lease)).connect().await.unwrap()
+}
+
 fn set(server: &RedisServer, name: &str, value: &str) {
     assert_eq!(server.command(&["CONFIG", "SET", name, value]), "OK");
 }

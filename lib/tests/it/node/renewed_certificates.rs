@@ -123,6 +123,9 @@ async fn a_broken_file_changes_nothing_but_one_warning() {
             None => remove_file(&path).unwrap(),
         }
         scene.reconnect().await;
+        // A connection does not wait for a slow read of the files.
+        let has_warned = async || !scene.warnings.0.lock().unwrap().is_empty();
+        assert!(eventually(SLOW_STEP, has_warned).await, "{problem}");
         scene.reconnect().await;
         let [warning] = <[String; 1]>::try_from(scene.take_warnings()).unwrap();
         assert!(warning.contains(problem) && warning.contains(path.to_str().unwrap()), "{warning}");

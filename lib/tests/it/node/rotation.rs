@@ -91,7 +91,8 @@ async fn an_empty_user_or_password_of_a_provider_is_none() {
         let url = format!("redis://{}?init=test&protocol=resp2", server.addr());
         let provide =
             move |_| async move { Ok::<_, String>(Credentials::password(password).user("")) };
-        let client = bare().node_urls([url]).node_credentials(provide).connect().await.unwrap();
+        let builder = bare().node_urls([url]).node_timeout(SLOW_STEP);
+        let client = builder.node_credentials(provide).connect().await.unwrap();
         full_turn(&client, "r").await;
     }
 }

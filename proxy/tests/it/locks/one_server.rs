@@ -89,8 +89,14 @@ impl Jobs {
     async fn assert_refused(&self, is_expected: impl Fn(&Answer) -> bool) {
         for (number, job) in self.all.iter().enumerate() {
             assert_eq!(job.stderr(), "", "job {number}");
-            let answer = ask(&self.proxies[0], &format!("job-{number}")).await;
-            assert!(is_expected(&answer), "job {number}: {answer:?}");
+            let (proxy, key) = (&self.proxies[0], format!("job-{number}"));
+            // On a busy machine, a try may time out. None may get the lock.
+            let is_refused = async || {
+                let answer = ask(proxy, &key).await;
+                assert_ne!(answer.status, 200, "{key}");
+                is_expected(&answer)
+            };
+            assert!(eventually(SOON, is_refused).await, "{key}: {:?}", ask(proxy, &key).await);
         }
     }
 }

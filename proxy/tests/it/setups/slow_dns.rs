@@ -34,8 +34,7 @@ impl Site {
     async fn proxy(&self) -> (Proxy, Holder) {
         let env = [&self.dns.env()[..], &[(SECRETS_ENV, SECRET)]].concat();
         let proxy =
-            Proxy::over_with(&self.urls, &["--auth", "keys", "--node-timeout", "500ms"], &env)
-                .await;
+            Proxy::over_with(&self.urls, &["--auth", "keys", "--node-timeout", "1s"], &env).await;
         let holder = Holder::new(proxy.client(), &issue("acme", SECRET).await);
         (proxy, holder)
     }

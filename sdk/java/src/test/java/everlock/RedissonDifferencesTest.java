@@ -68,14 +68,17 @@ class RedissonDifferencesTest {
 
     @Test
     void aNestedLeaseDoesNotShortenTheLock() throws Exception {
-        differ("[false, false]", "[true, true]", (library, name) -> {
-            List<Calls> locks = List.of(library.lock(name), library.lock(name + 1));
-            locks.get(0).lock(1, HOURS);
-            locks.get(1).lock();
-            locks.forEach(lock -> lock.lock(20, MILLISECONDS));
-            Thread.sleep(500);
-            return locks.stream().map(Calls::isHeldByCurrentThread).toList();
-        });
+        // Redisson renews all locks of a client at once, so the renewal for another test could meet the short lease.
+        try (var theirs = Contender.redisson(servers.nodes.get(0))) {
+            differ(theirs, everlock, "[false, false]", "[true, true]", (library, name) -> {
+                List<Calls> locks = List.of(library.lock(name), library.lock(name + 1));
+                locks.get(0).lock(1, HOURS);
+                locks.get(1).lock();
+                locks.forEach(lock -> lock.lock(20, MILLISECONDS));
+                Thread.sleep(500);
+                return locks.stream().map(Calls::isHeldByCurrentThread).toList();
+            });
+        }
     }
 
     @Test
