@@ -277,7 +277,7 @@ pub(crate) struct Settings {
     /// The parameters `init` and `pause` of a single node's URL.
     pub(crate) init: Option<Init>,
     pub(crate) prefix_mistake: Option<PrefixMistake>,
-    /// The warning for a setting that has no effect in a Redis Cluster.
+    /// The warning for a setting that has no effect on these nodes.
     pub(crate) ignored: Option<&'static str>,
     /// Whether a proxy keeps deleted API keys and usage on the nodes.
     pub(crate) stores_identities: bool,

@@ -51,8 +51,8 @@ pub struct RedlockBuilder {
     allow_eviction: bool,
     stores_identities: bool,
     fenced_failover: bool,
-    /// Whether the URLs in the configuration of a Redis Cluster have parameters for a single server.
-    has_ignored_parameters: bool,
+    /// The warning if the URLs in a configuration of deadpool-redis have parameters that it does not pass on.
+    ignored_parameters: Option<&'static str>,
     global_prefix: String,
     identity: String,
     process_note: Option<bool>,
@@ -81,7 +81,7 @@ impl Default for RedlockBuilder {
             allow_eviction: false,
             stores_identities: false,
             fenced_failover: false,
-            has_ignored_parameters: false,
+            ignored_parameters: None,
             global_prefix: DEFAULT_GLOBAL_PREFIX.to_owned(),
             identity: DEFAULT_IDENTITY.to_owned(),
             initialise: None,

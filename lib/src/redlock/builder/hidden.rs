@@ -10,8 +10,6 @@ const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: r
     locks through a failover only if the Redis Cluster was initialised with at least three primaries";
 const IGNORED_OPTION: &str = "fenced_failover has no effect in a Redis Cluster: remove it. Holders keep their \
     locks through a failover only if the Redis Cluster was initialised with at least three primaries";
-const IGNORED_PARAMETERS: &str = "failover=fenced, init and pause have no effect in a Redis Cluster: remove \
-    them from the URLs of the configuration. `everlock cluster init` sets the limits of a Redis Cluster";
 
 impl RedlockBuilder {
     /// States that no work of the application runs in the client's runtime, so that it needs no watchdog thread. This is
@@ -61,13 +59,12 @@ impl RedlockBuilder {
         self.prefix_mistake().map(PrefixMistake::warning)
     }
 
-    /// The warning if a setting has no effect, since the nodes are a Redis Cluster. This is not part of the stable
-    /// interface.
+    /// The warning if a setting has no effect, as some have in a Redis Cluster. This is not part of the stable interface.
     #[doc(hidden)]
     pub fn ignored_setting(&self) -> Option<&'static str> {
-        let target = self.only_target().filter(|target| target.is_cluster())?;
-        let in_url = target.is_fenced().then_some(IGNORED_FENCE);
-        let in_config = self.has_ignored_parameters.then_some(IGNORED_PARAMETERS);
-        in_url.or(in_config).or(self.fenced_failover.then_some(IGNORED_OPTION))
+        let cluster = self.only_target().filter(|target| target.is_cluster());
+        let in_url = cluster.is_some_and(Target::is_fenced).then_some(IGNORED_FENCE);
+        let option = (cluster.is_some() && self.fenced_failover).then_some(IGNORED_OPTION);
+        in_url.or(self.ignored_parameters).or(option)
     }
 }

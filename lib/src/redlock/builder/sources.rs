@@ -18,6 +18,13 @@ use crate::node::redis::{
     Asker, ClientCertificates, Connect, Endpoint, Located, Target, from_function,
 };
 
+#[cfg(feature = "sentinel")]
+const IGNORED_BY_SENTINELS: &str = "failover=fenced, init and pause have no effect in the URL of a Sentinel: \
+    to use them, replace `node_sentinel_config` by `node_urls` with a redis+sentinel:// URL";
+#[cfg(feature = "cluster")]
+const IGNORED_BY_CLUSTER: &str = "failover=fenced, init and pause have no effect in a Redis Cluster: remove \
+    them from the URLs of the configuration. `everlock cluster init` sets the limits of a Redis Cluster";
+
 /// Gives each node a simulated way to its server.
 pub(super) type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
 
@@ -129,8 +136,12 @@ impl RedlockBuilder {
     }
 
     /// Adds the primary of this configuration, as a `redis+sentinel://` URL would. Needs the feature `sentinel`.
+    ///
+    /// The parameters `init`, `pause` and `failover` have no effect in the URLs of the Sentinels, and cause a
+    /// [warning](crate::Redlock::warnings). To use them, give [`node_urls`](Self::node_urls) a `redis+sentinel://` URL.
     #[cfg(feature = "sentinel")]
     pub fn node_sentinel_config(mut self, config: &deadpool_redis::sentinel::Config) -> Self {
+        self.note_ignored(config.urls.as_deref(), IGNORED_BY_SENTINELS);
         self.sources.push(Source::Target(Target::of_sentinel_config(config)));
         self
     }
@@ -141,10 +152,18 @@ impl RedlockBuilder {
     /// connections repeat and redirect commands by themselves.
     #[cfg(feature = "cluster")]
     pub fn node_cluster_config(mut self, config: &deadpool_redis::cluster::Config) -> Self {
-        let mut seeds = config.urls.iter().flatten().filter_map(|url| Target::parse(url).ok());
-        self.has_ignored_parameters = seeds.any(|seed| seed.is_fenced() || seed.init.is_some());
+        self.note_ignored(config.urls.as_deref(), IGNORED_BY_CLUSTER);
         self.sources.push(Source::Target(Target::of_cluster_config(config)));
         self
+    }
+
+    /// Keeps the `warning` if one of these URLs has a parameter for a single server.
+    #[cfg(any(feature = "sentinel", feature = "cluster"))]
+    fn note_ignored(&mut self, urls: Option<&[String]>, warning: &'static str) {
+        let mut servers = urls.into_iter().flatten().filter_map(|url| Target::parse(url).ok());
+        if servers.any(|server| server.is_fenced() || server.init.is_some()) {
+            self.ignored_parameters = Some(warning);
+        }
     }
 
     /// Adds a Redis node that an application's own pool connects to. `url` is the URL that the pool was made from.

@@ -142,3 +142,35 @@ async fn a_pool_for_sentinel_and_its_configuration_follow_a_failover() {
     assert_contended(&configured.acquire("r", once()).await);
     pooled.extend(&grant, MINUTE).await.unwrap();
 }
+
+#[cfg(feature = "sentinel")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_configuration_for_sentinel_warns_of_the_parameters_that_it_ignores() {
+    use deadpool_redis::sentinel::{Config, SentinelServerType};
+    use everlock_testkit::Sentinels;
+
+    let node = Sentinels::builder().down_after(MINUTE).start();
+    let unhurried = || bare().node_timeout(3 * SECOND);
+    let ignored = |client: &Redlock| {
+        let warnings = client.warnings().into_iter();
+        warnings.filter(|warning| warning.contains("no effect")).collect::<Vec<_>>()
+    };
+    let configured = async |query: &str| {
+        let urls = [format!("redis://{}{query}", node.addresses())];
+        let config =
+            Config::from_urls(urls, Sentinels::NAME.to_owned(), SentinelServerType::Master);
+        unhurried().node_sentinel_config(&config).connect().await.unwrap()
+    };
+
+    // This is the warning's advice. The parameter takes effect, since it initialises the server.
+    let advised = unhurried().node_urls([node.url() + "?init=test"]).connect().await.unwrap();
+    assert_eq!(ignored(&advised), [""; 0]);
+    assert_eq!(ignored(&configured("").await), [""; 0]);
+    for query in ["?init=30s", "?init=30s&pause=5s", "?failover=fenced"] {
+        let client = configured(query).await;
+        let warnings = ignored(&client);
+        let has_advice = matches!(&warnings[..], [it] if it.contains("redis+sentinel://"));
+        assert!(has_advice, "{query}: {warnings:?}");
+        client.mutex("r").lock().await.unwrap().release().await.unwrap();
+    }
+}
