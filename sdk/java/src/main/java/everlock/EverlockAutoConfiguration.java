@@ -10,8 +10,8 @@ import org.springframework.core.env.Environment;
 
 /**
  * Gives a Spring Boot application an {@link Everlock} bean from the properties {@code everlock.urls},
- * {@code everlock.api-key} and {@code everlock.prefix}. It reads none of them if the application has such a bean, or
- * lacks {@code everlock.urls}.
+ * {@code everlock.api-key} and {@code everlock.prefix}. It reads none of them if the application has such a bean,
+ * lacks {@code everlock.urls}, or never uses the bean.
  */
 @AutoConfiguration
 @Import(LockedSupport.class)
@@ -20,9 +20,12 @@ public final class EverlockAutoConfiguration {
     public EverlockAutoConfiguration() {
     }
 
-    /** An application may have given the obvious names to other beans. A wrong property must also stop a lazy one. */
+    /**
+     * An application of an earlier release may have given the obvious names to other beans, and may have its own
+     * properties under {@code everlock}. The bean is lazy, so that these stop only an application that uses it.
+     */
     @Bean
-    @Lazy(false)
+    @Lazy
     @Conditional(BootProperties.HasUrls.class)
     @ConditionalOnMissingBean
     Everlock autoConfiguredEverlock(Environment environment) {

@@ -117,6 +117,15 @@ class SpringLocksCheck {
     }
 
     @Test
+    void anApplicationThatUsesNoBeanMayHaveItsOwnProperties() throws Exception {
+        try (var servers = new Servers(1)) {
+            var kiosk = startKiosk(servers, "--everlock.urls=locks-1:8080;locks-2:8080", "--everlock.lease=5s");
+            assertEquals(0, kiosk.process.waitFor(), kiosk.log());
+            assertEquals(List.of("clients 1", "class Till", "locked true"), kiosk.lines("kiosk "));
+        }
+    }
+
+    @Test
     void aLockedMethodNeedsNoTransactionsButAClient() throws Exception {
         try (var servers = new Servers(1)) {
             String safe = "--spring.profiles.active=safe";
@@ -135,7 +144,7 @@ class SpringLocksCheck {
     void aWrongPropertyStopsEvenALazyApplicationAndStaysSecret() throws Exception {
         try (var servers = new Servers(1)) {
             var kiosk = startKiosk(servers, "--everlock.urls=http://127.0.0.1:1", "--everlock.api-key=s3cret key",
-                    "--spring.main.lazy-initialization=true");
+                    "--spring.main.lazy-initialization=true", "--spring.profiles.active=safe");
             assertNotEquals(0, kiosk.process.waitFor());
             assertTrue(kiosk.log().contains("the property everlock.api-key is wrong"), kiosk.log());
             assertFalse(kiosk.log().contains("s3cret"), kiosk.log());

@@ -81,7 +81,21 @@ class SpringStartTest {
         URLS + " everlock.api-kye=s3cret                 | everlock.api-kye is wrong: everlock has no such property",
         URLS + " everlock.prefix[0]=a                    | everlock.prefix[0] is wrong: everlock has no such"})
     void aWrongPropertyStopsItWithoutItsValue(String properties, String message) {
+        context.registerBean(Injected.class);
         assertFalse(assertStops(properties, message).contains("s3cret"));
+    }
+
+    @Test
+    void aWrongPropertyStopsItIfOnlyALazyBeanHasALockedMethod() {
+        context.registerBean(Good.class, definition -> definition.setLazyInit(true));
+        assertStops(URLS + " everlock.prefx=staging", "everlock.prefx is wrong");
+    }
+
+    @Test
+    void aWrongPropertyStopsOnlyTheFirstUseIfNoBeanNeedsTheClient() {
+        start(URLS + " everlock.prefx=staging");
+        var error = assertThrows(RuntimeException.class, () -> context.getBean(Everlock.class));
+        assertTrue(error.getMessage().contains("everlock.prefx is wrong"), error.getMessage());
     }
 
     @ParameterizedTest
@@ -167,6 +181,9 @@ class SpringStartTest {
         @Locked(key = "'a'")
         void work() {
         }
+    }
+
+    record Injected(Everlock client) {
     }
 
     static class Rich {
