@@ -5,12 +5,20 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.time.Duration;
+import java.time.temporal.ChronoUnit;
+import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /** Checks arguments. Each error names its argument, and shows no text, which may be a secret. */
 final class Arguments {
     /** No limit, in milliseconds. Sums of it don't overflow as nanoseconds. */
     static final long FOREVER = Duration.ofDays(36_500).toMillis();
+    private static final Pattern TIME = Pattern.compile("(\\d{1,9})(ms|s|m|h|d)");
+    private static final Map<String, ChronoUnit> UNITS = Map.of("ms", ChronoUnit.MILLIS, "s", ChronoUnit.SECONDS,
+            "m", ChronoUnit.MINUTES, "h", ChronoUnit.HOURS, "d", ChronoUnit.DAYS);
 
     private Arguments() {
     }
@@ -25,6 +33,13 @@ final class Arguments {
         require(value != null && value.compareTo(Duration.ofMillis(least)) >= 0,
                 argument + " must be at least " + least + " ms, but is " + value);
         return value.compareTo(Duration.ofMillis(FOREVER)) < 0 ? value.toMillis() : FOREVER;
+    }
+
+    /** Reads a whole number with a unit, such as "5s". The result is empty for any other text. */
+    static Optional<Duration> time(String text) {
+        Matcher parts = TIME.matcher(String.valueOf(text).strip());
+        return parts.matches() ? Optional.of(Duration.of(Long.parseLong(parts.group(1)), UNITS.get(parts.group(2))))
+                : Optional.empty();
     }
 
     /** Rounds up. The result is 0 for a time that is not positive. */

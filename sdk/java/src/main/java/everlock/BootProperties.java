@@ -25,6 +25,7 @@ final class BootProperties {
     private static final ConfigurationPropertyName URLS = ROOT.append("urls");
     private static final ConfigurationPropertyName API_KEY = ROOT.append("api-key");
     private static final ConfigurationPropertyName PREFIX = ROOT.append("prefix");
+    private static final ConfigurationPropertyName LEASE = ROOT.append("lease");
 
     private final Environment environment;
 
@@ -41,7 +42,16 @@ final class BootProperties {
         }, String[].class, new String[0]);
         apply(API_KEY, builder::apiKey, String.class, null);
         apply(PREFIX, builder::prefix, String.class, null);
+        apply(LEASE, text -> setLease(builder, text), String.class, "");
         return builder.build();
+    }
+
+    /** A template may leave the property empty. */
+    private static void setLease(Everlock.Builder builder, String text) {
+        if (!text.isBlank()) {
+            builder.lease(Arguments.time(text).orElseThrow(() -> new IllegalArgumentException(
+                    "it gives no time. Write a whole number with the unit ms, s or m, such as 30s")));
+        }
     }
 
     private <T> void apply(ConfigurationPropertyName name, Consumer<T> setting, Class<T> type, T byDefault) {
@@ -65,15 +75,15 @@ final class BootProperties {
             if (source instanceof IterableConfigurationPropertySource names
                     && !(source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource)) {
                 names.stream().filter(name -> ROOT.isAncestorOf(name) && !isKnown(name)).findAny().ifPresent(name -> {
-                    throw wrong(name, "everlock has no such property. Use " + URLS + ", " + API_KEY + " or " + PREFIX
-                            + ". For other settings, declare an Everlock bean");
+                    throw wrong(name, "everlock has no such property. Use " + URLS + ", " + API_KEY + ", " + PREFIX
+                            + " or " + LEASE + ". For other settings, declare an Everlock bean");
                 });
             }
         }
     }
 
     private static boolean isKnown(ConfigurationPropertyName name) {
-        return List.of(URLS, API_KEY, PREFIX).contains(name) || URLS.isParentOf(name) && name.isNumericIndex(2);
+        return List.of(URLS, API_KEY, PREFIX, LEASE).contains(name) || URLS.isParentOf(name) && name.isNumericIndex(2);
     }
 
     private static IllegalArgumentException wrong(ConfigurationPropertyName name, String causeAndRemedy) {

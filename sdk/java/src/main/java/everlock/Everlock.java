@@ -1,5 +1,6 @@
 package everlock;
 
+import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import javax.net.ssl.SSLContext;
@@ -9,9 +10,12 @@ public final class Everlock implements AutoCloseable {
     private final Service service;
     private final Prefix prefix;
     private final ProcessNote processNote;
+    /** The lease of each lock that sets none, or null to leave that to the proxy. */
+    private final Duration lease;
     private final Entries entries = new Entries();
 
-    Everlock(Service service, Prefix prefix, ProcessNote processNote) {
+    Everlock(Service service, Prefix prefix, ProcessNote processNote, Duration lease) {
+        this.lease = lease;
         this.prefix = prefix;
         this.processNote = processNote;
         this.service = service;
@@ -24,7 +28,8 @@ public final class Everlock implements AutoCloseable {
 
     /** A lock with one holder. With further names, it locks all of them or none. */
     public Lock mutex(String name, String... also) {
-        return Lock.named(this, name, also);
+        Lock lock = Lock.named(this, name, also);
+        return lease == null ? lock : lock.lease(lease);
     }
 
     /** A lock with this many permits. */
@@ -109,6 +114,7 @@ public final class Everlock implements AutoCloseable {
         private String apiKey = "";
         private String prefix;
         private ProcessNote processNote = ProcessNote.EXCEPT_JOBS;
+        private Duration lease;
         private SSLContext sslContext;
 
         private Builder() {
@@ -146,6 +152,16 @@ public final class Everlock implements AutoCloseable {
             return this;
         }
 
+        /**
+         * The {@linkplain Lock#lease lease} of each lock that sets none, such as those of {@link Everlock#getLock}.
+         * It must not exceed the maximum lease. With one Redis primary, 30 s lets holders outlive a short outage. It
+         * does not apply to ShedLock jobs, whose locks last for their {@code lockAtMostFor}.
+         */
+        public Builder lease(Duration time) {
+            lease = Duration.ofMillis(Arguments.millis("lease", time, Lock.MIN_LEASE));
+            return this;
+        }
+
         /** Your own certificates for https. */
         public Builder sslContext(SSLContext value) {
             sslContext = value;
@@ -156,7 +172,7 @@ public final class Everlock implements AutoCloseable {
         public Everlock build() {
             Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
             var service = new ProxyService(new Transport(urls, apiKey, sslContext));
-            return new Everlock(service, Prefix.of(prefix), processNote);
+            return new Everlock(service, Prefix.of(prefix), processNote, lease);
         }
     }
 }

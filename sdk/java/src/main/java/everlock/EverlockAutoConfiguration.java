@@ -10,8 +10,8 @@ import org.springframework.core.env.Environment;
 
 /**
  * Gives a Spring Boot application an {@link Everlock} bean from the properties {@code everlock.urls},
- * {@code everlock.api-key} and {@code everlock.prefix}. It reads none of them if the application has such a bean,
- * lacks {@code everlock.urls}, or never uses the bean.
+ * {@code everlock.api-key}, {@code everlock.prefix} and {@code everlock.lease}. It reads none of them if the
+ * application has such a bean, lacks {@code everlock.urls}, or never uses the bean.
  */
 @AutoConfiguration
 @Import(LockedSupport.class)

@@ -55,7 +55,9 @@ public final class EverlockLockProvider implements ExtensibleLockProvider, AutoC
     }
 
     private JobHolding acquire(LockConfiguration job) throws InterruptedException {
-        Lock lock = locks.mutex(job.getName()).note(locks.processNote().ofJob(HOST)).minHold(job.getLockAtMostFor());
+        // Without the client's lease, which could outlast lockAtMostFor.
+        Lock lock = Lock.named(locks, job.getName()).note(locks.processNote().ofJob(HOST))
+                .minHold(job.getLockAtMostFor());
         long most = job.getLockAtMostFor().toMillis();
         if (most < Lock.DEFAULT_LEASE) {
             try {

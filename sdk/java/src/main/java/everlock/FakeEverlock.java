@@ -11,7 +11,7 @@ import java.time.Duration;
  */
 public final class FakeEverlock {
     private final FakeService service = new FakeService();
-    private final Everlock client = new Everlock(service, Prefix.NONE, ProcessNote.EXCEPT_JOBS);
+    private final Everlock client = new Everlock(service, Prefix.NONE, ProcessNote.EXCEPT_JOBS, null);
 
     /** Begins with all names free. Instances share no locks. */
     public FakeEverlock() {

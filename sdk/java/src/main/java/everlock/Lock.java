@@ -57,7 +57,10 @@ public final class Lock {
         return with("shared", new JsonPrimitive(true));
     }
 
-    /** How long the lock outlives a holder that dies. The default is 10 s, or the maximum lease if that is less. */
+    /**
+     * How long the lock outlives a holder that dies. The default is {@linkplain Everlock.Builder#lease that of the
+     * client}. Without one, it is 10 s, or the maximum lease if that is less.
+     */
     public Lock lease(Duration time) {
         return with("lease", new JsonPrimitive(Arguments.millis("lease", time, MIN_LEASE)));
     }

@@ -2,19 +2,12 @@ package everlock;
 
 import java.lang.reflect.Method;
 import java.time.Duration;
-import java.time.temporal.ChronoUnit;
-import java.util.Map;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
+import java.util.Optional;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.annotation.MergedAnnotation;
 
 /** The settings of one {@link Locked} method. The constructor checks all of them. Times are in milliseconds. */
 final class LockedMethod {
-    private static final Pattern TIME = Pattern.compile("(\\d{1,9})(ms|s|m|h|d)");
-    private static final Map<String, ChronoUnit> UNITS = Map.of("ms", ChronoUnit.MILLIS, "s", ChronoUnit.SECONDS,
-            "m", ChronoUnit.MINUTES, "h", ChronoUnit.HOURS, "d", ChronoUnit.DAYS);
-
     private final Method method;
     private final LockedKey key;
     private final long wait;
@@ -64,10 +57,9 @@ final class LockedMethod {
         if (written.isEmpty()) {
             return byDefault;
         }
-        Matcher parts = TIME.matcher(String.valueOf(factory.resolveEmbeddedValue(written)).strip());
-        Arguments.require(parts.matches(), attribute + " is \"" + written + "\", which gives no time. Write a whole "
+        Optional<Duration> time = Arguments.time(factory.resolveEmbeddedValue(written));
+        Arguments.require(time.isPresent(), attribute + " is \"" + written + "\", which gives no time. Write a whole "
                 + "number with the unit ms, s, m, h or d, such as \"5s\", or name a property that has one");
-        Duration time = Duration.of(Long.parseLong(parts.group(1)), UNITS.get(parts.group(2)));
-        return Arguments.millis(attribute, time, least);
+        return Arguments.millis(attribute, time.get(), least);
     }
 }

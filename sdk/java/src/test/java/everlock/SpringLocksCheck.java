@@ -119,7 +119,7 @@ class SpringLocksCheck {
     @Test
     void anApplicationThatUsesNoBeanMayHaveItsOwnProperties() throws Exception {
         try (var servers = new Servers(1)) {
-            var kiosk = startKiosk(servers, "--everlock.urls=locks-1:8080;locks-2:8080", "--everlock.lease=5s");
+            var kiosk = startKiosk(servers, "--everlock.urls=locks-1:8080;locks-2:8080", "--everlock.timeout=5s");
             assertEquals(0, kiosk.process.waitFor(), kiosk.log());
             assertEquals(List.of("clients 1", "class Till", "locked true"), kiosk.lines("kiosk "));
         }

@@ -55,6 +55,17 @@ class SpringStartTest {
         }
     }
 
+    @ParameterizedTest
+    @CsvSource({"4m, 120000, 240000", "'', 0, 10000"})
+    void aLockedMethodGetsTheLeaseOfTheProperty(String lease, long above, long most) throws Exception {
+        try (var servers = new Servers(1)) {
+            context.registerBean(Reader.class);
+            start("everlock.urls=" + servers.proxy().url() + " everlock.lease=" + lease);
+            long left = context.getBean(Reader.class).millisLeft(context.getBean(Everlock.class));
+            assertTrue(above < left && left <= most, left + " ms");
+        }
+    }
+
     @Test
     void withoutUrlsNothingIsRead() {
         start("everlock.url=http://127.0.0.1:1 everlock.prefix=${missing}");
@@ -78,6 +89,8 @@ class SpringStartTest {
         URLS + " everlock.api-key=s3cretä                | everlock.api-key is wrong: apiKey must have only",
         URLS + " everlock.api-key=s3cret${MISSING}       | everlock.api-key is wrong: it has a placeholder",
         URLS + " everlock.prefix=${MISSING}              | everlock.prefix is wrong: it has a placeholder",
+        URLS + " everlock.lease=30                       | everlock.lease is wrong: it gives no time",
+        URLS + " everlock.lease=1ms                      | everlock.lease is wrong: lease must be at least 10 ms",
         URLS + " everlock.api-kye=s3cret                 | everlock.api-kye is wrong: everlock has no such property",
         URLS + " everlock.prefix[0]=a                    | everlock.prefix[0] is wrong: everlock has no such"})
     void aWrongPropertyStopsItWithoutItsValue(String properties, String message) {
@@ -180,6 +193,13 @@ class SpringStartTest {
     static class Good {
         @Locked(key = "'a'")
         void work() {
+        }
+    }
+
+    static class Reader {
+        @Locked(key = "'a'")
+        long millisLeft(Everlock client) throws InterruptedException {
+            return client.status("a").remaining().orElseThrow().toMillis();
         }
     }
 
