@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.time.Duration;
+import java.time.format.DateTimeParseException;
 import java.time.temporal.ChronoUnit;
 import java.util.Map;
 import java.util.Optional;
@@ -35,11 +36,18 @@ final class Arguments {
         return value.compareTo(Duration.ofMillis(FOREVER)) < 0 ? value.toMillis() : FOREVER;
     }
 
-    /** Reads a whole number with a unit, such as "5s". The result is empty for any other text. */
+    /** Reads a whole number with a unit, such as "5s", or ISO's form "PT5S". The result is empty for any other text. */
     static Optional<Duration> time(String text) {
-        Matcher parts = TIME.matcher(String.valueOf(text).strip());
-        return parts.matches() ? Optional.of(Duration.of(Long.parseLong(parts.group(1)), UNITS.get(parts.group(2))))
-                : Optional.empty();
+        String time = String.valueOf(text).strip();
+        Matcher parts = TIME.matcher(time);
+        if (parts.matches()) {
+            return Optional.of(Duration.of(Long.parseLong(parts.group(1)), UNITS.get(parts.group(2))));
+        }
+        try {
+            return Optional.of(Duration.parse(time));
+        } catch (DateTimeParseException e) {
+            return Optional.empty();
+        }
     }
 
     /** Rounds up. The result is 0 for a time that is not positive. */
