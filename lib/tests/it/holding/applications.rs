@@ -118,10 +118,13 @@ async fn the_error_for_a_pool_leads_to_a_client_that_shares_the_locks_of_its_url
 
 #[tokio::test]
 async fn a_try_that_is_not_polled_for_its_lease_does_not_blame_the_quorum() {
-    let (_cluster, client) = real_for_a_crowd(1).await;
+    let (cluster, client) = real_for_a_crowd(1).await;
     let mutex = client.mutex("r").lease(ms(200));
     let mut trying = Box::pin(mutex.try_lock());
+    // Otherwise the library's thread could have the reply before the first poll ends.
+    cluster.pause(0);
     assert!(futures_util::FutureExt::now_or_never(&mut trying).is_none());
+    cluster.resume(0);
     sleep(ms(300)).await;
     let error = trying.await.unwrap_err().to_string();
     assert!(error.contains("too late") && error.contains("not polled"), "{error}");

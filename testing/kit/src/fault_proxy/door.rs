@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::lane::{self, Ending};
@@ -120,9 +121,13 @@ fn queued(listener: TcpListener) -> Vec<TcpStream> {
     clients
 }
 
-/// Serves one connection until it ends.
-async fn connect(mut client: TcpStream, switches: Arc<Switches>) {
-    let mut resets = switches.resets.subscribe();
+/// Serves one connection until it ends. A reset also ends it if its task has not run yet.
+fn connect(client: TcpStream, switches: Arc<Switches>) -> impl Future<Output = ()> {
+    let resets = switches.resets.subscribe();
+    relay(client, switches, resets)
+}
+
+async fn relay(mut client: TcpStream, switches: Arc<Switches>, mut resets: watch::Receiver<u64>) {
     let (target, delay) = (*switches.target.borrow(), *switches.opens_after.borrow());
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
@@ -133,8 +138,10 @@ async fn connect(mut client: TcpStream, switches: Arc<Switches>) {
     };
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
     let ending = tokio::select! {
-        ending = lane::both(&mut client, &mut server, &switches) => ending,
+        // Otherwise a request that is sent after the reset could still pass.
+        biased;
         _ = resets.changed() => Ending::Reset,
+        ending = lane::both(&mut client, &mut server, &switches) => ending,
     };
     if ending == Ending::Reset {
         let _ = (client.set_zero_linger(), server.set_zero_linger());
