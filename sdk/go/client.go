@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,9 +33,6 @@ func invalid(format string, values ...any) error {
 	return fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, values...))
 }
 
-// NoPrefix is the Prefix of a client that has none on purpose. It does not warn of the variable EVERLOCK_PREFIX.
-const NoPrefix = " "
-
 // Config has the settings of a [Client].
 type Config struct {
 	// URLs are proxies or load balancers of one deployment. The client uses one until it fails.
@@ -44,7 +40,8 @@ type Config struct {
 	// APIKey is needed if the proxies require one.
 	APIKey string
 	// Prefix goes before each name, with a colon: "staging" locks "staging:report". A blank one adds nothing. A new
-	// prefix changes all locks, so stop the clients with the old one first.
+	// prefix changes all locks, so stop the clients with the old one first. [New] refuses white space at its ends, quotes
+	// around it and a # comment. If the variable EVERLOCK_PREFIX is set, it needs a prefix or [NoPrefix].
 	Prefix string
 	// NoProcessNote turns off the default of [Note], so that the status does not show this host and process.
 	NoProcessNote bool
@@ -97,14 +94,11 @@ func New(config Config) (*Client, error) {
 	if strings.ContainsFunc(c.apiKey, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, invalid("APIKey must have only visible ASCII characters")
 	}
-	if strings.TrimSpace(config.Prefix) != "" {
-		c.prefix = config.Prefix + ":"
-	} else if config.Prefix == "" && strings.TrimSpace(os.Getenv("EVERLOCK_PREFIX")) != "" {
-		// Following the variable would split locks that are in use.
-		cmp.Or(c.logger, slog.Default()).Warn("everlock: this client ignores EVERLOCK_PREFIX, so it shares no lock with " +
-			"clients that follow it. Set Config.Prefix, or set it to NoPrefix to keep your locks. A new prefix changes " +
-			"all locks: stop the clients without it first")
+	prefix, err := prefixOf(config.Prefix)
+	if err != nil {
+		return nil, err
 	}
+	c.prefix = prefix
 	if !config.NoProcessNote {
 		c.note = processNote()
 	}
