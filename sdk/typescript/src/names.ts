@@ -5,7 +5,7 @@
  * work would then share one lock, or two clients one owner.
  */
 
-import { ConfigurationError, InvalidRequestError } from "./errors.js";
+import { InvalidRequestError } from "./errors.js";
 import type { HeldLock } from "./types.js";
 
 /** The options that name a lock and its owner, as programs without type checks may pass them. */
@@ -35,14 +35,6 @@ export function checkNames(options: unknown): void {
       checkText(name, value);
     }
   }
-}
-
-/** The text before each key. */
-export function prefixOf({ prefix }: { readonly prefix?: unknown }): string {
-  if (isGiven(prefix) && !isText(prefix)) {
-    throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
-  }
-  return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 
 /** One text for each key of a lock, together with its owner. */

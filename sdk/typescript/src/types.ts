@@ -13,7 +13,10 @@ export interface ClientOptions {
   readonly endpoint: string;
   /** The API key, if the deployment uses authentication. */
   readonly apiKey?: string | undefined;
-  /** Put before each key, with a colon: `prefix: "billing"` locks `billing:invoice-7`. A blank prefix is ignored. */
+  /**
+   * Put before each key, with a colon: `prefix: "billing"` locks `billing:invoice-7`. A blank prefix adds nothing.
+   * White space at its ends, quotes around it and a `#` comment are refused.
+   */
   readonly prefix?: string | undefined;
   /**
    * Whether `lock` and `withLock` without a `note` and a `uuid` name the host and the process in their note, as in

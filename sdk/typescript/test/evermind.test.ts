@@ -95,7 +95,7 @@ test("a client uses the environment variables of the command line", async () => 
   assert.deepEqual(await lockedKey({ ...everlock, ...evermind }), ["Bearer two", "billing:k"]);
   assert.deepEqual(await lockedKey({ ...evermind, EVERLOCK_PREFIX: "" }), ["Bearer two", "k"]);
   assert.deepEqual(await lockedKey({ ...evermind, EVERLOCK_PREFIX: "  " }), ["Bearer two", "k"]);
-  assert.deepEqual(await lockedKey({ ...evermind, EVERLOCK_PREFIX: " a " }), ["Bearer two", " a :k"]);
+  await assert.rejects(lockedKey({ ...evermind, EVERLOCK_PREFIX: " a " }), ConfigurationError);
   assert.deepEqual(await lockedKey(everlock, { prefix: undefined, apiKey: "three" }), ["Bearer three", "billing:k"]);
   assert.deepEqual(await lockedKey(everlock, { prefix: "" }), ["Bearer one", "k"]);
   assert.ok(Evermind.fromEnv({ endpoint: server.url }, {}) instanceof Evermind);

@@ -20,7 +20,7 @@ export type Environment = Readonly<Record<string, unknown>>;
  */
 export declare class Everlock {
     #private;
-    /** Throws a {@link ConfigurationError} if an option is invalid. */
+    /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
     constructor(options: ClientOptions);
     /**
      * Creates a client from environment variables, which mean the same to the command line:

@@ -11,6 +11,7 @@ const names_js_1 = require("./names.js");
 const node_http_js_1 = require("./node-http.js");
 const operations_js_1 = require("./operations.js");
 const owners_js_1 = require("./owners.js");
+const prefix_js_1 = require("./prefix.js");
 const process_note_js_1 = require("./process-note.js");
 const retry_js_1 = require("./retry.js");
 const service_js_1 = require("./service.js");
@@ -52,7 +53,7 @@ class Everlock {
     #warnings;
     #processNote;
     #onReleaseFailure;
-    /** Throws a {@link ConfigurationError} if an option is invalid. */
+    /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
     constructor(options) {
         this.#warnings = new warnings_js_1.Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
@@ -79,7 +80,7 @@ class Everlock {
             throw new errors_js_1.ConfigurationError("EVERLOCK_ENDPOINT is not set: it takes the URL of the proxy");
         }
         const apiKey = options.apiKey ?? read("EVERLOCK_API_KEY", "EVERMIND_API_KEY");
-        // A prefix may contain any characters, also spaces at its ends.
+        // Trimming a prefix would change its locks.
         const prefix = options.prefix ?? environment["EVERLOCK_PREFIX"];
         return new this({ ...options, endpoint, apiKey, prefix });
     }
@@ -241,7 +242,8 @@ function proxyService(options, warnings) {
     const endpoints = new endpoints_js_1.Endpoints(options.endpoint);
     const hasGlobalFetch = options.nodeHttp !== true && !(0, names_js_1.isGiven)(options.fetch);
     const target = { endpoints, transport: transportOf(options), hasGlobalFetch };
-    const operations = new operations_js_1.Operations(target, policy, timeoutMs, (0, names_js_1.prefixOf)(options), warnings);
+    (0, prefix_js_1.checkPrefixVariable)(options);
+    const operations = new operations_js_1.Operations(target, policy, timeoutMs, (0, prefix_js_1.prefixOf)(options), warnings);
     return {
         acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
         hold: (request, uuid, onReleaseFailure) => (0, acquiring_js_1.acquireHold)(operations, request, uuid, onReleaseFailure),

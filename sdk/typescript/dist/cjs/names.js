@@ -7,7 +7,6 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.checkNames = checkNames;
-exports.prefixOf = prefixOf;
 exports.namesOf = namesOf;
 exports.isGiven = isGiven;
 exports.isText = isText;
@@ -33,13 +32,6 @@ function checkNames(options) {
             checkText(name, value);
         }
     }
-}
-/** The text before each key. */
-function prefixOf({ prefix }) {
-    if (isGiven(prefix) && !isText(prefix)) {
-        throw new errors_js_1.ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
-    }
-    return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 /** One text for each key of a lock, together with its owner. */
 function namesOf({ key, also, uuid }) {

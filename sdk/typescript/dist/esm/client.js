@@ -4,10 +4,11 @@ import { brand } from "./brand.js";
 import { Endpoints } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
-import { checkNames, isGiven, isText, prefixOf } from "./names.js";
+import { checkNames, isGiven, isText } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
 import { withOneLockPerOwner } from "./owners.js";
+import { checkPrefixVariable, prefixOf } from "./prefix.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE } from "./service.js";
@@ -49,7 +50,7 @@ export class Everlock {
     #warnings;
     #processNote;
     #onReleaseFailure;
-    /** Throws a {@link ConfigurationError} if an option is invalid. */
+    /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
     constructor(options) {
         this.#warnings = new Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
@@ -76,7 +77,7 @@ export class Everlock {
             throw new ConfigurationError("EVERLOCK_ENDPOINT is not set: it takes the URL of the proxy");
         }
         const apiKey = options.apiKey ?? read("EVERLOCK_API_KEY", "EVERMIND_API_KEY");
-        // A prefix may contain any characters, also spaces at its ends.
+        // Trimming a prefix would change its locks.
         const prefix = options.prefix ?? environment["EVERLOCK_PREFIX"];
         return new this({ ...options, endpoint, apiKey, prefix });
     }
@@ -236,6 +237,7 @@ function proxyService(options, warnings) {
     const endpoints = new Endpoints(options.endpoint);
     const hasGlobalFetch = options.nodeHttp !== true && !isGiven(options.fetch);
     const target = { endpoints, transport: transportOf(options), hasGlobalFetch };
+    checkPrefixVariable(options);
     const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
     return {
         acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,

@@ -7,10 +7,6 @@
 import type { HeldLock } from "./types.js";
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 export declare function checkNames(options: unknown): void;
-/** The text before each key. */
-export declare function prefixOf({ prefix }: {
-    readonly prefix?: unknown;
-}): string;
 /** One text for each key of a lock, together with its owner. */
 export declare function namesOf({ key, also, uuid }: Pick<HeldLock, "key" | "also" | "uuid">): string[];
 /** Whether an optional value is present. */

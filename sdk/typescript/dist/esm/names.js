@@ -4,7 +4,7 @@
  * JavaScript turns `undefined` and most objects into the same text whatever they contain. Unrelated
  * work would then share one lock, or two clients one owner.
  */
-import { ConfigurationError, InvalidRequestError } from "./errors.js";
+import { InvalidRequestError } from "./errors.js";
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 export function checkNames(options) {
     if (typeof options !== "object" || options === null) {
@@ -25,13 +25,6 @@ export function checkNames(options) {
             checkText(name, value);
         }
     }
-}
-/** The text before each key. */
-export function prefixOf({ prefix }) {
-    if (isGiven(prefix) && !isText(prefix)) {
-        throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
-    }
-    return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 /** One text for each key of a lock, together with its owner. */
 export function namesOf({ key, also, uuid }) {

@@ -2,7 +2,8 @@
 
 import { brand } from "../brand.js";
 import { Everlock } from "../client.js";
-import { checkNames, prefixOf } from "../names.js";
+import { checkNames } from "../names.js";
+import { prefixOf } from "../prefix.js";
 import { SERVICE } from "../service.js";
 import type { ClientOptions } from "../types.js";
 import { Limits } from "./limits.js";

@@ -5,6 +5,7 @@ exports.FakeEverlock = void 0;
 const brand_js_1 = require("../brand.js");
 const client_js_1 = require("../client.js");
 const names_js_1 = require("../names.js");
+const prefix_js_1 = require("../prefix.js");
 const service_js_1 = require("../service.js");
 const limits_js_1 = require("./limits.js");
 const service_js_2 = require("./service.js");
@@ -26,7 +27,7 @@ class FakeEverlock extends client_js_1.Everlock {
     /** Of the options, only `prefix`, `processNote`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options = {}) {
         const table = new table_js_1.Table();
-        const own = { ...options, endpoint: "", [service_js_1.SERVICE]: (0, service_js_2.serviceOf)(table, new limits_js_1.Limits((0, names_js_1.prefixOf)(options))) };
+        const own = { ...options, endpoint: "", [service_js_1.SERVICE]: (0, service_js_2.serviceOf)(table, new limits_js_1.Limits((0, prefix_js_1.prefixOf)(options))) };
         super(own);
         this.#table = table;
     }

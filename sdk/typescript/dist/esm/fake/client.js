@@ -1,7 +1,8 @@
 /** The test double: the class that the tests of a program construct and control. */
 import { brand } from "../brand.js";
 import { Everlock } from "../client.js";
-import { checkNames, prefixOf } from "../names.js";
+import { checkNames } from "../names.js";
+import { prefixOf } from "../prefix.js";
 import { SERVICE } from "../service.js";
 import { Limits } from "./limits.js";
 import { serviceOf } from "./service.js";
