@@ -21,7 +21,7 @@ from pathlib import Path
 import scenario
 from services import ROOT, TARGET, Json, Proxy, World, build, expect, program_of, until
 
-LAST_RELEASE = "bebad139"
+LAST_RELEASE = "7ef81d63"
 MAX_LEASE = 60_000
 
 
