@@ -24,7 +24,7 @@ check_lints() {
 
 check_scripts() {
     local file scripts=()
-    for file in scripts/* .ci/* testing/*/* testing/{releases/interfaces,scenarios/drivers}/* sdk/*/scripts/*; do
+    for file in scripts/* .ci/* testing/*/* testing/{releases/*,scenarios/drivers}/* sdk/*/scripts/*; do
         [[ -f $file ]] || continue
         if head -n 1 "$file" | grep -q '^#!.*sh' || [[ $file == *.sh ]]; then
             scripts+=("$file")
