@@ -155,9 +155,11 @@ pub(crate) struct Take {
     /// For a reader: before that, the node looks among the first 100 permits in the same way, from this one on. Clients
     /// of earlier releases read with a total of 100, and could not join readers with higher permits.
     pub(crate) low_start: Option<u16>,
-    /// The permits that a quorum has given an earlier round, whose token was too low. The token of this round is above
-    /// the floors of that quorum. So it need not be the highest one, only unique.
+    /// The permits that the owner has on other nodes. The node gives it these, or none.
     pub(crate) taken: Option<Vec<u16>>,
+    /// Whether a quorum has given those permits to an earlier round, whose token was too low. The token of this round is
+    /// above the floors of that quorum. So it need not be the highest one, only unique.
+    pub(crate) is_above_floors: bool,
     /// Only reservations with a lower `priority` restrict the request.
     pub(crate) priority: u64,
     /// Whether the entry replaces the owner's exclusive lock. Nodes that have neither refuse it.
@@ -175,7 +177,7 @@ impl Take {
     /// a permit, so no tokens are left out for that.
     pub(crate) fn token(&self, number: u64, floor: Option<FencingToken>) -> FencingToken {
         let least = FencingToken::new(number).max(floor.unwrap_or_default().next());
-        if is_recorded(least) == self.taken.is_some() { least } else { least.next() }
+        if is_recorded(least) == self.is_above_floors { least } else { least.next() }
     }
 }
 
@@ -217,6 +219,7 @@ mod tests {
                 access: Access::Read,
                 start: 1,
                 low_start: None,
+                is_above_floors: taken.is_some(),
                 taken,
                 priority: 0,
                 is_downgrade: false,

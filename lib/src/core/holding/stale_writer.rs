@@ -95,6 +95,7 @@ impl Blocked<'_> {
             start,
             low_start: None,
             taken: None,
+            is_above_floors: false,
             priority: 0,
             is_downgrade: true,
             adopts: true,

@@ -166,6 +166,7 @@ impl Order {
                     start: permit_of(self.owner),
                     low_start: None,
                     taken: None,
+                    is_above_floors: false,
                     priority: number,
                     is_downgrade: is_reader && follows.is_some(),
                     adopts,

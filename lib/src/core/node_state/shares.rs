@@ -47,11 +47,20 @@ fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
 
 impl NodeState {
     /// The permits that go with the reply to an operation that was just executed. A refusal has none: the owner's earlier
-    /// entry may have fewer permits than the request, and clients would count other votes for these.
+    /// entry may have fewer permits than the request, and clients would count other votes for these. But a request learns
+    /// the permits of an entry that it may adopt.
     pub(crate) fn permits_of(&self, op: &Op, vote: &Vote) -> Option<PermitNumbers> {
         let id = match op {
             Op::AcquireShare { owner, take, .. } if vote.may_be_taken() => {
                 id_of(owner, take.access == Access::Upgrade)
+            }
+            Op::AcquireShare { lock, owner, take, .. }
+                if matches!(vote, Vote::Newer { .. }) && !take.adopts =>
+            {
+                let own = self.entry_of(lock, &id_of(owner, take.access == Access::Upgrade))?;
+                let mut permits = PermitNumbers::any(take.access);
+                permits.merge(&own.permits);
+                return Some(permits);
             }
             Op::ExtendShare { owner, is_upgrade, .. }
                 if matches!(vote, Vote::Extended { .. } | Vote::Guarded { .. }) =>

@@ -46,6 +46,8 @@ pub struct Replies {
     generations: SmallVec<[(usize, Arc<Generations>); 3]>,
     /// The same for permits.
     permits: Vec<(usize, Arc<PermitNumbers>)>,
+    /// The same for the permits of entries that another request of the owner has stored. No vote counts for these.
+    earlier_permits: Vec<(usize, Arc<PermitNumbers>)>,
     /// The same for the sequence numbers of values.
     numbers: Vec<(usize, u64)>,
     wanted: Wanted,
@@ -64,6 +66,7 @@ impl Replies {
             pending: nodes,
             generations,
             permits,
+            earlier_permits: Vec::new(),
             numbers,
             wanted: Wanted::Most,
             agreed: None,
@@ -91,6 +94,7 @@ impl Replies {
             reply = Reply::failed(Fault::maybe_executed(FaultKind::Timeout, ""));
         }
         let shift = reply.shift(self.sent, now);
+        let is_earlier = matches!(reply.vote, Vote::Newer { .. });
         *received = Some((reply, shift));
         self.pending -= 1;
         if let Some(number) = number {
@@ -103,7 +107,8 @@ impl Replies {
             self.discard_outdated(node);
         }
         if let Some(permits) = permits {
-            self.permits.push((node, permits));
+            let list = if is_earlier { &mut self.earlier_permits } else { &mut self.permits };
+            list.push((node, permits));
         }
         if !self.permits.is_empty() {
             self.agree();

@@ -235,13 +235,16 @@ impl VoteCount {
     fn why_failed(&self, granted: usize, now: Moment) -> Failure {
         let (quorum, pending) = (majority(self.terms.nodes), self.replies.pending());
         let count = |wanted: fn(&Vote) -> bool| self.votes().filter(|vote| wanted(vote)).count();
+        let strays = adoption::strays(&self.replies);
         let again =
-            count(|vote| matches!(vote, Vote::Unfenced { .. } | Vote::Exists | Vote::Newer { .. }));
+            count(|vote| matches!(vote, Vote::Unfenced { .. } | Vote::Exists | Vote::Newer { .. }))
+                - strays;
         if again > 0 && granted + pending + again >= quorum {
             return Failure::AskAgain { floor: self.highest_floor(now) };
         }
-        // A grant that does not count is treated like a missing vote.
+        // A grant that does not count is treated like a missing vote, and so is a stray entry of the owner.
         let silent = count(|vote| matches!(vote, Vote::Failed(_) | Vote::Guarded { .. }))
+            + strays
             + count(|vote| *vote == Vote::Granted)
             - granted;
         if self.terms.nodes - silent < quorum {

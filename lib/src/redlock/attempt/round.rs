@@ -55,8 +55,9 @@ pub(crate) enum Kind {
     First { above: Option<FencingToken> },
     /// The same for a waiter without a ticket, if only waiters of this client want the lock.
     WithoutRival { above: Option<FencingToken> },
-    /// The last round has asked for another one. That may have shown that this one `adopts` the owner's values.
-    Again { above: Option<FencingToken>, adopts: bool },
+    /// The last round has asked for another one. That may have shown that this one `adopts` the owner's values,
+    /// and which `permits` these have.
+    Again { above: Option<FencingToken>, adopts: bool, permits: Option<Vec<u16>> },
     /// For readers and permits: a quorum has given the last round these permits, but its token was too low.
     SamePermits { above: FencingToken, permits: Vec<u16>, adopts: bool },
 }
@@ -81,8 +82,13 @@ impl Kind {
             && (self.above().is_some() || request.has_waited())
     }
 
-    fn into_permits(self) -> Option<Vec<u16>> {
-        if let Self::SamePermits { permits, .. } = self { Some(permits) } else { None }
+    /// The permits to ask for, and whether the token is above the floors of a quorum that has given them.
+    fn into_permits(self) -> (Option<Vec<u16>>, bool) {
+        match self {
+            Self::SamePermits { permits, .. } => (Some(permits), true),
+            Self::Again { permits, .. } => (permits, false),
+            Self::First { .. } | Self::WithoutRival { .. } => (None, false),
+        }
     }
 }
 

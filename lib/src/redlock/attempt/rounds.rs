@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::round::{Kind, Round};
 use crate::clock::Moment;
-use crate::core::quorum::adoption::{self, Adoption};
+use crate::core::quorum::adoption::{self, Adoption, Wanted};
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::Failure;
 use crate::redlock::request::{MAX_ROUNDS, Request};
@@ -19,6 +19,7 @@ pub(super) struct Rounds {
     pub(super) keep: Keep,
     /// Rounds whose permits the present one asks for. If they were undone, others could hold these in between.
     kept: Vec<Round>,
+    wanted: Wanted,
 }
 
 pub(super) enum Next {
@@ -38,7 +39,7 @@ impl Rounds {
     pub(super) fn begin(request: &Request) -> Self {
         request.count_attempt();
         let keep = Keep::first(request.progress.lock().last_failure.votes.as_deref());
-        Self { count: 1, keep, kept: Vec::new() }
+        Self { count: 1, keep, kept: Vec::new(), wanted: Wanted::Any }
     }
 
     /// Whether the permits of the present round have been taken without a gap.
@@ -71,11 +72,14 @@ impl Rounds {
                 return Next::Adoptable;
             }
         }
-        // A round that was undone too soon does not count, nor one that must adopt. Each happens once at most.
+        let wants_others = self.wanted.follow(replies, matches!(reason, Failure::Contended { .. }));
+        // A round that was undone too soon does not count, nor one that must adopt. Each happens once at most. Nor does
+        // one that changes which permits are wanted.
         let is_repeated = round.is_undone && (must_adopt || round.votes.is_taken_by_quorum());
-        let counts = !is_repeated && !must_adopt;
+        let counts = !is_repeated && !must_adopt && !wants_others;
         let floor = match reason {
             Failure::AskAgain { floor } if self.count < MAX_ROUNDS || !counts => floor,
+            Failure::Contended { .. } if wants_others => None,
             Failure::Contended { .. }
                 if has_low_ticket
                     && self.count < MAX_ROUNDS
@@ -96,7 +100,8 @@ impl Rounds {
         }
         // This undoes the earlier rounds.
         self.kept.clear();
-        Next::Again(Kind::Again { above: floor.max(round.token_if_repeated()), adopts })
+        let (above, permits) = (floor.max(round.token_if_repeated()), self.wanted.permits());
+        Next::Again(Kind::Again { above, adopts, permits })
     }
 }
 

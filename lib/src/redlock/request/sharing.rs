@@ -48,7 +48,7 @@ impl Request {
     pub(in crate::redlock) fn take(
         &self,
         turn: Option<Turn>,
-        taken: Option<Vec<u16>>,
+        (taken, is_above_floors): (Option<Vec<u16>>, bool),
         adopts: bool,
     ) -> Option<Take> {
         let (access, is_downgrade) = (self.spec.want.access()?, self.is_downgrade());
@@ -78,6 +78,7 @@ impl Request {
             start,
             low_start,
             taken,
+            is_above_floors,
             priority,
             is_downgrade,
             adopts,

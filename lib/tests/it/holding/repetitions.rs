@@ -1,6 +1,7 @@
 //! Hazard: a request that fails has changed the values that its owner had before, so their release leaves them.
 
 use everlock::protocol::Command;
+use tokio::time::sleep_until;
 
 use crate::support::prelude::*;
 
@@ -280,4 +281,114 @@ async fn fifty_refused_repetitions_change_nothing_and_fifty_others_succeed_with_
         drop(rival.acquire_all(both, once().retries(100)).await.unwrap());
     };
     join_all((0..50).map(hold_twice)).await;
+}
+
+/// The second node misses the first acquisition, and the first node is stopped during the repetition.
+#[tokio::test(start_paused = true)]
+async fn a_holder_is_not_its_own_rival_on_a_node_that_has_missed_its_lock() {
+    let permits = as_owner().permits(5);
+    for (options, of_others) in [
+        (as_owner(), None),
+        (as_owner().shared(), Some(once().shared())),
+        (permits.clone(), Some(once().permits(5))),
+        (permits.take(2), Some(once().permits(5))),
+    ] {
+        for seed in 0..10 {
+            let (world, others, _) = pair_of_format(3, 3).await;
+            // Other holders decide which permits are left.
+            let mut permits = Vec::new();
+            for (number, kind) in (0..3).zip(of_others.iter().cycle()) {
+                let owner = OwnerId::new(format!("other {seed} {number}")).unwrap();
+                permits.push(others.acquire("r", kind.clone().owner(owner)).await.unwrap());
+            }
+            let (client, links) = world.client_with_links(3).await;
+            links[1].always(CUT);
+            let first = client.acquire("r", options.clone().lease(15 * SECOND)).await.unwrap();
+            for permit in &permits {
+                others.release(permit).await.unwrap();
+            }
+            world.faulty[0].always(Mishap::Stopped);
+            let proxy = world.client(10 + seed).await;
+            let again = proxy.acquire("r", options.clone()).await.unwrap();
+            assert!(again.token() > first.token() && again.remaining() > 50 * SECOND);
+            world.heal();
+            links[1].heal();
+            proxy.release(&again).await.unwrap();
+            sleep(SECOND).await;
+            let _grant = others.acquire("r", once()).await.unwrap();
+        }
+    }
+}
+
+/// As above, but a dead rival may have the owner's permit on the second node. The other permit is free there.
+#[tokio::test(start_paused = true)]
+async fn a_refused_repetition_neither_lengthens_nor_shortens_the_lock() {
+    let mut refusals = 0;
+    for number in 0..10 {
+        let (world, writer, proxy) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        links[1].always(CUT);
+        let _grant = client.acquire("r", as_owner().permits(2).lease(15 * SECOND)).await.unwrap();
+        let (rival, of_rival) = world.client_with_links(4).await;
+        [0, 2].iter().for_each(|node| of_rival[*node].always(Mishap::RequestLost));
+        of_rival[1].plan(only(|command| !is_acquire(command), CUT));
+        let as_rival = once().owner(OwnerId::new(format!("rival {number}")).unwrap());
+        assert_unavailable(&rival.acquire("r", as_rival.permits(2).lease(10 * SECOND)).await);
+        world.faulty[0].always(Mishap::Stopped);
+        let Err(refusal) = proxy.acquire("r", as_owner().permits(2).retries(1)).await else {
+            continue;
+        };
+        assert_contended(&Err::<(), _>(refusal));
+        refusals += 1;
+        world.heal();
+        sleep_until(world.origin + 14 * SECOND).await;
+        assert_contended(&writer.acquire("r", once()).await);
+        sleep_until(world.origin + 16 * SECOND).await;
+        let _grant = writer.acquire("r", once()).await.unwrap();
+    }
+    assert!((1..10).contains(&refusals), "{refusals}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_readers_repeat_their_acquires_beside_a_stopped_server() {
+    let (cluster, writer) = real_for_a_crowd(3).await;
+    let (link, mut urls) = (FaultProxy::in_front_of(&cluster[1]).await, cluster.urls());
+    urls[1] = link.url();
+    let far = bare().node_urls(urls).node_timeout(SLOW_STEP).connect().await.unwrap();
+    assert!(all_vote(&far, SLOW_STEP).await);
+    link.door(Door::Closed).await;
+    link.reset_connections();
+    let reader = |number| once().shared().owner(OwnerId::new(format!("reader {number}")).unwrap());
+    for number in 0..50 {
+        let _grant = far.acquire("r", reader(number).lease(MINUTE)).await.unwrap();
+    }
+    let proxy = builder(&cluster).node_timeout(2 * SECOND).connect().await.unwrap();
+    assert!(all_vote(&proxy, SLOW_STEP).await);
+    cluster.pause(0);
+    let repeat = |number| proxy.acquire("r", reader(number).lease(MAX_LEASE));
+    let grants = join_all((0..50).map(repeat)).await;
+    cluster.resume(0);
+    for grant in grants {
+        writer.release(&grant.unwrap()).await.unwrap();
+    }
+    let _grant = writer.acquire("r", once().wait(SLOW_STEP)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leftover_of_the_owner_whose_permit_another_has_does_not_keep_it_from_a_free_one() {
+    for number in 0..10 {
+        let (world, ..) = pair_of_format(3, 3).await;
+        let (client, of_client) = world.lagging_client(5, ms(200)).await;
+        let (dead, links) = world.client_with_links(3).await;
+        links[0].plan(only(|command| !is_acquire(command), CUT));
+        links[1..].iter().for_each(|link| link.always(Mishap::RequestLost));
+        assert_unavailable(&dead.acquire("r", as_owner().permits(2)).await);
+        let (rival, links) = world.client_with_links(4).await;
+        links[0].always(CUT);
+        let as_rival = as_owner().owner(OwnerId::new(format!("rival {number}")).unwrap());
+        let _grant = rival.acquire("r", as_rival.permits(2)).await.unwrap();
+        // Its first token is too low, so it learns of the leftover before the third node has answered.
+        of_client[2].always(Mishap::ReplyDelayed(ms(1)));
+        let _grant = client.acquire("r", as_owner().permits(2)).await.unwrap();
+    }
 }

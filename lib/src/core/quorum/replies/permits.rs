@@ -148,6 +148,12 @@ impl Replies {
         self.permits.iter().find(|(of, _)| *of == node).map(|(_, own)| &**own)
     }
 
+    /// The permits that the owner has on a node: those of this round, or of an earlier request.
+    pub(crate) fn permits_of_owner(&self, node: usize) -> Option<&PermitNumbers> {
+        let mut all = self.permits.iter().chain(&self.earlier_permits);
+        all.find(|(of, _)| *of == node).map(|(_, own)| &**own)
+    }
+
     /// The votes of the nodes that have given the owner the agreed permits, whether or not they accept its token.
     pub(crate) fn takers(&self) -> impl Iterator<Item = &Vote> {
         self.agreed.iter().flat_map(|agreed| self.takers_of(agreed))

@@ -75,6 +75,7 @@ impl Client {
             start,
             low_start: None,
             taken: None,
+            is_above_floors: false,
             priority: number(at),
             is_downgrade,
             adopts: false,

@@ -201,10 +201,10 @@ impl Server {
         let highest_time = marker.map_or(time, |stored| stored.marker.highest_time);
         let reading =
             Some(Reading { time, marker, run, highest_time }).filter(|_| op.needs_marker());
-        let (permits, number) =
-            (shares::permits(op, answers), replies::number_of(op, answers, reading.as_ref()));
-        let details = Details { generations: None, permits: permits.map(Arc::new), number };
-        (replies::reply(op, answers, reading.as_ref()), details)
+        let reply = replies::reply(op, answers, reading.as_ref());
+        let permits = shares::permits(op, answers, &reply.vote).map(Arc::new);
+        let number = replies::number_of(op, answers, reading.as_ref());
+        (reply, Details { generations: None, permits, number })
     }
 
     pub(super) async fn recover(&mut self, request: Request) -> Result<Response, Fault> {

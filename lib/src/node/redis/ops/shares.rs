@@ -211,8 +211,8 @@ fn answer(values: &[Value]) -> Option<(&str, &[Value])> {
     Some((text(word)?, fields))
 }
 
-/// The permits in the answer to an acquire or an extension.
-pub(crate) fn permits(op: &Op, values: &[Value]) -> Option<PermitNumbers> {
+/// The permits in the answer to an acquire or an extension, which counts as this `vote`.
+pub(crate) fn permits(op: &Op, values: &[Value], vote: &Vote) -> Option<PermitNumbers> {
     if let Op::Reclaim { permits, .. } = op {
         return permits.as_deref().cloned();
     }
@@ -225,10 +225,12 @@ pub(crate) fn permits(op: &Op, values: &[Value]) -> Option<PermitNumbers> {
             total: take.access.total(),
         });
     }
-    let (("granted" | "unfenced", [total, numbers, ..]) | ("extended", [_, _, total, numbers])) =
-        answer(values)?
-    else {
-        return None;
+    let (total, numbers) = match answer(values)? {
+        ("granted" | "unfenced", [total, numbers, ..]) | ("extended", [_, _, total, numbers]) => {
+            (total, numbers)
+        }
+        ("newer", [_, total, numbers, _]) if matches!(vote, Vote::Newer { .. }) => (total, numbers),
+        _ => return None,
     };
     PermitNumbers::parse(text(numbers)?, number(total)?)
 }
@@ -276,7 +278,7 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         accepted = turn.zip(reading).is_some_and(|(turn, it)| it.accepts(turn.ticket, is_highest));
     }
     if matches!(word, "granted" | "unfenced" | "extended") && op.can_grant() {
-        permits(op, values)?;
+        permits(op, values, &Vote::Granted)?;
     }
     let vote = match (op, word, fields) {
         (Op::AcquireShare { token, .. }, "granted", [_, _]) => reading?.taken(*token, true, None),
@@ -291,7 +293,7 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         (_, "refused", [left, acquired_at]) => {
             Vote::Held { remaining: millis(left), since: Some(number(acquired_at)?) }
         }
-        (Op::AcquireShare { .. }, "newer", [highest]) => {
+        (Op::AcquireShare { .. }, "newer", [highest] | [highest, _, _]) => {
             Vote::Newer { number: text(highest)?.parse().ok()? }
         }
         (_, "old-permits" | "exists", []) => Vote::Exists,

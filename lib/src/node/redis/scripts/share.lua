@@ -7,11 +7,12 @@
 --          (see `Take` in core/shared.rs)
 -- ARGV[9]  unless join.lua may take the request: the number of permits, the lowest and the highest one, 1 for a
 --          downgrade, `!` to adopt the entry of another request of the owner,
---          `@` with the step that a conversion follows, and `=` with the permits of an earlier round, if any
+--          `@` with the step that a conversion follows, and `=` with the permits that the owner has on other nodes, if any
 -- ARGV[10…12]  see tickets.lua
 -- Replies  permit (granted by join.lua); or granted total permits | unfenced total permits floor | held ttl value |
---          refused ttl acquired_at | old-permits | newer number | absent | not-a-lock | queued position length |
---          queue-full length, and last, for a new ticket: 1 if it is higher than all before it, or else the highest
+--          refused ttl acquired_at | old-permits | newer number, with the total and the permits of an entry that
+--          the request could adopt | absent | not-a-lock | queued position length | queue-full length,
+--          and last, for a new ticket: 1 if it is higher than all before it, or else the highest
 
 --include join.lua
 --include entry.lua
@@ -120,6 +121,12 @@ local has_entries = state == 'shared' or state == 'placeholder'
 if has_entries then remove_expired() end
 local own = has_entries and read(field)
 
+local adopts = ARGV[9] and string.find(ARGV[9], '!', 1, true)
+local function newer(number)
+  if adopts or not own then return {'newer', number, accepted} end
+  return {'newer', number, math.min(total, own.total), own.permits, accepted}
+end
+
 local has_key, writer
 local step = ARGV[9] and string.match(ARGV[9], '@(%d+)')
 if downgrade == '1' then
@@ -133,7 +140,7 @@ if downgrade == '1' then
   -- The owner may have acquired the lock again. Otherwise the client's next round has a higher sequence number.
   local latest = has_key and lock.number or writer and writer.number
   if writer and own and own.number > latest then latest = own.number end
-  if latest and latest > number_in(head) then return {'newer', latest, accepted} end
+  if latest and latest > number_in(head) then return newer(latest) end
 elseif total == 0 and not own then
   if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_PERMITs' .. sub(field, 2))) then return {'absent', accepted} end
   local reader = step and read('s' .. sub(field, 2))
@@ -156,7 +163,7 @@ if state ~= 'free' and state ~= 'shared' and not has_key then
 end
 -- The request has come after its owner's release.
 local released = released_up_to(TOKENS, LOCK, field)
-if released >= number_in(head) then return {'newer', released, accepted} end
+if released >= number_in(head) then return newer(released) end
 
 local expiry = now_ms + ARGV[3]
 local permits
@@ -175,7 +182,7 @@ elseif own then
   local fits = #numbers >= count and (numbers[1] or lowest) >= lowest and (numbers[#numbers] or 0) <= highest
   if not fits or conflicts(field, total, permits, own) then return refusal() end
   if not repeated or own.number > asked.number then
-    if not string.find(ARGV[9] or '', '!', 1, true) then return {'newer', own.number, accepted} end
+    if not adopts then return newer(own.number) end
     head = pinned_at(own, asked.number)
   end
 else

@@ -106,11 +106,11 @@ fn fail_all(requests: Vec<QueuedOp>, fault: Fault) -> Fault {
     fault
 }
 
-fn details(op: &Op, answers: &[Value], reading: Option<&Reading<'_>>) -> Details {
+fn details(op: &Op, answers: &[Value], reading: Option<&Reading<'_>>, vote: &Vote) -> Details {
     let generations = reading.and_then(|it| it.marker?.generations());
     Details {
         generations: generations.filter(|_| op.needs_marker()).cloned(),
-        permits: shares::permits(op, answers).map(Arc::new),
+        permits: shares::permits(op, answers, vote).map(Arc::new),
         number: replies::number_of(op, answers, reading),
     }
 }
@@ -351,7 +351,7 @@ impl Session<'_> {
                 let must_wait = self.restrict(&request.op, &mut reply.vote, is_late, now);
                 self.activity.answered(&request.op, &reply.vote, now);
                 let (sender, details) =
-                    (request.sender, details(&request.op, own, reading.as_ref()));
+                    (request.sender, details(&request.op, own, reading.as_ref(), &reply.vote));
                 if must_wait {
                     self.late.push(LateReply { arrived: now, sender, reply, details });
                 } else {

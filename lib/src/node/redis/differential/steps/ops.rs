@@ -294,6 +294,7 @@ impl Steps {
             _ => 7,
         };
         let reservations = data.waiters.iter().rev().take(6).map(|it| it.ticket.as_u64());
+        let taken = self.dice.one_in(rarity).then(|| self.numbers(access));
         let take = Take {
             access,
             start: if access == Access::Read {
@@ -302,7 +303,8 @@ impl Steps {
                 access.permit(self.dice.below(60))
             },
             low_start: (access == Access::Read).then(|| self.pick(&[1, 2, 99, 100, 100])),
-            taken: self.dice.one_in(rarity).then(|| self.numbers(access)),
+            is_above_floors: taken.is_some() && !self.dice.one_in(8),
+            taken,
             priority: self
                 .any(reservations)
                 .filter(|_| self.dice.one_in(3))
@@ -314,7 +316,7 @@ impl Steps {
             counts_old_permits: self.theme == Theme::OldPermits && !self.dice.one_in(5),
         };
         let round_id = self.round_id(data, subject.entry);
-        let token = self.token_of_share(data, round_id, take.taken.is_some());
+        let token = self.token_of_share(data, round_id, take.is_above_floors);
         let (Subject { lock, owner, .. }, lease) = (subject, self.lease(data));
         Op::AcquireShare {
             lock,
