@@ -131,6 +131,12 @@ pub trait Node: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Whether submitted commands wait for a connection, or for its first check.
+    #[doc(hidden)]
+    fn is_connecting(&self) -> bool {
+        false
+    }
+
     /// Whether holders must not reclaim their locks now, since an old primary may still grant them.
     #[doc(hidden)]
     fn forbids_reclaims(&self) -> bool {

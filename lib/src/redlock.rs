@@ -50,6 +50,7 @@ use self::background::alarms::Alarms;
 use self::background::cleanup::Cleanup;
 use self::background::copies::Copies;
 use self::background::leftovers::Leftovers;
+use self::background::missed::Searches;
 use self::background::overdue::Overdue;
 use self::gate::Gate;
 use self::holding::guard::owners::Owners;
@@ -96,6 +97,7 @@ pub(crate) struct Inner {
     copies: Copies,
     leftovers: Leftovers,
     overdue: Overdue,
+    searches: Searches,
     alarms: Alarms,
     owners: Owners,
     waiting: Waiting,

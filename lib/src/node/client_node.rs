@@ -211,6 +211,10 @@ impl Node for ClientNode {
         self.0.node.due_look_up(now, renews_for)
     }
 
+    fn is_connecting(&self) -> bool {
+        self.0.node.is_connecting()
+    }
+
     fn forbids_reclaims(&self) -> bool {
         self.0.node.forbids_reclaims()
     }

@@ -248,6 +248,11 @@ impl Node for RedisNode {
         }))
     }
 
+    fn is_connecting(&self) -> bool {
+        let status = self.status.read();
+        status.connection.is_none() || status.admission.is_none()
+    }
+
     fn forbids_reclaims(&self) -> bool {
         self.context.forbids_reclaims()
     }

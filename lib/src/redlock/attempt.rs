@@ -16,6 +16,7 @@ use self::rounds::{Next, Rounds};
 use self::ticket::Ticket;
 use super::gate::Pass;
 use super::request::Request;
+use crate::core::holding::missed::Missed;
 use crate::core::quorum::vote_count::{Failure, Won};
 use crate::core::stored::revocation;
 use crate::core::waiting::progress::FailedAttempt;
@@ -71,7 +72,11 @@ impl Request {
             match rounds.after(self, &round, reason, &mut has_left).await {
                 Next::Fail(reason) => {
                     self.fail(reason, &mut round, pass);
+                    let missed = self.missed_release(reason, &round);
                     round.undo();
+                    if let Some(missed) = missed {
+                        Box::pin(self.inner.pass_on_releases(&self.key, &missed)).await;
+                    }
                     return None;
                 }
                 Next::Again(kind) => {
@@ -86,6 +91,14 @@ impl Request {
                 Next::Abandon => return None,
             }
         }
+    }
+
+    /// Where to look for a release that a node has missed, if that may be why this `round` has failed.
+    fn missed_release(&self, reason: Failure, round: &Round) -> Option<Missed> {
+        let missed = Missed::beside_failure(round.votes.replies())?;
+        let is_refused = matches!(reason, Failure::Contended { .. });
+        (is_refused && self.inner.searches.begin(&self.key, self.inner.clock.now()))
+            .then_some(missed)
     }
 
     /// Waits until the client knows the nodes' time. Each try that no node answers counts as an attempt.

@@ -5,6 +5,6 @@ pub(crate) mod cleanup;
 pub(crate) mod copies;
 pub(crate) mod leftovers;
 pub(crate) mod maintenance;
-mod missed;
+pub(crate) mod missed;
 pub(crate) mod overdue;
 mod sweep;

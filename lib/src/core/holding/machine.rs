@@ -35,6 +35,8 @@ pub(crate) trait Client {
     fn valid_until(&self) -> Option<Moment>;
     /// Whether a node is known to wait for its rebuild.
     fn knows_of_rebuild(&self) -> bool;
+    /// Whether commands for a node wait in this process, since it has no connection yet.
+    fn is_connecting(&self) -> bool;
     /// The acquisition and the maximum lease, if the caller can reclaim the lock.
     fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)>;
 }

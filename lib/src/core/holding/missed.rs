@@ -21,6 +21,12 @@ impl Missed {
         Self::of(replies, |vote| matches!(vote, Vote::Held { .. } | Vote::Absent))
     }
 
+    /// For an acquire that was refused. A value on a minority keeps it from its quorum only while other nodes fail.
+    pub(crate) fn beside_failure(replies: &Replies) -> Option<Self> {
+        replies.votes().flatten().find(|vote| matches!(vote, Vote::Failed(_)))?;
+        Self::of(replies, |vote| matches!(vote, Vote::Held { .. }))
+    }
+
     /// For an acquire that is about to adopt its owner's values. That would raise them above their tombstone.
     pub(crate) fn by_owner(replies: &Replies) -> Option<Self> {
         Self::of(replies, |vote| matches!(vote, Vote::Newer { .. }))

@@ -335,6 +335,10 @@ impl Machine for Release {
                 self.unanswered += client.nodes();
                 self.sent = now;
                 self.needs_all = client.step().is_some() && client.knows_of_rebuild();
+                if client.is_connecting() {
+                    // The process may end as soon as a quorum has replied, and the release would end with it.
+                    self.effects.push(Effect::StoreTombstone(self.op(client, self.up_to)));
+                }
                 Request::Change { op: self.op(client, self.up_to), round: self.up_to }
             }
             State::Inspecting => Request::Question(client.hold().inspect()),

@@ -58,6 +58,10 @@ impl Client for Caller {
         false
     }
 
+    fn is_connecting(&self) -> bool {
+        false
+    }
+
     fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)> {
         None
     }

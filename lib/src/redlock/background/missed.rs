@@ -2,11 +2,15 @@
 //!
 //! Invariant: a node gets only a release that a tombstone covers. To the node, that release is only late.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 
 use super::cleanup::RETRY_FOR;
+use crate::clock::Moment;
 use crate::cluster::Peers;
 use crate::core::holding::missed::Missed;
 use crate::core::names::Resource;
@@ -16,6 +20,28 @@ use crate::core::rebuild::tombstone::{HolderId, Tombstone};
 use crate::core::stored::entry::Entry;
 use crate::core::vote::Vote;
 use crate::redlock::Inner;
+
+/// Attempts that collide beside a failed node look like missed releases. So refused acquires search one lock only once
+/// in this time, and no more than so many locks.
+const SEARCH_EVERY: Duration = Duration::from_secs(1);
+const MAX_SEARCHES: usize = 256;
+
+/// The locks for which refused acquires have just searched the tombstones, each with the time of its next search.
+#[derive(Default)]
+pub(crate) struct Searches(Mutex<BTreeMap<Resource, Moment>>);
+
+impl Searches {
+    /// Notes a search, if one may begin now.
+    pub(crate) fn begin(&self, lock: &Resource, now: Moment) -> bool {
+        let mut recent = self.0.lock();
+        recent.retain(|_, next| *next > now);
+        let may_begin = recent.len() < MAX_SEARCHES && !recent.contains_key(lock);
+        if may_begin {
+            recent.insert(lock.clone(), now + SEARCH_EVERY);
+        }
+        may_begin
+    }
+}
 
 impl Inner {
     /// For the owner's own values, which the `replies` to an acquire show. That takes one round trip. When this returns,
@@ -37,8 +63,8 @@ impl Inner {
         }
     }
 
-    /// For the values of any owner.
-    async fn pass_on_releases(&self, lock: &Resource, missed: &Missed) {
+    /// For the values of any owner. When this returns, the releases are sent.
+    pub(crate) async fn pass_on_releases(&self, lock: &Resource, missed: &Missed) {
         let reader = |node: &usize| self.reader(*node, self.settings.node_timeout);
         let clients = missed.answered.iter().map(reader).collect();
         let peers = Peers { clients, nodes: self.nodes.len(), target: None };

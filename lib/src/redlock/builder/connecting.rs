@@ -35,6 +35,7 @@ use crate::redlock::background::cleanup::Cleanup;
 use crate::redlock::background::copies::Copies;
 use crate::redlock::background::leftovers::Leftovers;
 use crate::redlock::background::maintenance;
+use crate::redlock::background::missed::Searches;
 use crate::redlock::background::overdue::Overdue;
 use crate::redlock::gate::Gate;
 use crate::redlock::holding::guard::owners::Owners;
@@ -166,6 +167,7 @@ impl RedlockBuilder {
             copies: Copies::default(),
             leftovers: Leftovers::default(),
             overdue: Overdue::default(),
+            searches: Searches::default(),
             alarms: Alarms::default(),
             owners: Owners::default(),
             waiting: Waiting::default(),

@@ -218,6 +218,10 @@ impl Client for Caller<'_> {
         self.inner.maintenance.awaits_rebuild()
     }
 
+    fn is_connecting(&self) -> bool {
+        self.nodes() > 1 && self.inner.nodes.iter().any(|node| node.is_connecting())
+    }
+
     fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)> {
         let acquisition = self.held.acquisition().filter(|_| self.inner.maintenance.has_format_4());
         Some((acquisition?, self.inner.max_lease()))

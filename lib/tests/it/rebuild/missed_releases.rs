@@ -1,6 +1,7 @@
 //! Hazard: a node misses a release or a downgrade for good, and a rebuild brings back what has ended.
 
 use crate::support::prelude::*;
+use crate::support::programs;
 
 /// A client that has lost its link to one server.
 struct CutOff {
@@ -177,4 +178,64 @@ async fn a_revocation_does_not_pass_to_the_next_lock_through_a_node_that_has_mis
         let is_extended = async || near.extend(grant, MINUTE).await.is_ok();
         assert!(eventually(SLOW_STEP, is_extended).await, "{}", grant.resource().as_str());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_try_passes_a_missed_release_on_when_another_server_fails() {
+    for fail in [RedisCluster::kill, RedisCluster::pause] {
+        let (cluster, near) = real(3).await;
+        let far = CutOff::of(&cluster, 2).await;
+        for (name, kind) in kinds() {
+            let grant = near.acquire(name, kind.retries(20)).await.unwrap();
+            on_all_servers(&cluster, name).await;
+            far.client.release(&grant).await.unwrap();
+        }
+        until_tombstones(&cluster[1], 3).await;
+        fail(&cluster, 0);
+        for (name, _) in kinds() {
+            // A busy machine may not answer within the node timeout, but the lock must never look held.
+            let is_granted = async || match near.acquire(name, once()).await {
+                Err(Error::Unavailable { .. }) => false,
+                other => other.map(|_| true).expect(name),
+            };
+            assert!(eventually(SLOW_STEP, is_granted).await, "{name}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rival_deletes_no_later_lock_of_the_owner_of_a_tombstone() {
+    let (cluster, near) = real_for_a_crowd(3).await;
+    let (far, other) = (CutOff::of(&cluster, 2).await, CutOff::of(&cluster, 1).await);
+    let options = once().lease(MAX_LEASE).owner(OwnerId::new("owner").unwrap()).retries(20);
+    let first = near.acquire("r", options.clone()).await.unwrap();
+    on_all_servers(&cluster, "r").await;
+    far.client.release(&first).await.unwrap();
+    until_tombstones(&cluster[1], 1).await;
+    let _grant = other.client.acquire("r", options).await.unwrap();
+    cluster.kill(0);
+    assert_contended(&near.acquire("r", once().wait(2 * SECOND)).await);
+    assert!(cluster[2].get("r").is_some_and(|value| value.ends_with("owner")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_that_exits_at_once_leaves_tombstones_for_a_server_that_it_never_reached() {
+    const TEST: &str =
+        "a_process_that_exits_at_once_leaves_tombstones_for_a_server_that_it_never_reached";
+    let (name, owner) = (Resource::new("r").unwrap(), OwnerId::new("owner").unwrap());
+    if let Some(urls) = programs::argument() {
+        let client = bare().node_urls(urls.split(',')).node_timeout(SLOW_STEP).connect().await;
+        client.unwrap().release((&name, &owner)).await.unwrap();
+        std::process::exit(0);
+    }
+    let (cluster, near) = real_for_a_crowd(3).await;
+    let _grant = near.acquire("r", once().lease(MAX_LEASE).owner(owner).retries(20)).await.unwrap();
+    on_all_servers(&cluster, "r").await;
+    cluster.pause(2);
+    programs::output_of(module_path!(), TEST, &cluster.urls().join(","));
+    until_tombstones(&cluster[0], 1).await;
+    until_tombstones(&cluster[1], 1).await;
+    cluster.resume(2);
+    cluster.kill(0);
+    assert_free(&near, "r").await;
 }
