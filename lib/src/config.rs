@@ -11,6 +11,8 @@ mod namespace;
 mod place;
 pub(crate) mod process_note;
 #[doc(hidden)]
+pub mod scope;
+#[doc(hidden)]
 pub mod text;
 mod tls;
 
@@ -23,8 +25,8 @@ use derive_setters::Setters;
 pub use self::credentials::Credentials;
 pub(crate) use self::credentials::Provider;
 pub(crate) use self::kinds::Conversion;
-pub(crate) use self::namespace::Namespace;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
+pub(crate) use self::namespace::{Namespace, identity};
 #[doc(hidden)]
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;

@@ -11,6 +11,7 @@ use crate::background::Background;
 use crate::clock::Clock;
 use crate::config::Settings;
 use crate::config::process_note::ProcessNote;
+use crate::config::scope::Sign;
 use crate::core::members::settings::ClusterSettings;
 use crate::core::members::short_pause::short_wait;
 use crate::core::names::OwnerId;
@@ -36,6 +37,8 @@ pub(crate) struct Environment {
     pub(crate) backlog: Arc<Mutex<Backlog>>,
     /// Whether the client has warned of a server without a replication id.
     pub(crate) has_warned_of_hidden_failover: Arc<AtomicBool>,
+    /// Until the client has had a quorum, it refuses the nodes that have this sign.
+    pub(crate) sign: Option<Arc<Sign>>,
 }
 
 impl Environment {

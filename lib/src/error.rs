@@ -319,6 +319,13 @@ pub enum ConfigError {
         "the nodes are prepared for a move, and can be used once `everlock cluster move` is finished"
     )]
     AwaitsMove,
+    /// The client's settings, its variables or its nodes leave open which locks it should have.
+    #[error("{problem}")]
+    #[non_exhaustive]
+    Ambiguous {
+        /// The cause, and both ways out.
+        problem: String,
+    },
 }
 
 impl fmt::Debug for ConfigError {

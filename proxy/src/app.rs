@@ -229,7 +229,6 @@ pub async fn connect(settings: &Settings, recorders: &Recorders) -> Result<Redlo
     let mut builder = settings
         .nodes
         .builder()
-        .global_prefix("")
         .stores_identities(settings.auth.mode != AuthMode::None)
         .observer(Arc::new(Observers {
             events: Events::new(recorders.metrics.locks()),

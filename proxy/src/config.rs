@@ -207,6 +207,15 @@ impl Settings {
         for (flag, problem) in settings.nodes.load(files) {
             reader.problem(flag, &problem);
         }
+        if settings.auth.mode != AuthMode::None
+            && settings.nodes.builder().identity_of_url().is_some()
+        {
+            let problem = "a URL names an identity, but each API key has its own: remove ?identity= from the \
+                           URL of this proxy. For its clients to keep the locks of that identity, issue their \
+                           keys with `everlock keys issue --identity`. Otherwise, first stop those clients, and \
+                           wait until their leases have ended";
+            reader.problem("node", problem);
+        }
         settings.check_access(&mut reader);
         settings.load_admin(&mut reader);
         (settings.warnings, settings.shown) = reader.finish()?;

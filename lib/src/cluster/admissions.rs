@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::clock::Clock;
+use crate::config::scope::Sign;
 use crate::core::members::admission::{IS_REPLICA, mismatch};
 use crate::core::members::look_up_faults::is_slow_dns;
 use crate::core::members::marker::ClusterInfo;
@@ -148,6 +149,15 @@ impl Admissions {
         let replicas = self.unfit.iter().filter(|(_, problem)| problem == IS_REPLICA).count();
         let others = self.members.len() + self.missing.len();
         others < self.quorum && others + replicas >= self.quorum
+    }
+
+    /// An error if there is no quorum, and a node was refused for this sign.
+    pub(crate) fn require_no_sign(&self, sign: Option<&Sign>) -> Result<(), ConfigError> {
+        let is_seen = |sign: &&Sign| self.unfit.iter().any(|(_, problem)| *problem == sign.problem);
+        match sign.filter(is_seen).filter(|_| self.cluster().is_none()) {
+            Some(sign) => Err(ConfigError::Ambiguous { problem: sign.problem.clone() }),
+            None => Ok(()),
+        }
     }
 
     /// An error if so many nodes are unfit that no quorum is left.

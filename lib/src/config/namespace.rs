@@ -15,12 +15,16 @@ pub const DEFAULT_GLOBAL_PREFIX: &str = "Evermind";
 pub const DEFAULT_IDENTITY: &str = "anonymous";
 /// The longest global prefix and the longest identity.
 const MAX_SEGMENT_BYTES: usize = 64;
+/// The longest prefix of a client, with its colon. Over HTTP, a whole key has at most 512 bytes.
+const MAX_PREFIX_BYTES: usize = 511;
 
 /// Translates the names of one client.
 #[derive(Debug, Default)]
 pub(crate) struct Namespace {
-    /// The prefix of all keys: `<global prefix>:<identity>:`, or empty.
+    /// The prefix of all keys: `<global prefix>:<identity>:` or nothing, and then the client's prefix.
     prefix: String,
+    /// Whether there is a global prefix.
+    has_identity: bool,
     /// Set by the first name that looks like a key.
     warning: OnceLock<String>,
 }
@@ -32,8 +36,19 @@ impl Namespace {
             return Ok(Self::default());
         }
         let global_prefix = segment("global prefix", global_prefix, "_.-")?;
-        let identity = segment("identity", identity, "_-")?;
-        Ok(Self { prefix: format!("{global_prefix}:{identity}:"), ..Self::default() })
+        let identity = self::identity(identity)?;
+        Ok(Self {
+            prefix: format!("{global_prefix}:{identity}:"),
+            has_identity: true,
+            ..Self::default()
+        })
+    }
+
+    /// Puts this text before each name, too.
+    pub(crate) fn with_prefix(mut self, start: &str) -> Result<Self, ConfigError> {
+        ConfigError::check_number("the prefix's length", start.len(), 0..=MAX_PREFIX_BYTES)?;
+        self.prefix += start;
+        Ok(self)
     }
 
     /// The text before each name.
@@ -49,7 +64,8 @@ impl Namespace {
     /// Whether the name begins with this client's prefix, or with the default one of any identity.
     fn is_key(&self, name: &str) -> bool {
         let rest = name.strip_prefix(DEFAULT_GLOBAL_PREFIX).and_then(|rest| rest.strip_prefix(':'));
-        name.starts_with(&self.prefix) || rest.is_some_and(|rest| rest.contains(':'))
+        self.has_identity
+            && (name.starts_with(&self.prefix) || rest.is_some_and(|rest| rest.contains(':')))
     }
 
     /// Earlier releases used names as keys, so a program may expect to share this lock with a proxy. Two
@@ -88,6 +104,11 @@ impl Namespace {
         }
         Ok(key)
     }
+}
+
+/// Checks an identity.
+pub(crate) fn identity(text: &str) -> Result<&str, ConfigError> {
+    segment("identity", text, "_-")
 }
 
 /// Checks a segment. It must not contain `:`, which separates segments, nor `~`, which marks the keys

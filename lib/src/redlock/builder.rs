@@ -21,9 +21,8 @@ use self::sources::Source;
 use self::thread::Placement;
 use crate::clock::{Clock, SystemClock};
 use crate::cluster::InitOptions;
-use crate::config::{
-    DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY, DEFAULT_NODE_TIMEOUT, NodeTls, Provider,
-};
+use crate::config::scope::Scope;
+use crate::config::{DEFAULT_NODE_TIMEOUT, NodeTls, Provider};
 use crate::core::validity::DEFAULT_DRIFT_FACTOR;
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::observer::Observer;
@@ -53,8 +52,7 @@ pub struct RedlockBuilder {
     fenced_failover: bool,
     /// The warning if the URLs in a configuration of deadpool-redis have parameters that it does not pass on.
     ignored_parameters: Option<&'static str>,
-    global_prefix: String,
-    identity: String,
+    scope: Scope,
     process_note: Option<bool>,
     /// How `connect` initialises new nodes, if it does.
     initialise: Option<InitOptions>,
@@ -82,8 +80,7 @@ impl Default for RedlockBuilder {
             stores_identities: false,
             fenced_failover: false,
             ignored_parameters: None,
-            global_prefix: DEFAULT_GLOBAL_PREFIX.to_owned(),
-            identity: DEFAULT_IDENTITY.to_owned(),
+            scope: Scope::default(),
             initialise: None,
             clock: Arc::new(SystemClock),
             has_own_clock: false,

@@ -7,4 +7,5 @@ pub(crate) mod min_validity;
 pub(crate) mod names;
 pub(crate) mod other_clients;
 pub(crate) mod overload;
+mod scope;
 pub(crate) mod several;

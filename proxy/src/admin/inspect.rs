@@ -32,8 +32,10 @@ impl Subject {
     /// Checks the fields. Returns the identity, and the key on the nodes.
     pub(super) fn check(&self, app: &App) -> Result<(Identity, Resource), Problem> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
-        let identity =
-            self.identity.as_deref().map_or_else(|| Some(Identity::anonymous()), Identity::new);
+        let identity = self
+            .identity
+            .as_deref()
+            .map_or_else(|| Some(app.authenticator.default_identity()), Identity::new);
         let identity = identity
             .ok_or_else(|| Problem::invalid("identity takes 1 to 64 of A-Z a-z 0-9 _ -"))?;
         let resource = app.resource(&identity, &self.key);

@@ -215,7 +215,10 @@ impl HeldArgs {
             Some(note) => uuid.with_note(&note).map_err(Error::from)?,
             None => uuid,
         };
-        self.client.open(matches, &self.keys, Owner::given(uuid, self.step), PATIENCE).await
+        self.client
+            .continuing()
+            .open(matches, &self.keys, Owner::given(uuid, self.step), PATIENCE)
+            .await
     }
 }
 

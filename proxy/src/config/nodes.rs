@@ -65,10 +65,13 @@ pub struct ClientSettings {
 }
 
 impl NodeAccess {
-    /// A client of these nodes. [`NodeAccess::load`] must have succeeded.
+    /// A client of these nodes, whose names are whole keys. [`NodeAccess::load`] must have succeeded.
     pub(crate) fn builder(&self) -> RedlockBuilder {
         let builder = Redlock::builder()
             .in_current_runtime()
+            .global_prefix("")
+            .prefix("")
+            .spelling(|setting, value| format!("--{setting} {value}"))
             .node_urls(&self.node)
             .node_tls(self.tls.clone())
             .allow_eviction(self.allow_eviction);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use everlock::{AttemptCounter, Redlock};
 
+use super::Identity;
 use super::api_key::{Secrets, Verified};
 use super::caller::{Caller, Namespaces};
 use super::endings::Endings;
@@ -21,6 +22,8 @@ use crate::problem::{Code, Problem};
 /// Verifies API keys, if they are required.
 pub struct Authenticator {
     keys: Option<Keys>,
+    /// The identity of all clients without API keys, if the URL of the nodes names one.
+    of_url: Option<Identity>,
     /// Whether clients may revoke the locks of their identity.
     pub(crate) allows_revoke: bool,
     pub(crate) forcing: Forcing,
@@ -46,7 +49,13 @@ struct Licensing {
 impl Authenticator {
     /// Requires no API keys: all clients have the same identity.
     pub const fn open() -> Self {
-        Self { keys: None, allows_revoke: true, forcing: Forcing::OFF, max_stored: None }
+        Self {
+            keys: None,
+            of_url: None,
+            allows_revoke: true,
+            forcing: Forcing::OFF,
+            max_stored: None,
+        }
     }
 
     /// Creates the authenticator for these settings. The error says which setting is wrong. Starts tasks that
@@ -56,7 +65,8 @@ impl Authenticator {
         let max_stored = settings.identity_max_stored;
         let (allows_revoke, forcing) = (!auth.forbid_revoke, Forcing::of(settings));
         if auth.mode == AuthMode::None {
-            return Ok(Self { keys: None, allows_revoke, forcing, max_stored });
+            let of_url = settings.nodes.builder().identity_of_url().and_then(Identity::new);
+            return Ok(Self { keys: None, of_url, allows_revoke, forcing, max_stored });
         }
         let store = Store::new(redlock.data_nodes());
         if store.nodes().is_empty() && !settings.dev {
@@ -83,7 +93,12 @@ impl Authenticator {
         }
         revocations.watch();
         let keys = Keys { secrets, revocations, endings, licensing: licensing.transpose()? };
-        Ok(Self { keys: Some(keys), allows_revoke, forcing, max_stored })
+        Ok(Self { keys: Some(keys), of_url: None, allows_revoke, forcing, max_stored })
+    }
+
+    /// The identity of requests that name none.
+    pub(crate) fn default_identity(&self) -> Identity {
+        self.of_url.clone().unwrap_or_else(Identity::anonymous)
     }
 
     /// Whether valid API keys are accepted at the moment.
@@ -104,7 +119,7 @@ impl Authenticator {
     /// key exists.
     pub(crate) async fn authenticate(&self, key: Option<&str>) -> Result<Caller, Problem> {
         let Some(keys) = &self.keys else {
-            return Ok(Caller::anonymous());
+            return Ok(Caller::without_key(self.default_identity()));
         };
         let verified = key.and_then(|key| keys.secrets.verify(key));
         let revocations = &keys.revocations;

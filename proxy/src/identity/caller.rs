@@ -29,8 +29,8 @@ pub(crate) enum Namespaces {
 
 impl Caller {
     /// The client if no API keys are required.
-    pub(super) fn anonymous() -> Self {
-        Self { identity: Identity::anonymous(), licence: None, has_user_id: false }
+    pub(super) const fn without_key(identity: Identity) -> Self {
+        Self { identity, licence: None, has_user_id: false }
     }
 
     /// The lower of `most` and the longest lease of the licence.

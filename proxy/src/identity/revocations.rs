@@ -20,6 +20,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::config::scope::sign_of_api_keys;
 use everlock::entropy::{Entropy as _, SystemEntropy};
 use everlock::majority;
 use futures_util::future::join_all;
@@ -68,6 +69,8 @@ struct DeletedKeys {
     set: String,
     mark: String,
     readers: String,
+    /// Tells direct clients that API keys are required.
+    sign: String,
     state: RwLock<State>,
     pace: Pace,
     /// Changes with `State::read_at`.
@@ -113,6 +116,7 @@ impl Revocations {
                 set: format!("{prefix}~revoked:{secret}"),
                 mark: format!("{prefix}~revoked-mark:{secret}"),
                 readers: format!("{prefix}~accepting:{secret}"),
+                sign: sign_of_api_keys(prefix),
                 state: RwLock::default(),
                 pace: Pace::new(secrets.len()),
                 read: watch::Sender::new(()),
@@ -333,7 +337,7 @@ impl DeletedKeys {
         let started = SystemClock.now();
         loop {
             let mut script = READ.key(&self.set);
-            script.key(&self.mark).key(&self.readers);
+            script.key(&self.mark).key(&self.readers).key(&self.sign);
             script.arg(cursor.index).arg(PAGE).arg(millis(self.pace.idle_pause * READERS_LIFE));
             let ((mark, members), run): ((String, Vec<Vec<u8>>), _) =
                 node.call_with_history(&script).await?;

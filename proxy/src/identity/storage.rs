@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn a_key_counts_for_an_hour_or_while_it_is_held_and_an_entry_until_it_ends() {
-        let (caller, start) = (Caller::anonymous(), SystemClock.now());
+        let (caller, start) = (Caller::without_key(Identity::anonymous()), SystemClock.now());
         let entry = |permits| Stored::Entry { key: "k", owner: "u", permits };
         for (first, held, frees_after) in [
             (Stored::Key("k"), Duration::ZERO, KEPT),

@@ -69,6 +69,8 @@ impl Fields {
         if let Some(((path, certificate), (key_path, key))) = &self.certificate {
             tls = tls.identity_of_files([path, key_path].map(PathBuf::as_path), certificate, key);
         }
+        // The Python code puts the client's prefix before each name.
+        let builder = builder.prefix("").spelling(|setting, value| format!("{setting}={value:?}"));
         builder.node_tls(tls).in_own_runtime()
     }
 
@@ -95,7 +97,8 @@ impl Settings {
     fn new(fields: &Bound<'_, PyAny>) -> PyResult<Self> {
         let _pass = Pass::new(fields.py());
         let fields: Fields = fields.extract()?;
-        match fields.builder().node_problems().first() {
+        let builder = fields.builder();
+        match builder.node_problems().into_iter().next().or_else(|| builder.scope_problem()) {
             Some(problem @ (ConfigError::BadUrl { .. } | ConfigError::NoNodes)) => {
                 Err(PyValueError::new_err(format!("urls: {problem}")))
             }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::clock::WallTime;
+use crate::config::scope::Sign;
 use crate::core::members::generation::SeenGenerations;
 use crate::core::members::init::Init;
 use crate::core::members::marker::ClusterInfo;
@@ -81,6 +82,12 @@ impl ClientContext {
     /// The client's cluster, once a quorum of nodes has named it.
     pub(super) fn cluster(&self) -> Option<Arc<Named>> {
         self.cluster.lock().clone()
+    }
+
+    /// The sign that a node must not have. It only concerns a client that has never had a quorum, so a running client
+    /// loses no lock to it. The sign is on a majority of the nodes, so the others are no quorum.
+    pub(super) fn sign(&self) -> Option<&Sign> {
+        self.environment.sign.as_deref().filter(|_| self.cluster.lock().is_none())
     }
 
     /// Whether holders must not reclaim their locks, since an old primary may still grant them.

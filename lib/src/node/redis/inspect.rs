@@ -8,4 +8,5 @@ pub(crate) mod first;
 pub(crate) mod marker;
 mod moving;
 mod replication_id;
+mod sign;
 mod texts;

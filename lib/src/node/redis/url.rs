@@ -19,7 +19,7 @@ use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 use self::parameters::{PARAMETERS, decoded};
 use self::tls::TlsFiles;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
-use crate::config::{Credentials, NodeTls};
+use crate::config::{self, Credentials, NodeTls};
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
 
@@ -38,6 +38,7 @@ const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no 
      the old primary after a failover";
 const PREFIX: &str = "the URL's prefix can't be used: it takes at most 64 printable ASCII \
      characters, and in a Redis Cluster no { or }";
+const IDENTITY: &str = "the URL's identity can't be used: it takes 1 to 64 of A-Z a-z 0-9 _ -; join further parameters with &";
 const NO_NAME: &str = "the URL does not name the primary that the Sentinels monitor: it takes \
      redis+sentinel://host[:port],…/NAME[/db]; a / of a password is percent-encoded, as %2F";
 const SENTINEL_TLS: &str = "the URL's sentinel_tls is neither true nor false";
@@ -136,6 +137,7 @@ pub(crate) struct Target {
     pub(super) access: Access,
     /// The beginning of all keys.
     pub(crate) prefix: String,
+    pub(crate) identity: Option<String>,
     /// Whether it has `failover=fenced`.
     states_fence: bool,
     pub(crate) init: Option<Init>,
@@ -144,7 +146,7 @@ pub(crate) struct Target {
 impl Target {
     /// A target without further parameters.
     pub(super) const fn new(servers: Servers, access: Access, prefix: String) -> Self {
-        Self { servers, access, prefix, states_fence: false, init: None }
+        Self { servers, access, prefix, identity: None, states_fence: false, init: None }
     }
 
     /// Whether clients with this URL leave the old primary within the discovery time.
@@ -285,6 +287,9 @@ impl Server {
         if !parameters.get("prefix").is_none_or(fits) {
             return Err(PREFIX.to_owned());
         }
+        if parameters.get("identity").is_some_and(|it| config::identity(it).is_err()) {
+            return Err(IDENTITY.to_owned());
+        }
         let has_database =
             !url.scheme().ends_with("unix") && !url.path().trim_matches('/').is_empty();
         if url.scheme().ends_with("unix") {
@@ -307,7 +312,15 @@ impl Server {
     fn target(&self, servers: Servers) -> Target {
         let prefix = self.parameters.get("prefix").cloned().unwrap_or_default();
         let states_fence = self.parameters.contains_key("failover");
-        Target { servers, access: self.access.clone(), prefix, states_fence, init: self.init }
+        let identity = self.parameters.get("identity").cloned();
+        Target {
+            servers,
+            access: self.access.clone(),
+            prefix,
+            identity,
+            states_fence,
+            init: self.init,
+        }
     }
 }
 

@@ -90,14 +90,16 @@ impl RedlockBuilder {
         mut self,
         application: Option<Arc<Application>>,
     ) -> Result<Redlock, ConfigError> {
-        let namespace = Arc::new(Namespace::new(&self.global_prefix, &self.identity)?);
+        let scope = self.checked_scope()?;
+        let namespace = Arc::new(scope.namespace()?);
         let in_memory = self.sources.iter().all(|source| matches!(source, Source::Memory));
         if in_memory && !self.sources.is_empty() && !self.has_own_clock {
             self.clock = Arc::new(RuntimeClock::current());
         }
         self.observer =
             self.observer.map(|it| contained(it, application.clone(), Scope::current()));
-        let opener = self.opener(application)?;
+        let mut opener = self.opener(application)?;
+        opener.environment.sign = scope.sign();
         let init = opener.environment.settings.init;
         if let Some(problem) = init.and_then(|init| init.timeout_problem(self.node_timeout)) {
             return Err(ConfigError::BadUrl { index: 1, problem });
@@ -133,6 +135,7 @@ impl RedlockBuilder {
             tokio::time::sleep(FAILOVER_INTERVAL).await;
             seen = cluster.check(EXTRA_TIME).await;
         }
+        seen.require_no_sign(environment.sign.as_deref())?;
         let is_changed = match (options, seen.cluster()) {
             (None, Some(_)) => false,
             (None, None) => cluster.rejoin(&seen).await,
@@ -241,6 +244,7 @@ impl RedlockBuilder {
             freezes: Arc::default(),
             backlog: Arc::default(),
             has_warned_of_hidden_failover: Arc::default(),
+            sign: None,
         };
         let has_own_nodes = self.sources.iter().any(|source| matches!(source, Source::Ready(_)));
         let format = if has_own_nodes { 2 } else { 3 };

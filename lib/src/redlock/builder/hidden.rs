@@ -3,7 +3,9 @@
 use super::RedlockBuilder;
 use super::sources::Source;
 use super::thread::Placement;
+use crate::config::scope::Spelling;
 use crate::core::members::init::{Init, PrefixMistake};
+use crate::error::ConfigError;
 use crate::node::redis::Target;
 
 const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: remove it. Holders keep their \
@@ -26,6 +28,34 @@ impl RedlockBuilder {
     pub const fn stores_identities(mut self, stores_them: bool) -> Self {
         self.stores_identities = stores_them;
         self
+    }
+
+    /// Sets how errors write the settings of the scope. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn spelling(mut self, spelling: Spelling) -> Self {
+        self.scope.spelling = spelling;
+        self
+    }
+
+    /// States whether the client only extends or releases a lock that its owner has already. This is for the command,
+    /// and not part of the stable interface.
+    #[doc(hidden)]
+    pub const fn continues_a_lock(mut self, continues: bool) -> Self {
+        self.scope.ignores_sign = continues;
+        self
+    }
+
+    /// The error of `connect` for the client's scope, apart from what only the nodes show. This is not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    pub fn scope_problem(&self) -> Option<ConfigError> {
+        self.checked_scope().err()
+    }
+
+    /// The parameter `identity` of the URLs. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn identity_of_url(&self) -> Option<&str> {
+        self.url_identities().next().map(String::as_str)
     }
 
     /// Whether holders on a single node keep their locks through a failover. This is not part of the stable interface.

@@ -20,15 +20,28 @@ impl RedlockBuilder {
     /// The lock `orders:42` has the key `<global prefix>:<identity>:orders:42`, also for the HTTP API, the
     /// command line and the TypeScript SDK. With an empty prefix, the key is the name itself, without the
     /// identity. Use that for locks that are shared with other Redlock clients.
+    ///
+    /// If the variable `EVERLOCK_GLOBAL_PREFIX` has another value than the default, `connect` fails without this call.
     pub fn global_prefix(mut self, value: impl Into<String>) -> Self {
-        self.global_prefix = value.into();
+        self.scope.global_prefix = Some(value.into());
         self
     }
 
     /// The second segment of all keys on the nodes, by default [`DEFAULT_IDENTITY`](crate::config::DEFAULT_IDENTITY).
-    /// The HTTP API uses the identity of the caller's API key.
+    /// The HTTP API uses the identity of the caller's API key. `?identity=` in a URL has the same effect.
+    ///
+    /// Without either, `connect` fails if `EVERLOCK_API_KEY` is set, or if a proxy on the same nodes requires API keys.
     pub fn identity(mut self, value: impl Into<String>) -> Self {
-        self.identity = value.into();
+        self.scope.identity = Some(value.into());
+        self
+    }
+
+    /// Puts this text and a colon before each name, as `EVERLOCK_PREFIX` does for the command. An empty prefix is none.
+    ///
+    /// If that variable is set, `connect` fails without this call. It also refuses a prefix of more than 510 bytes, or
+    /// with white space at an end, in quotes or with a `#` comment.
+    pub fn prefix(mut self, value: impl Into<String>) -> Self {
+        self.scope.prefix = Some(value.into());
         self
     }
 

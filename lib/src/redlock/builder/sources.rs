@@ -8,6 +8,7 @@ use std::sync::Arc;
 use redis::aio::MultiplexedConnection;
 
 use super::RedlockBuilder;
+use crate::config::scope::Scope;
 use crate::config::{Credentials, NodeTls, Provider};
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
@@ -71,6 +72,7 @@ impl RedlockBuilder {
     /// | parameter | meaning |
     /// |---|---|
     /// | `prefix=app:` | All keys begin with this text, also everlock's own. At most 64 printable ASCII characters. |
+    /// | `identity=shop` | See [`identity`](Self::identity). |
     /// | `init=30s` | A single server needs no `cluster init`. If it is empty, it gets this maximum lease, and grants locks after a pause. |
     /// | `init=test` | The same without any pause, so a restart can give a lock a second holder. |
     /// | `init=30s&pause=5s` | The pause after a restart or a failover takes only 5 s. A holder that does not reach the server in that time can get a second holder. |
@@ -269,9 +271,29 @@ impl RedlockBuilder {
             problems.extend(problem.map(|problem| ConfigError::BadUrl { index, problem }));
         }
         problems.extend(self.url_init().err());
+        problems.extend(Scope::default().with_identities(self.url_identities()).err());
         problems.extend(self.node_tls.check().err());
         problems.extend(self.credentials.as_ref().and_then(|provider| provider.check().err()));
         problems
+    }
+
+    /// The identities that the URLs name.
+    pub(super) fn url_identities(&self) -> impl Iterator<Item = &String> {
+        self.sources.iter().filter_map(|source| match source {
+            Source::Target(Ok(target)) => target.identity.as_ref(),
+            _ => None,
+        })
+    }
+
+    /// The scope of the client's code and URLs. No other process shares the locks of nodes in memory, so variables
+    /// don't matter for those.
+    pub(super) fn checked_scope(&self) -> Result<Scope, ConfigError> {
+        let scope = self.scope.clone().with_identities(self.url_identities())?;
+        let is_redis = |it: &Source| matches!(it, Source::Target(_) | Source::Connections { .. });
+        if self.sources.iter().any(is_redis) {
+            scope.check_variables(|name| Some(std::env::var_os(name)?.to_string_lossy().into()))?;
+        }
+        Ok(scope)
     }
 
     pub(super) fn prefix_mistake(&self) -> Option<PrefixMistake> {

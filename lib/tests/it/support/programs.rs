@@ -13,9 +13,23 @@ pub(crate) fn argument() -> Option<String> {
 /// Runs this test of this module in a child process, which must succeed. Returns all that it has printed.
 #[track_caller]
 pub(crate) fn output_of(module: &str, test: &str, argument: &str) -> String {
+    output_with(module, test, argument, &[])
+}
+
+/// Like [`output_of`], with further environment variables.
+#[track_caller]
+pub(crate) fn output_with(
+    module: &str,
+    test: &str,
+    argument: &str,
+    env: &[(&str, &str)],
+) -> String {
     let name = format!("{}::{test}", module.split_once("::").unwrap().1);
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", &name, "--nocapture"]).env(ARGUMENT, argument);
+    command
+        .args(["--exact", &name, "--nocapture"])
+        .env(ARGUMENT, argument)
+        .envs(env.iter().copied());
     let output = command.output().unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success() && printed.contains("running 1 test"), "{printed}");

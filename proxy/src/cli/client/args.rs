@@ -10,7 +10,10 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
 use everlock::config::MAX_PERMITS;
-use everlock::{ConfigError, MAX_OWNER_BYTES, Redlock};
+use everlock::config::scope::{
+    API_KEY_VARIABLES as API_KEY_ENV, NO_GLOBAL_PREFIX as NO_PREFIX, before_names,
+};
+use everlock::{ConfigError, MAX_OWNER_BYTES, Redlock, RedlockBuilder};
 use tokio::time::Instant;
 
 use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
@@ -24,12 +27,9 @@ use crate::identity::Identity;
 
 /// With a UUID and the mark before it, a note makes an owner id of the longest size.
 pub(in crate::cli) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
-/// Turns the global prefix off, also in a variable, where an empty value counts as not set. No prefix has a colon.
-const NO_PREFIX: &str = ":none";
 const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 /// The variables with the URLs of the proxies. The first one that is set is used.
 const URL_ENV: [&str; 2] = ["EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL"];
-const API_KEY_ENV: [&str; 2] = ["EVERLOCK_API_KEY", "EVERMIND_API_KEY"];
 
 #[derive(Args)]
 pub(in crate::cli) struct ClientArgs {
@@ -92,6 +92,9 @@ struct DirectArgs {
     /// Whether the patience also covers nodes that another program may initialise, restore or activate.
     #[arg(skip)]
     awaits_set_up: bool,
+    /// Whether the command extends or releases the lock of an earlier one.
+    #[arg(skip)]
+    continues_a_lock: bool,
     #[command(flatten)]
     nodes: NodeAccess,
     /// First part of all keys on the nodes, as `everlock serve` has it. With :none, KEY itself is
@@ -99,9 +102,10 @@ struct DirectArgs {
     #[arg(long, value_name = "TEXT", env = GLOBAL_PREFIX_ENV)]
     #[arg(default_value = "Evermind", value_parser = global_prefix)]
     global_prefix: String,
-    /// The identity whose locks are meant. Through a proxy the API key decides
-    #[arg(long, value_name = "ID", default_value = "anonymous", value_parser = identity)]
-    identity: Identity,
+    /// The identity whose locks are meant, as ?identity= in a URL. Through a proxy the API key
+    /// decides. Without API keys, it is anonymous by default
+    #[arg(long, value_name = "ID", value_parser = identity)]
+    identity: Option<Identity>,
     #[command(flatten)]
     settings: ClientSettings,
 }
@@ -137,6 +141,12 @@ impl ClientArgs {
         self.open_within(matches, keys, owner, patience, &mut Duration::default()).await
     }
 
+    /// For a command that extends or releases a lock. A proxy with API keys may have started since the acquire.
+    pub(in crate::cli) const fn continuing(mut self) -> Self {
+        self.direct.continues_a_lock = true;
+        self
+    }
+
     /// Like [`ClientArgs::open`], before an acquire. An unreachable Redis Cluster is an outage like any other, so
     /// it uses up the wait in the options.
     pub(in crate::cli) async fn open_to_acquire(
@@ -162,7 +172,7 @@ impl ClientArgs {
         patience: Duration,
         wait: &mut Duration,
     ) -> Result<LockClient> {
-        let prefix = self.key_prefix();
+        let prefix = self.key_prefix()?;
         let name = |key: &String| match prefix.len() + key.len() {
             length if key.is_empty() || length > MAX_KEY_BYTES => Err(format!(
                 "KEY has {length} bytes with its prefix: it takes 1 to {MAX_KEY_BYTES}"
@@ -186,7 +196,7 @@ impl ClientArgs {
         start: &str,
         patience: Duration,
     ) -> Result<ListClient> {
-        let prefix = self.key_prefix();
+        let prefix = self.key_prefix()?;
         let start = format!("{prefix}{start}");
         if start.len() > MAX_KEY_BYTES {
             return Err(format!(
@@ -200,12 +210,8 @@ impl ClientArgs {
     }
 
     /// The text before each key.
-    fn key_prefix(&self) -> String {
-        let prefix = self.prefix.as_deref().unwrap_or_default();
-        match prefix.trim() {
-            "" => String::new(),
-            _ => format!("{prefix}:"),
-        }
+    fn key_prefix(&self) -> Result<String> {
+        Ok(before_names(self.prefix.as_deref().unwrap_or_default()).map_err(|it| it.to_string())?)
     }
 
     async fn server(
@@ -218,7 +224,6 @@ impl ClientArgs {
         self.check_global_prefix(matches, uses_nodes)?;
         check_unused_flags(matches, uses_nodes)?;
         let server = if uses_nodes {
-            self.warn_about_api_key(matches);
             Server::Nodes(self.direct.connect(patience, wait).await?)
         } else {
             Server::Proxy(self.api.proxy()?)
@@ -291,10 +296,11 @@ impl DirectArgs {
         let nodes = self.nodes.checked()?;
         let (started, whole_wait, mut has_said) = (Instant::now(), *wait, false);
         let redlock = loop {
-            let builder = nodes
-                .builder()
+            let identity = self.identity.iter().map(Identity::as_str);
+            let builder = identity
+                .fold(nodes.builder(), RedlockBuilder::identity)
                 .global_prefix(self.global_prefix.as_str())
-                .identity(self.identity.as_str())
+                .continues_a_lock(self.continues_a_lock)
                 .node_timeout(self.settings.node_timeout)
                 .drift_factor(self.settings.drift_factor)
                 .observer(std::sync::Arc::new(super::nodes::Notices))
@@ -320,6 +326,7 @@ impl DirectArgs {
                     }
                     tokio::time::sleep(RECONNECT_EVERY).await;
                 }
+                Err(error @ ConfigError::Ambiguous { .. }) => return Err(error.to_string().into()),
                 Err(error) => return Err(Failure::new("unavailable", nodes.explain(&error).await)),
                 Ok(redlock) => break redlock,
             }

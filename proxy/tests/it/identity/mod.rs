@@ -3,6 +3,7 @@
 mod api_keys;
 mod canaries;
 mod deleted_keys;
+mod direct_clients;
 mod emptied_nodes;
 mod endings;
 mod idle;

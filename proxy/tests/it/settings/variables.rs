@@ -207,8 +207,8 @@ async fn a_valid_value_keeps_its_quotes_and_gets_a_warning() {
     assert!(log.contains("EVERLOCK_ADMIN_TOKEN is in quotes") && !log.contains("s3cret"), "{log}");
     let line = format!("acquire k --lease 1m --base-url http://{}", proxy.addr);
     let (status, said) =
-        run(&words(&line), &[("EVERLOCK_PREFIX", "'app'"), ("OTHER", "'a'")]).await;
-    assert!(status.success() && said.contains("EVERLOCK_PREFIX is in quotes"), "{said}");
+        run(&words(&line), &[("EVERLOCK_API_KEY", "'key'"), ("OTHER", "'a'")]).await;
+    assert!(status.success() && said.contains("EVERLOCK_API_KEY is in quotes"), "{said}");
     assert!(!said.contains("OTHER"), "{said}");
-    assert_eq!(proxy.client().try_acquire("'app':k", "other").await.status, 409);
+    assert_eq!(proxy.client().try_acquire("k", "other").await.status, 409);
 }

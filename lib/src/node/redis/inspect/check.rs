@@ -9,7 +9,7 @@ mod init;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join3};
 
 use super::first::Findings;
 use super::marker::Found;
@@ -138,16 +138,21 @@ impl Checker {
         if let Some(problem) = twin.or_else(|| unfit(facts, takes_any_policy)) {
             return Ok(Err(problem));
         }
-        let (lacking, found) = if let Some(findings) = findings {
+        let sign = context.sign();
+        let (lacking, found, is_signed) = if let Some(findings) = findings {
             findings
         } else {
             let mut probing = (!self.has_commands).then(|| connection.clone());
             let lacking = OptionFuture::from(probing.as_mut().map(|it| it.lacking_command(facts)));
+            let is_signed = OptionFuture::from(sign.map(|it| connection.clone().has_sign(it)));
             // A client that allows eviction needs the policy only here, to record that.
-            let (lacking, found) =
-                join(lacking, connection.find_marker(facts.evicts().is_some())).await;
-            (lacking.transpose()?.flatten(), found)
+            let (lacking, found, is_signed) =
+                join3(lacking, connection.find_marker(facts.evicts().is_some()), is_signed).await;
+            (lacking.transpose()?.flatten(), found, is_signed.transpose()? == Some(true))
         };
+        if let Some(sign) = sign.filter(|_| is_signed) {
+            return Ok(Err(sign.problem.clone()));
+        }
         if let Some(problem) = lacking {
             return Ok(Err(problem));
         }

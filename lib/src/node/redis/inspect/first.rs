@@ -5,20 +5,25 @@ use redis::{Pipeline, Value};
 
 use super::facts::{ask_for_settings, lacking_in, try_commands};
 use super::marker::{Found, ask_for_marker};
+use super::sign::{ask_for_sign, shows_sign};
+use crate::config::scope::Sign;
 use crate::core::vote::Fault;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::{Facts, Sections};
 
-/// The problem if the server lacks a command, and its marker.
-pub(super) type Findings = (Option<String>, Result<Found, Fault>);
+/// The problem if the server lacks a command, its marker, and whether it has the sign of API keys.
+pub(super) type Findings = (Option<String>, Result<Found, Fault>, bool);
 
-/// Three commands each to try the commands, for the settings, and for the marker.
-pub(crate) fn questions(keys: &Keys) -> Pipeline {
+/// Three commands each to try the commands, for the settings, and for the marker. The question for a `sign` follows.
+pub(crate) fn questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {
     let mut write = try_commands(keys);
     ask_for_settings(&mut write);
     ask_for_marker(&mut write, keys);
     write.cmd("INFO");
+    if let Some(sign) = sign {
+        ask_for_sign(&mut write, keys, sign);
+    }
     write
 }
 
@@ -29,12 +34,16 @@ impl Connection {
         answers: FirstAnswers,
     ) -> Result<(Facts, Findings), Fault> {
         let FirstAnswers { values, times: times @ [asked_at, _] } = answers;
-        let (info, sections) = (values.last().cloned(), Sections::All { asked_at });
         let mut values = values.into_iter();
         let [tried, settings, marker] =
             [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());
+        let (info, sections) = (marker.last().cloned(), Sections::All { asked_at });
         let facts = self.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), asked_at)?;
-        let findings = (lacking_in(tried, &facts.server), self.found(marker, sections, times));
+        let findings = (
+            lacking_in(tried, &facts.server),
+            self.found(marker, sections, times),
+            shows_sign(values.next().as_ref()),
+        );
         *self.known.facts.lock().await = Some(facts.clone());
         Ok((facts, findings))
     }

@@ -108,7 +108,8 @@ impl NodeTask {
     ) -> Option<Result<Opened, Fault>> {
         let (tls_back_off, is_urgent) = (self.back_off.time(), Notify::new());
         let (delay, time) = (DnsDelay::default(), self.connector.timeout());
-        let questions = last_fault.is_none().then(|| first::questions(&self.keys));
+        let questions =
+            last_fault.is_none().then(|| first::questions(&self.keys, self.context.sign()));
         let connecting = async {
             let questions = questions.as_ref().map(|it| (it, &*self.context.environment.clock));
             let attempt = async {

@@ -14,13 +14,14 @@ use crate::core::members::marker::MIN_MAX_LEASE;
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 
 pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that is not known: it takes \
-     ?prefix=, init=, pause=, failover=, protocol=, db=, username= and password=; for Sentinel also \
+     ?prefix=, identity=, init=, pause=, failover=, protocol=, db=, username= and password=; for Sentinel also \
      sentinel_username=, sentinel_password= and sentinel_tls=; with TLS, which is rediss://, also \
      ssl_ca_certs=, ssl_certfile=, ssl_keyfile= and #insecure; a #, ? or & \
      of a password is percent-encoded, as %23, %3F or %26";
 pub(super) const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
      100ms to 7d, such as 30s; join further parameters with &";
 pub(super) const INIT_TWICE: &str = "the URL has init with two values: remove one";
+const IDENTITY_TWICE: &str = "the URL has identity with two values: remove one";
 const PAUSE: &str = "the URL's pause can't be used: it takes a time of at least 5s that is shorter than \
      init, as in ?init=30s&pause=5s";
 const PAUSE_ALONE: &str = "the URL's pause needs init with the maximum lease, as in ?init=30s&pause=5s, \
@@ -30,8 +31,8 @@ const PAUSE_TWICE: &str = "the URL has pause with two values: remove one, as in 
 pub(super) const CONFLICT: &str = "the URL has two databases, users or passwords: remove one";
 const DATABASE: &str = "the URL's db is no number: write it as in redis://host/2";
 
-const COMMON: [&str; 8] =
-    ["protocol", "prefix", "failover", "init", "pause", "db", "username", "password"];
+const COMMON: [&str; 9] =
+    ["protocol", "prefix", "identity", "failover", "init", "pause", "db", "username", "password"];
 pub(super) const OF_SENTINEL: [&str; 3] =
     ["sentinel_username", "sentinel_password", "sentinel_tls"];
 /// The parameters of other clients that choose neither the server nor the database, the login or the encryption. They
@@ -69,6 +70,7 @@ pub(super) fn read(
             if earlier.is_some_and(|earlier| earlier != value) {
                 match name {
                     "init" => return Err(INIT_TWICE.to_owned()),
+                    "identity" => return Err(IDENTITY_TWICE.to_owned()),
                     "pause" => return Err(PAUSE_TWICE.to_owned()),
                     // In the URL of a socket, the last one counts.
                     "db" if !extra.contains(&name) => return Err(CONFLICT.to_owned()),

@@ -7,6 +7,10 @@ use crate::node::redis::url::{Access, Address, Servers, Target};
 
 const BOTH: &str = "the configuration has both a URL and a connection: it takes one of them";
 
+/// The address, the access and the prefix of a server in a list.
+#[cfg(any(feature = "sentinel", feature = "cluster"))]
+type Listed = (Address, Access, String);
+
 impl Target {
     pub(crate) fn of_config(config: &deadpool_redis::Config) -> Result<Self, String> {
         match (&config.url, &config.connection) {
@@ -27,7 +31,8 @@ impl Target {
         if matches!(config.server_type, SentinelServerType::Replica) {
             return Err("the configuration asks for a replica: locks need the primary".to_owned());
         }
-        let sentinels = Self::each(config.urls.as_deref(), config.connections.as_deref())?;
+        let (sentinels, identity) =
+            Self::each(config.urls.as_deref(), config.connections.as_deref())?;
         let prefix = sentinels[0].2.clone();
         let sentinels = sentinels.into_iter().map(|(address, access, _)| (address, access));
         let servers =
@@ -41,25 +46,31 @@ impl Target {
         let login = primary.redis_connection_info.unwrap_or_default();
         let access = Access { encryption, db: login.db, ..Access::default() }
             .with_login(login.username.as_deref(), login.password.as_deref());
-        Ok(Self::new(servers, access, prefix))
+        Ok(Self::new(servers, access, prefix).with_identity(identity))
     }
 
     #[cfg(feature = "cluster")]
     pub(crate) fn of_cluster_config(
         config: &deadpool_redis::cluster::Config,
     ) -> Result<Self, String> {
-        let seeds = Self::each(config.urls.as_deref(), config.connections.as_deref())?;
+        let (seeds, identity) = Self::each(config.urls.as_deref(), config.connections.as_deref())?;
         let (_, access, prefix) = seeds[0].clone();
         let servers = Servers::Cluster(seeds.into_iter().map(|(address, ..)| address).collect());
-        Ok(Self::new(servers, access, prefix).for_cluster()?)
+        Ok(Self::new(servers, access, prefix).with_identity(identity).for_cluster()?)
     }
 
-    /// The address, the access and the prefix of each server of a list. There is at least one.
+    #[cfg(any(feature = "sentinel", feature = "cluster"))]
+    fn with_identity(mut self, identity: Option<String>) -> Self {
+        self.identity = identity;
+        self
+    }
+
+    /// The servers of a list, of which there is at least one, and the identity that their URLs name.
     #[cfg(any(feature = "sentinel", feature = "cluster"))]
     fn each(
         urls: Option<&[String]>,
         connections: Option<&[ConnectionInfo]>,
-    ) -> Result<Vec<(Address, Access, String)>, String> {
+    ) -> Result<(Vec<Listed>, Option<String>), String> {
         let targets: Vec<_> = match (urls, connections) {
             (Some(_), Some(_)) => return Err(BOTH.to_owned()),
             (Some(urls), None) => urls.iter().map(|url| Self::parse(url)).collect(),
@@ -69,13 +80,16 @@ impl Target {
         if targets.is_empty() {
             return Err("the configuration names no server".to_owned());
         }
+        let named = targets.iter().flatten().filter_map(|target| target.identity.as_ref());
+        let scope = crate::config::scope::Scope::default().with_identities(named);
+        let identity = scope.map_err(|problem| problem.to_string())?.identity;
         let one = |target: Result<Self, String>| match target? {
             Self { servers: Servers::One(address), access, prefix, .. } => {
                 Ok((address, access, prefix))
             }
             _ => Err("each URL of the configuration must be that of one server".to_owned()),
         };
-        targets.into_iter().map(one).collect()
+        Ok((targets.into_iter().map(one).collect::<Result<_, _>>()?, identity))
     }
 
     /// Its protocol is ignored, since RESP2 is only the default there.
