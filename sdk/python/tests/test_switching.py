@@ -1,6 +1,7 @@
 """Follows the guide to switching: old and new workers side by side, Celery, and a missing redis-py."""
 
 import asyncio
+import pickle
 import re
 import subprocess
 import sys
@@ -177,17 +178,52 @@ def test_only_the_module_for_redis_py_needs_redis():
     assert ended.stdout == "imported\n" and "pip install redis" in ended.stderr
 
 
-def test_a_client_whose_keys_are_not_those_of_redis_py_gets_a_warning(server, caplog):
-    url, old = server.url + "?init=60s", server.redis.lock("job")
-    assert old.acquire()
-    for options, warns in [({}, True), ({"global_prefix": "Evermind"}, False), ({"global_prefix": ""}, False)]:
-        caplog.clear()
-        lock = Locks(everlock.Client(url, node_timeout=10, **options)).lock("job")
-        assert any("don't exclude each other" in message for message in caplog.messages) == warns
-        # The advice for programs that don't run beside redis-py keeps their keys.
-        assert lock.acquire(blocking=False) == warns
+def takes_key(server, locks, key):
+    async def main():
+        async with locks.lock("job"):
+            return server.redis.exists(key)
+
+    if isinstance(locks, AsyncLocks):
+        return asyncio.run(main())
+    with locks.lock("job"):
+        return server.redis.exists(key)
+
+
+@pytest.mark.parametrize("kind", [Locks, AsyncLocks])
+def test_the_default_global_prefix_is_refused_with_both_ways_out(server, kind):
+    url = server.url + "?init=60s"
+    ways = r'To keep .* global_prefix="(Evermind)"\. .* stop all .* leases have ended, .* global_prefix="()"$'
+    with pytest.raises(ValueError, match=ways) as refusal:
+        kind(everlock.Client(url))
+    advised = re.search(ways, str(refusal.value)).groups()
+    for global_prefix, key in zip(advised, ["Evermind:anonymous:job", "job"], strict=True):
+        assert takes_key(server, kind(everlock.Client(url, node_timeout=10, global_prefix=global_prefix)), key)
+    with pytest.raises(ValueError, match=r'global_prefix="" and give the Client prefix="" and remove prefix from'):
+        kind(everlock.Client(url + "&prefix=app:", prefix="staging"))
     with pytest.raises(ValueError, match='must be ""'):
         everlock.Client(url, global_prefix=":none")
+
+
+@pytest.mark.parametrize(
+    ("query", "prefix", "remedy", "key"),
+    [("", "staging", 'prefix=""', "staging:job"), ("&prefix=app:", "", "remove prefix from the URL", "app:job")],
+)
+def test_another_prefix_beside_an_empty_global_one_must_be_allowed(query, prefix, remedy, key):
+    with Server() as server, without_leftovers():
+        url = f"{server.url}?init=60s{query}"
+        subprocess.run([EVERLOCK, "cluster", "init", "--wait=1m", f"--node={url}"], check=True, capture_output=True)
+        client = everlock.Client(url, node_timeout=10, global_prefix="", prefix=prefix)
+        for refused in (client, pickle.loads(pickle.dumps(client))):
+            with pytest.raises(ValueError, match=rf"To keep .* Locks allow_prefix=True\. .* stop all .* {remedy}$"):
+                Locks(refused)
+        assert takes_key(server, Locks(client, allow_prefix=True), key)
+
+
+def test_the_clients_of_tests_may_have_prefixes():
+    with Server() as server, without_leftovers():
+        client = everlock.Client(server.url + "?init=test&prefix=test:", node_timeout=10, global_prefix="")
+        assert takes_key(server, Locks(client), "test:job")
+        assert Locks(everlock.Client("memory://", prefix="staging")).lock("job").acquire()
 
 
 def test_a_redis_client_in_place_of_everlocks_gets_advice():

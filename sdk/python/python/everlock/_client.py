@@ -26,7 +26,8 @@ from ._events import OnEvent
 from ._lock import Lock, RwLock
 from ._manual import ManualLocks
 from ._once import Once
-from ._prefix import prefix_of
+from ._plain_keys import has_lasting_prefix
+from ._prefix import check_prefix_variable, prefix_of
 from ._process import Connection
 from ._reports import Holder, ListedLock, Status
 from ._settings import Settings
@@ -49,7 +50,8 @@ class Client:
 
     For tests, the URL `memory://` needs no Redis. All clients with that URL in one process share their locks.
 
-    `prefix` goes before each name, with a colon. A new one changes all locks, so stop the old clients first.
+    `prefix` goes before each name, with a colon. A new one changes all locks, so stop the old clients first. If
+    the variable `EVERLOCK_PREFIX` is set, a client of Redis needs this argument, which may be empty.
 
     A lock without a `note` gets one such as `web-1 pid 4242`, unless `process_note` is false.
 
@@ -59,6 +61,8 @@ class Client:
 
     _connection: Connection
     _name_prefix = ""
+    _global_prefix: str | None = None
+    _has_url_prefix = False
     _on_event: OnEvent | None = None
 
     def __init__(
@@ -86,6 +90,9 @@ class Client:
             raise ValueError(f"urls must be exactly {_MEMORY} for locks in memory, without a host or another URL")
         if global_prefix == ":none":
             raise ValueError('global_prefix must be "" for keys without a prefix: only the command takes ":none"')
+        if prefix is None and nodes != [_MEMORY]:
+            check_prefix_variable()
+        self._global_prefix, self._has_url_prefix = global_prefix, any(map(has_lasting_prefix, nodes))
         has_certificate = cert_file is not None or key_file is not None
         self._configure(
             urls=None if nodes == [_MEMORY] else nodes,

@@ -26,6 +26,7 @@ from ._ending import AsyncMethod, ending
 from ._errors import Contended, LockLost, Unavailable
 from ._held import Held
 from ._origins import caller
+from ._plain_keys import check_plain_keys
 from ._reports import Status
 from ._waiting import block, suspend
 
@@ -396,17 +397,18 @@ class AsyncLock(_BaseLock):
 class _Factory(Generic[_L]):
     _kind: type[_L]
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, *, allow_prefix: bool = False) -> None:
+        """Raises `ValueError` if a prefix would keep these locks and those of redis-py from excluding each other.
+
+        A client passes if it has named a global prefix that is not empty. With `allow_prefix`, any client does.
+        """
         if not isinstance(client, Client):
             raise TypeError(
                 f"client must be an everlock.Client, not {type(client).__name__}:"
                 ' make one with everlock.Client(url, global_prefix="")'
             )
-        if client._connection.has_default_prefix():
-            _process.log.warning(
-                "this client's keys begin with everlock's default prefix, so its locks and those of redis-py don't"
-                ' exclude each other. Give it global_prefix="" if both run at once, or else global_prefix="Evermind"'
-            )
+        if not _arguments.flag("allow_prefix", allow_prefix):
+            check_plain_keys(client, type(self).__name__)
         self._client = client
 
     def lock(
