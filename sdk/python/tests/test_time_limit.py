@@ -1,6 +1,7 @@
 """The time limit, on real servers and in memory. The shared situations have its outages."""
 
 import asyncio
+import gc
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -8,7 +9,8 @@ from datetime import timedelta
 import pytest
 
 import everlock
-from servers import PATIENCE, Server, output
+from leftovers import without_leftovers
+from servers import PATIENCE, Server, output, until
 
 KINDS = {
     "lock": lambda locks, name, **options: locks.lock(name, **options),
@@ -96,3 +98,42 @@ def test_locks_that_end_at_their_limits_without_a_release_are_forgotten(nodes):
     print(len(everlock._process.current().holds))
     """
     assert int(*output(nodes, code)) < 300
+
+
+def throttle(permits, count):
+    """Acquires, and never releases."""
+    for _ in range(count):
+        assert permits.acquire(timeout=PATIENCE)
+
+
+def test_a_lock_object_does_not_keep_the_acquisitions_of_a_throttle():
+    async def main():
+        for _ in range(30):
+            assert all(await asyncio.gather(*(permits.acquire_async() for _ in range(10))))
+
+    def count(kind):
+        gc.collect()
+        return sum(isinstance(it, kind) for it in gc.get_objects())
+
+    permits = everlock.Client("memory://", patience=PATIENCE, identity="throttle").semaphore("t", 50, time_limit=0.2)
+    holds, tasks = count(everlock.Held), count(asyncio.Task)
+    with without_leftovers():
+        throttle(permits, 300)
+        asyncio.run(main())
+        assert count(everlock.Held) - holds < 200 and count(asyncio.Task) - tasks < 200
+
+
+def test_each_late_release_reports_its_loss_and_leaves_other_callers_alone():
+    client = everlock.Client.memory()
+    permits = client.semaphore("throttle", 100, time_limit=1.5)
+    with without_leftovers(), ThreadPoolExecutor(1) as other:
+        throttle(permits, 65)
+        until(lambda: not client.status("throttle").holders)
+        other.submit(throttle, permits, 100).result()
+        assert len(permits._open) <= 100
+        for _ in range(65):
+            with pytest.raises(everlock.LockLost, match="'throttle': the lock has ended at its time limit"):
+                permits.release()
+        # Each of the other thread's acquisitions is still there, even if it has expired by now.
+        errors = [other.submit(permits.release).exception() for _ in range(101)]
+        assert [isinstance(error, RuntimeError) for error in errors] == [False] * 100 + [True]

@@ -11,11 +11,12 @@ from typing import Any, NoReturn
 
 from . import _arguments, _native, _process
 from ._arguments import Seconds
+from ._callers import Caller, caller
 from ._ending import ending
 from ._errors import Contended, EverlockError
 from ._events import OnEvent, Stopwatch
 from ._held import Held
-from ._origins import Acquisitions, Origin, caller
+from ._origins import Acquisitions, Origin
 from ._process import Connection
 from ._waiting import block, suspend
 
@@ -152,11 +153,11 @@ class _Attempt:
     the native call before it runs any Python function.
     """
 
-    def __init__(self, lock: Lock, wait: float, who: object) -> None:
+    def __init__(self, lock: Lock, wait: float, who: Caller) -> None:
         self.waits = wait > 0
         self._lock = lock
         self._held: Held | None = None
-        self._holders: list[object] = [(id(lock._connection), who, name) for name in lock._names]
+        self._holders: list[object] = [(lock._connection.key, who, name) for name in lock._names]
         own = next(filter(None, map(_process.current().holders.get, self._holders)), None)
         self._stopwatch = (
             None if lock._on_event is None else Stopwatch(lock._on_event, lock._name.removeprefix(lock._prefix))

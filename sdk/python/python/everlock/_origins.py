@@ -2,26 +2,18 @@
 
 from __future__ import annotations
 
-import sys
-import threading
 from types import FrameType
 from typing import NamedTuple
 
+from ._callers import Caller, Thread, caller
+from ._expired import Expired, ExpiredCounts
 from ._held import Held
 from ._process import log
 
 # `inspect.CO_GENERATOR`
 _GENERATOR = 0x20
 _MOST_RELEASED = 16
-
-
-def caller() -> object:
-    """The task, greenlet or thread."""
-    try:
-        return sys.modules["asyncio"].current_task() or threading.get_ident()
-    except (KeyError, AttributeError, RuntimeError):
-        # asyncio is not imported yet, or does not run in this thread.
-        return threading.get_ident()
+_FEW_ACQUISITIONS = 64
 
 
 class Origin(NamedTuple):
@@ -30,21 +22,29 @@ class Origin(NamedTuple):
     # That of a `with` statement is the same at its end, even in a generator that another thread continues.
     # It is `None` for `acquire`. src/exits.rs reads this field by its position.
     frame: FrameType | None
-    caller: object
+    caller: Caller
     # A `with` in which its caller has called `release`. Its end must not take another acquisition for its own.
     is_released: bool = False
 
     def is_suspended(self) -> bool:
         """Whether it is in a generator, such as a `@contextmanager`, whose thread may work for others meanwhile."""
         frame = self.frame
-        return bool(frame and frame.f_code.co_flags & _GENERATOR and not frame.f_back) and isinstance(self.caller, int)
+        is_generator = bool(frame and frame.f_code.co_flags & _GENERATOR and not frame.f_back)
+        return is_generator and isinstance(self.caller, Thread)
 
 
 class Acquisitions(dict[Held, Origin]):
     """Those of one lock object. Each change is one operation of a dict, so it needs no mutex."""
 
-    def add_acquired(self, held: Held, who: object) -> None:
+    _most = _FEW_ACQUISITIONS
+
+    def __init__(self) -> None:
+        self._expired = ExpiredCounts()
+
+    def add_acquired(self, held: Held, who: Caller) -> None:
         """After `release` in a `with`, as in `threading.Condition.wait`, the `with` gets the lock back."""
+        if len(self) > self._most:
+            self._count_expired()
         for earlier, origin in reversed(self.copy().items()):
             if origin.is_released and origin.caller == who:
                 self[held] = origin._replace(is_released=False)
@@ -52,7 +52,7 @@ class Acquisitions(dict[Held, Origin]):
                 return
         self[held] = Origin(None, who)
 
-    def note_refusal(self, who: object) -> None:
+    def note_refusal(self, who: Caller) -> None:
         """A thread that asks in vain is outside its suspended `with`. Its `finally` must not end that."""
         for held, origin in self.copy().items():
             if origin.caller == who and origin.is_suspended():
@@ -72,35 +72,60 @@ class Acquisitions(dict[Held, Origin]):
 
     def end_acquired(self, name: str) -> Held:
         """Ends the caller's latest one, or else an `acquire` of another caller."""
-        who = caller()
-        while True:
-            opened = {held: origin for held, origin in self.copy().items() if not origin.is_released}
-            own = [held for held, origin in opened.items() if origin.caller == who and not held._is_disowned]
-            choices = own[-1:] + [held for held, origin in opened.items() if not origin.frame]
-            if not choices or (opened[choices[0]].is_suspended() and len(choices) > 1):
-                raise self._refusal()
-            lost = [held for held in choices if not held.valid]
-            chosen = (own[-1:] or lost or choices)[0]
-            if 0 < len(lost) < len(choices):
-                log.warning(
-                    "%r: release() has a lost and a valid acquisition to choose from, and ends the %s one. "
-                    "If a lock moves between threads or tasks, use hold()",
-                    name,
-                    "lost" if chosen in lost else "valid",
-                )
-            if opened[chosen].frame:
-                self._forget_unfinished(who)
-                self[chosen] = opened[chosen]._replace(is_released=True)
+        while chosen := self._choose(name):
+            if self._end(chosen):
                 return chosen
-            if self.pop(chosen, None):
-                return chosen
+        raise self._refusal()
 
     def is_locked(self) -> bool:
         return not all(origin.is_released for origin in self.copy().values())
 
-    def _forget_unfinished(self, who: object) -> None:
+    def _choose(self, name: str) -> Held | None:
+        who = caller()
+        opened = {held: origin for held, origin in self.copy().items() if not origin.is_released}
+        own = [held for held, origin in opened.items() if origin.caller == who and not held._is_disowned]
+        choices = own[-1:] + [held for held, origin in opened.items() if not origin.frame]
+        expired = self._expired.of(who) or self._expired.of_anyone()
+        if expired:
+            choices.insert(len(own[-1:]), expired)
+        if not choices or (own and opened[own[-1]].is_suspended() and len(choices) > 1):
+            return None
+        lost = [held for held in choices if not held.valid]
+        chosen = (own[-1:] or lost or choices)[0]
+        if 0 < len(lost) < len(choices):
+            log.warning(
+                "%r: release() has a lost and a valid acquisition to choose from, and ends the %s one. "
+                "If a lock moves between threads or tasks, use hold()",
+                name,
+                "lost" if chosen in lost else "valid",
+            )
+        return chosen
+
+    def _end(self, held: Held) -> bool:
+        """Returns `False` if another caller has ended it first."""
+        if isinstance(held, Expired):
+            return self._expired.remove(held.owner)
+        if (origin := self.get(held)) and origin.frame:
+            self._forget_unfinished(origin.caller)
+            self[held] = origin._replace(is_released=True)
+            return True
+        return self.pop(held, None) is not None
+
+    def _count_expired(self) -> None:
+        for held, origin in self.copy().items():
+            if not origin.frame and held._hold.is_at_time_limit():
+                # In this order, a release in another thread finds it at any time.
+                self._expired.add(held, origin.caller)
+                if not self.pop(held, None):
+                    self._expired.remove(origin.caller)
+        self._expired.forget_ended_callers()
+        self._most = 2 * len(self) + _FEW_ACQUISITIONS
+
+    def _forget_unfinished(self, who: Caller) -> None:
         """After `ExitStack.pop_all` and `release`, a `with` has no end."""
-        released = [held for held, origin in self.copy().items() if origin.is_released and origin.caller == who]
+        released = [
+            held for held, it in self.copy().items() if it.is_released and (it.caller == who or it.caller.done())
+        ]
         for held in released[:-_MOST_RELEASED]:
             self.pop(held, None)
 

@@ -82,6 +82,11 @@ class Connection:
     def __reduce__(self) -> tuple[type[Connection], tuple[Settings]]:
         return Connection, (self._settings,)
 
+    @property
+    def key(self) -> object:
+        """No other connection gets it, and keeping it does not keep this one open."""
+        return self._settings
+
     def has_default_prefix(self) -> bool:
         return self._settings.has_default_prefix()
 

@@ -21,11 +21,11 @@ from typing import Any, Generic, Literal, NoReturn, TypeVar, cast
 
 from . import _arguments, _lock, _native, _process
 from ._arguments import Seconds
+from ._callers import Caller, caller
 from ._client import Client
 from ._ending import AsyncMethod, ending
 from ._errors import Contended, LockLost, Unavailable
 from ._held import Held
-from ._origins import caller
 from ._plain_keys import check_plain_keys
 from ._reports import Status
 from ._waiting import block, suspend
@@ -55,7 +55,7 @@ _UNDO = 1.0
 
 _M = TypeVar("_M")
 # The task that has called a method of an `AsyncLock`. With `wait_for` or `gather`, another task runs the coroutine.
-_calling_task: ContextVar[object] = ContextVar("everlock.redis_py", default=None)
+_calling_task: ContextVar[Caller | None] = ContextVar("everlock.redis_py", default=None)
 
 
 class _NotingCaller(AsyncMethod):
@@ -126,7 +126,7 @@ class _BaseLock:
         # Its attribute `last` has the last acquisition, and the thread or task that has made it.
         self._local = threading.local() if thread_local else SimpleNamespace()
         # The expired acquisitions of those who shared that attribute with a later holder.
-        self._overtaken: dict[object, Held] = {}
+        self._overtaken: dict[Caller, Held] = {}
         self._made = self._make()
 
     @property
@@ -164,21 +164,21 @@ class _BaseLock:
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         return math.inf if wait is None else max(_number("blocking_timeout", wait), 0.0)
 
-    def _keep(self, held: Held, who: object) -> None:
+    def _keep(self, held: Held, who: Caller) -> None:
         if last := getattr(self._local, "last", None):
             self._overtake(last[0], last[1], who)
         if self._overtaken:
             self._overtaken.pop(who, None)
         self._local.last = held, who
 
-    def _overtake(self, expired: Held, holder: object, successor: object) -> None:
+    def _overtake(self, expired: Held, holder: Caller, successor: Caller) -> None:
         """Keeps the earlier holder from releasing or extending the lock of its successor."""
         expired._forget()
         if holder != successor:
             self._overtaken[holder] = expired
-        for task in self._overtaken.copy():
-            if not isinstance(task, int) and task.done():  # type: ignore[attr-defined]
-                self._overtaken.pop(task, None)
+        for earlier in self._overtaken.copy():
+            if earlier.done():
+                self._overtaken.pop(earlier, None)
 
     def _held(self) -> Held | None:
         if self._overtaken and (held := self._overtaken.get(caller())):
@@ -186,7 +186,7 @@ class _BaseLock:
         last: tuple[Held, object] | None = getattr(self._local, "last", None)
         return last[0] if last else None
 
-    def _take_for_release(self, who: object) -> Held:
+    def _take_for_release(self, who: Caller) -> Held:
         if self._overtaken and (held := self._overtaken.pop(who, None)):
             return held
         last: tuple[Held, object] | None = vars(self._local).pop("last", None)
