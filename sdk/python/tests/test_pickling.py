@@ -10,6 +10,7 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 import everlock
+from everlock.redis_py import Locks
 from servers import PATIENCE, Server
 
 
@@ -95,3 +96,5 @@ def test_shallow_copies_share_their_locks():
     with copy.copy(locks.lock("job")) as held:
         assert try_lock(copy.copy(locks), "job") is None
         assert copy.copy(held).token == held.token
+    with (lock := Locks(locks).lock("other")):
+        assert copy.copy(lock).owned()

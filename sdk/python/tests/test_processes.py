@@ -182,11 +182,19 @@ def test_eventlet_tasks_run_while_others_wait(nodes, name):
 
 
 @pytest.mark.parametrize(
-    "section", ["with lock: 7**size", "with lock.hold(): 7**size", "locks.once(str(number), lease=300)(pow)(7, size)"]
+    "section",
+    [
+        "with lock: 7**size",
+        "with lock.hold(): 7**size",
+        "locks.once(str(number), lease=300)(pow)(7, size)",
+        "with redis_locks.lock(number): 7**size",
+    ],
 )
 def test_a_thousand_signals_leave_no_lock(section):
     code = f"""
         import random, signal
+        from everlock.redis_py import Locks
+        redis_locks = Locks(locks, allow_prefix=True)
         def interrupt(*_):
             raise TimeoutError
         signal.signal(signal.SIGALRM, interrupt)

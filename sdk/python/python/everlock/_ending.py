@@ -1,6 +1,6 @@
 """Coroutines that end a lock or a client, also if their task is cancelled before its first step.
 
-Such a task throws `CancelledError` into a coroutine that has not begun, so no line of a plain `async def` runs. The two
+Such a task throws `CancelledError` into a coroutine that has not begun, so no line of a plain `async def` runs. The
 classes here stand in for the function and for its coroutine. Each gives the type of the original as its `__class__`,
 since `inspect` and `unittest.mock` accept no other, and a program may await only what `inspect.iscoroutine` accepts.
 """
@@ -24,6 +24,11 @@ M = TypeVar("M", bound=Method)
 def ending(method: M) -> M:
     """Decorates an `async def` that begins its work before its first wait, and whose work outlives a cancellation."""
     return cast(M, _EndingMethod(method))
+
+
+def exiting(method: M) -> M:
+    """`ending` for `__aexit__`. The call runs the object's `_release_early`, which must bear a repetition."""
+    return cast(M, _ExitingMethod(method))
 
 
 class AsyncMethod:
@@ -66,6 +71,17 @@ class _EndingMethod(AsyncMethod):
             await self._method(*args, **kwargs)
         except LockLost as loss:
             _shutdown.log_loss(loss, shutdown)
+
+
+class _ExitingMethod(_EndingMethod):
+    def __call__(self, /, *args: Any, **kwargs: object) -> _Ending:
+        try:
+            args[0]._release_early()
+        except BaseException:
+            # A signal handler has raised it.
+            args[0]._release_early()
+            raise
+        return super().__call__(*args, **kwargs)
 
 
 class _Ending(Coroutine[Any, Any, None]):

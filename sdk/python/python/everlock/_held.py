@@ -18,13 +18,14 @@ from ._waiting import block, suspend
 class Held(_native.HeldBase):
     """A lock that this process has acquired. It is renewed until its release, or the end of a `with` for it."""
 
-    __slots__ = ("_hold", "_holders", "_is_disowned", "_prefix", "_process", "_unreported")
+    __slots__ = ("_early_release", "_hold", "_holders", "_is_disowned", "_prefix", "_process", "_unreported")
 
     def __init__(self, hold: _native.Hold, holders: list[object], prefix: str = "") -> None:
         self._hold = hold
         self._holders = holders
         self._prefix = prefix
         self._is_disowned = False
+        self._early_release: _native.Call[object] | None = None
         self._process = _process.current()
         # It has at most one item, so only one thread gets to report the end.
         self._unreported: list[Stopwatch] = []
@@ -88,12 +89,16 @@ class Held(_native.HeldBase):
 
         While a cancellation, an exit or a `KeyboardInterrupt` is under way, it only logs the loss.
         """
-        shutdown, is_lost, stopwatch = _shutdown.under_way(), self._hold.remaining() == 0, self._take_stopwatch()
+        stopwatch = None
         try:
+            shutdown, is_lost, stopwatch = _shutdown.under_way(), self._has_ended(), self._take_stopwatch()
             block(self._begin_release())
         except (LockLost, Unavailable) as error:
             is_lost = isinstance(error, LockLost)
             self._report(error, shutdown)
+        except BaseException:
+            self._abandon()
+            raise
         finally:
             if stopwatch:
                 stopwatch.report("lost" if is_lost else "released")
@@ -101,12 +106,16 @@ class Held(_native.HeldBase):
     @ending
     async def release_async(self) -> None:
         """`release` for asyncio. The lock is also released if the task is cancelled, even before its first step."""
-        shutdown, is_lost, stopwatch = _shutdown.under_way(), self._hold.remaining() == 0, self._take_stopwatch()
+        stopwatch = None
         try:
+            shutdown, is_lost, stopwatch = _shutdown.under_way(), self._has_ended(), self._take_stopwatch()
             await suspend(self._begin_release(), must_finish=True)
         except (LockLost, Unavailable) as error:
             is_lost = isinstance(error, LockLost)
             self._report(error, shutdown)
+        except BaseException:
+            self._abandon()
+            raise
         finally:
             if stopwatch:
                 stopwatch.report("lost" if is_lost else "released")
@@ -144,22 +153,41 @@ class Held(_native.HeldBase):
         return None
 
     def _notice(self, is_lost: bool) -> bool:
-        if is_lost and (stopwatch := self._take_stopwatch()):
+        if is_lost and not self._early_release and (stopwatch := self._take_stopwatch()):
             stopwatch.report("lost")
         return is_lost
 
     def _forget(self) -> None:
         self._unreported.clear()
+        self._leave_process()
+
+    def _leave_process(self) -> None:
         self._process.holds.discard(self._hold)
         for holder in self._holders:
             if self._process.holders.get(holder) is self._hold:
                 self._process.holders.pop(holder, None)
 
+    def _has_ended(self) -> bool:
+        """Whether it has ended before the present release."""
+        return not self._early_release and self._hold.remaining() == 0
+
+    def _release_early(self) -> None:
+        """Sends the release at once, since a signal handler could keep `release_async` from its first step."""
+        if self._hold.remaining() > 0:
+            self._early_release = self._hold.release()
+        self._leave_process()
+
     def _begin_release(self) -> _native.Call[object]:
         try:
-            return self._hold.release()
+            early, self._early_release = self._early_release, None
+            return early or self._hold.release()
         finally:
             self._forget()
+
+    def _abandon(self) -> None:
+        """Releases the lock in the background, unless it belongs to the parent process."""
+        with suppress(LockLost):
+            self._process.finish_in_background(self._begin_release())
 
     @contextmanager
     def _naming_errors(self) -> Iterator[None]:

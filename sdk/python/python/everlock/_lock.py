@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
 from types import FrameType
 from typing import Any, NoReturn
@@ -16,7 +16,7 @@ from ._ending import ending
 from ._errors import Contended, EverlockError
 from ._events import OnEvent, Stopwatch
 from ._held import Held
-from ._origins import Acquisitions, Origin
+from ._origins import Acquisitions, Choices, Origin
 from ._process import Connection
 from ._waiting import block, suspend
 
@@ -57,7 +57,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
 
     async def hold_async(self) -> Held:
         """`hold` for asyncio."""
-        return await _Attempt(self, self._wait, caller()).take_async()
+        return await self._take_async(self._wait, caller())
 
     def acquire(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """Returns whether the lock was acquired. Without a timeout, the lock's `wait` applies."""
@@ -77,21 +77,30 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
 
     async def acquire_async(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """`acquire` for asyncio."""
-        attempt = _Attempt(self, self._wait_for(blocking, timeout), who := caller())
         try:
-            self._open.add_acquired(await attempt.take_async(), who)
+            await self._take_async(self._wait_for(blocking, timeout), caller(), keep=self._open.add_acquired)
         except Contended:
             return False
         return True
 
     def release(self) -> None:
         """Releases the caller's acquisition, or else an `acquire` of another caller. May raise `LockLost`."""
-        self._open.end_acquired(self._name).release()
+        choices: Choices = []
+        try:
+            self._open.end_acquired(self._name, choices).release()
+        except BaseException:
+            self._open.abandon(self._name, choices)
+            raise
 
     @ending
     async def release_async(self) -> None:
         """`release` for asyncio."""
-        await self._open.end_acquired(self._name).release_async()
+        choices: Choices = []
+        try:
+            await self._open.end_acquired(self._name, choices).release_async()
+        except BaseException:
+            self._open.abandon(self._name, choices)
+            raise
 
     def locked(self) -> bool:
         """Asks the servers whether any process holds the name."""
@@ -111,13 +120,40 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         self._open.end_with(frame)._exit(kind)
 
     def __aenter__(self) -> Coroutine[Any, Any, Held]:
-        return self._enter_async(Origin(sys._getframe(1), caller()))
+        origin = Origin(sys._getframe(1), caller())
+        return self._take_async(self._wait, origin.caller, origin)
 
     def __aexit__(self, kind: type[BaseException] | None, *_: object) -> Coroutine[Any, Any, None]:
-        return self._open.end_with(sys._getframe(1)).__aexit__(kind)
+        own = None
+        try:
+            own = self._open.of_frame(sys._getframe(1))
+            held = self._open.end_with(sys._getframe(1))
+            held._release_early()
+            return held.__aexit__(kind)
+        except BaseException:
+            if own := own or self._open.of_frame(sys._getframe(1)):
+                own._abandon()
+                self._open.pop(own, None)
+            raise
 
-    async def _enter_async(self, origin: Origin) -> Held:
-        return await _Attempt(self, self._wait, origin.caller).take_async(origin)
+    async def _take_async(
+        self,
+        wait: float,
+        who: Caller,
+        origin: Origin | None = None,
+        keep: Callable[[Held, Caller], None] | None = None,
+    ) -> Held:
+        """`keep` runs here, so that an exception in it releases the lock."""
+        attempt = _Attempt(self, wait, who)
+        try:
+            held = attempt.take(await suspend(attempt.call), origin)
+            if keep:
+                keep(held, who)
+            return held
+        except BaseException as error:
+            attempt.call.cancel()
+            attempt.fail(error)
+            raise
 
     def _wait_for(self, blocking: bool, timeout: Seconds | None) -> float:
         if timeout in (-1, None):
@@ -149,14 +185,15 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
 class _Attempt:
     """One request for a lock.
 
-    A signal handler may raise after any call. So each blocking method has its own `try` up to its `return`, and cancels
-    the native call before it runs any Python function.
+    A signal handler may raise after any call. So each method that acquires has its own `try` up to its `return`, and
+    cancels the native call before it runs any Python function.
     """
 
     def __init__(self, lock: Lock, wait: float, who: Caller) -> None:
         self.waits = wait > 0
         self._lock = lock
         self._held: Held | None = None
+        self._origin: Origin | None = None
         self._holders: list[object] = [(lock._connection.key, who, name) for name in lock._names]
         own = next(filter(None, map(_process.current().holders.get, self._holders)), None)
         self._stopwatch = (
@@ -169,23 +206,20 @@ class _Attempt:
         self._held = held = Held(hold, self._holders, self._lock._prefix)
         held._remember()
         if origin:
+            self._origin = origin
             self._lock._open[held] = origin
         if self._stopwatch:
             held._unreported.append(self._stopwatch)
             self._stopwatch.report("acquired")
         return held
 
-    async def take_async(self, origin: Origin | None = None) -> Held:
-        try:
-            return self.take(await suspend(self.call), origin)
-        except BaseException as error:
-            self.call.cancel()
-            self.fail(error)
-            raise
-
     def fail(self, error: BaseException) -> None:
         if self._held:
-            self._lock._open.pop(self._held, None)
+            if self._origin:
+                self._lock._open.pop(self._held, None)
+            else:
+                # An enclosing `with` may have got it back, and must stay open.
+                self._lock._open.end(self._held)
             self._held._forget()
         if isinstance(error, EverlockError):
             error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}",)

@@ -45,12 +45,15 @@ class Once:
             return result
 
         async def run_async(*args: object, **kwargs: object) -> object:
+            has_begun = False
             try:
-                held = await self._lock_for(*args, **kwargs).hold_async()
+                async with self._lock_for(*args, **kwargs):
+                    has_begun = True
+                    return await job(*args, **kwargs)
             except Contended as error:
+                if has_begun:
+                    raise
                 log.info("a job is skipped: %s", error)
                 return None
-            async with held:
-                return await job(*args, **kwargs)
 
         return functools.wraps(job)(run_async if inspect.iscoroutinefunction(job) else run)

@@ -15,6 +15,10 @@ _GENERATOR = 0x20
 _MOST_RELEASED = 16
 _FEW_ACQUISITIONS = 64
 
+# A release notes each acquisition here before it removes it, or `None` if it finds none. After an exception from a
+# signal handler, that shows which one to release: a second choice could fall on that of another caller.
+Choices = list[Held | None]
+
 
 class Origin(NamedTuple):
     """Where a lock was acquired."""
@@ -58,6 +62,10 @@ class Acquisitions(dict[Held, Origin]):
             if origin.caller == who and origin.is_suspended():
                 held._is_disowned = True
 
+    def of_frame(self, frame: FrameType) -> Held | None:
+        """That of the innermost `with` in this frame."""
+        return next((held for held, origin in reversed(self.copy().items()) if origin.frame is frame), None)
+
     def end_with(self, frame: FrameType) -> Held:
         """Removes that of a `with`. With an `ExitStack`, its frame is another one, and its caller may be, too."""
         opened = self.copy()
@@ -70,12 +78,31 @@ class Acquisitions(dict[Held, Origin]):
             return own[-1]
         raise self._refusal()
 
-    def end_acquired(self, name: str) -> Held:
+    def end_acquired(self, name: str, choices: Choices) -> Held:
         """Ends the caller's latest one, or else an `acquire` of another caller."""
-        while chosen := self._choose(name):
-            if self._end(chosen):
+        while True:
+            choices.append(chosen := self._choose(name))
+            if not chosen:
+                raise self._refusal()
+            if self.end(chosen):
                 return chosen
-        raise self._refusal()
+
+    def abandon(self, name: str, choices: Choices) -> None:
+        """Finishes an interrupted release in the background."""
+        chosen = choices[-1] if choices else self._choose(name)
+        if chosen and not isinstance(chosen, Expired):
+            chosen._abandon()
+            self.end(chosen)
+
+    def end(self, held: Held) -> bool:
+        """Returns `False` if another caller has ended it first."""
+        if isinstance(held, Expired):
+            return self._expired.remove(held.owner)
+        if (origin := self.get(held)) and origin.frame:
+            self._forget_unfinished(origin.caller)
+            self[held] = origin._replace(is_released=True)
+            return True
+        return self.pop(held, None) is not None
 
     def is_locked(self) -> bool:
         return not all(origin.is_released for origin in self.copy().values())
@@ -100,16 +127,6 @@ class Acquisitions(dict[Held, Origin]):
                 "lost" if chosen in lost else "valid",
             )
         return chosen
-
-    def _end(self, held: Held) -> bool:
-        """Returns `False` if another caller has ended it first."""
-        if isinstance(held, Expired):
-            return self._expired.remove(held.owner)
-        if (origin := self.get(held)) and origin.frame:
-            self._forget_unfinished(origin.caller)
-            self[held] = origin._replace(is_released=True)
-            return True
-        return self.pop(held, None) is not None
 
     def _count_expired(self) -> None:
         for held, origin in self.copy().items():

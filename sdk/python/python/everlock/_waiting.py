@@ -30,7 +30,7 @@ _LONGEST_SLICE = 10.0
 _LINGER = 1.0
 
 
-def block(call: _native.Call[T], waits_for_others: bool = False) -> T:
+def block(call: _native.Call[T], waits_for_others: bool = False, kept: list[T] | None = None) -> T:
     """Signal handlers may run in the hub of gevent or eventlet, which can't switch to another greenlet.
 
     There, a call stops the whole thread. One that `waits_for_others` might never end then, so it gets the hub's error.
@@ -39,20 +39,29 @@ def block(call: _native.Call[T], waits_for_others: bool = False) -> T:
     try:
         if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("socket"):
             if not waits_for_others and _is_gevent_hub():
-                return _block_hub(call)
+                return _block_hub(call, kept)
             _wait_in_gevent(call)
         elif (patcher := sys.modules.get("eventlet.patcher")) and patcher.is_monkey_patched("socket"):
             if not waits_for_others and _is_eventlet_hub():
-                return _block_hub(call)
+                return _block_hub(call, kept)
             _wait_in_eventlet(call)
         elif not call.wait(_SLICE):
             while not call.wait(_slice()):
                 process.log_warnings()
         process.log_warnings()
-        return call.result()
+        return _collect(call, kept)
     except BaseException:
         call.cancel()
         raise
+
+
+def _collect(call: _native.Call[T], kept: list[T] | None) -> T:
+    """Also adds the result to `kept`, where an exception from a signal handler can't drop it."""
+    if kept is None:
+        return call.result()
+    # Python runs no handler between these two native calls.
+    kept.extend(map(_native.Call.result, [call]))
+    return kept[-1]
 
 
 def _slice() -> float:
@@ -62,7 +71,7 @@ def _slice() -> float:
     return min(_SLICE * threading.active_count(), _LONGEST_SLICE)
 
 
-async def suspend(call: _native.Call[T], must_finish: bool = False) -> T:
+async def suspend(call: _native.Call[T], must_finish: bool = False, kept: list[T] | None = None) -> T:
     def wake() -> None:
         if not done.done():
             done.set_result(None)
@@ -77,7 +86,7 @@ async def suspend(call: _native.Call[T], must_finish: bool = False) -> T:
         # If the child of a fork closes or collects a uvloop, that unwatches its sockets in the parent, too.
         if isinstance(loop, asyncio.BaseEventLoop) and (listener := _kept_listener(loop)):
             try:
-                listener.waiters[number] = wake
+                listener.waiters[number] = call, wake
                 call.notify(listener.bell, number)
                 await done
             finally:
@@ -87,7 +96,7 @@ async def suspend(call: _native.Call[T], must_finish: bool = False) -> T:
         else:
             with _listening(loop, partial(_watch_in_loop, loop), call, wake):
                 await done
-        return call.result()
+        return _collect(call, kept)
     except BaseException:
         # The child of a fork can't finish a call of its parent.
         if process and process is _process.current():
@@ -147,11 +156,11 @@ def _is_eventlet_hub() -> bool:
     return eventlet.getcurrent() is eventlet.hubs.get_hub().greenlet
 
 
-def _block_hub(call: _native.Call[T]) -> T:
+def _block_hub(call: _native.Call[T], kept: list[T] | None) -> T:
     """Leaves the warnings to a later call, since handlers of `logging` may switch."""
     while not call.wait(_SLICE):
         pass
-    return call.result()
+    return _collect(call, kept)
 
 
 def _wait_in_gevent(call: _native.Call[object]) -> None:
@@ -177,7 +186,7 @@ def _wait_in_eventlet(call: _native.Call[object]) -> None:
         return lambda: hub.remove(listener)
 
     hub, done = eventlet.hubs.get_hub(), eventlet.event.Event()
-    with _listening(hub, watch, call, done.send):
+    with _listening(hub, watch, call, lambda: done.ready() or done.send()):
         done.wait()
 
 
@@ -192,15 +201,21 @@ class _Listener:
             self.bell = process.idle_bells.pop()
         except IndexError:
             self.bell = process.runtime.bell()
-        self.waiters: dict[int, Callback] = {}
+        self.waiters: dict[int, tuple[_native.Call[object], Callback]] = {}
         self._has_bell = True
         self._unwatch = watch(self.bell.fileno(), self._wake)
 
     def _wake(self) -> None:
-        # After `close`, the bell may serve another loop.
-        for number in self.bell.take() if self._has_bell else ():
-            if wake := self.waiters.get(number):
-                wake()
+        try:
+            # After `close`, the bell may serve another loop.
+            for number in self.bell.take() if self._has_bell else ():
+                if waiter := self.waiters.get(number):
+                    waiter[1]()
+        except BaseException:
+            # A loop only logs the exception of a signal handler. Calls that are done ring again, or they would hang.
+            for number, (call, _) in self.waiters.copy().items():
+                call.notify(self.bell, number)
+            raise
         self._process.log_warnings()
 
     def close(self) -> None:
@@ -271,7 +286,7 @@ if sys.platform != "win32":
 def _listening(loop: object, watch: Watch, call: _native.Call[object], wake: Callback) -> Iterator[None]:
     process, number = _process.current(), next(_numbers)
     listener = _listeners.get((process, loop)) or _listeners.setdefault((process, loop), _Listener(process, watch))
-    listener.waiters[number] = wake
+    listener.waiters[number] = call, wake
     try:
         call.notify(listener.bell, number)
         yield

@@ -10,22 +10,24 @@ from __future__ import annotations
 
 import asyncio
 import math
-import threading
+import sys
 import time
 from collections.abc import Coroutine
 from contextvars import ContextVar
 from decimal import Decimal
 from numbers import Real
-from types import SimpleNamespace
+from types import FrameType
 from typing import Any, Generic, Literal, NoReturn, TypeVar, cast
 
 from . import _arguments, _lock, _native, _process
 from ._arguments import Seconds
 from ._callers import Caller, caller
 from ._client import Client
-from ._ending import AsyncMethod, ending
+from ._ending import AsyncMethod, ending, exiting
 from ._errors import Contended, LockLost, Unavailable
 from ._held import Held
+from ._origins import Choices, Origin
+from ._ownership import Ownership
 from ._plain_keys import check_plain_keys
 from ._reports import Status
 from ._waiting import block, suspend
@@ -123,16 +125,14 @@ class _BaseLock:
         self.raise_on_release_error = raise_on_release_error
         self._client = client
         self._min_hold = min_hold
-        # Its attribute `last` has the last acquisition, and the thread or task that has made it.
-        self._local = threading.local() if thread_local else SimpleNamespace()
-        # The expired acquisitions of those who shared that attribute with a later holder.
-        self._overtaken: dict[Caller, Held] = {}
+        self._ownership = Ownership(self.thread_local)
+        self._open = self._ownership.sections
         self._made = self._make()
 
     @property
     def fencing_token(self) -> int | None:
         """Higher for each later holder: send it with each write. It is `None` before `acquire` and after `release`."""
-        return held.token if (held := self._held()) else None
+        return held.token if (held := self._ownership.held()) else None
 
     @property
     def local(self) -> NoReturn:
@@ -164,38 +164,13 @@ class _BaseLock:
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         return math.inf if wait is None else max(_number("blocking_timeout", wait), 0.0)
 
-    def _keep(self, held: Held, who: Caller) -> None:
-        if last := getattr(self._local, "last", None):
-            self._overtake(last[0], last[1], who)
-        if self._overtaken:
-            self._overtaken.pop(who, None)
-        self._local.last = held, who
-
-    def _overtake(self, expired: Held, holder: Caller, successor: Caller) -> None:
-        """Keeps the earlier holder from releasing or extending the lock of its successor."""
-        expired._forget()
-        if holder != successor:
-            self._overtaken[holder] = expired
-        for earlier in self._overtaken.copy():
-            if earlier.done():
-                self._overtaken.pop(earlier, None)
-
-    def _held(self) -> Held | None:
-        if self._overtaken and (held := self._overtaken.get(caller())):
-            return held
-        last: tuple[Held, object] | None = getattr(self._local, "last", None)
-        return last[0] if last else None
-
-    def _take_for_release(self, who: Caller) -> Held:
-        if self._overtaken and (held := self._overtaken.pop(who, None)):
-            return held
-        last: tuple[Held, object] | None = vars(self._local).pop("last", None)
-        if last is None:
+    def _take_for_release(self, who: Caller, choices: Choices) -> Held:
+        if not (held := self._ownership.end(who, choices)):
             raise self._error(exceptions.LockError, "Cannot release a lock that was not acquired, or is released")
-        return last[0]
+        return held
 
     def _held_for(self, action: str) -> Held:
-        if not (held := self._held()):
+        if not (held := self._ownership.held()):
             raise self._error(exceptions.LockError, f"Cannot {action} an unlocked lock")
         if self.timeout is None:
             raise self._error(exceptions.LockError, f"Cannot {action} a lock with no timeout")
@@ -229,15 +204,28 @@ class _BaseLock:
         return f"<everlock.redis_py.{type(self).__name__} {self.name!r}>"
 
 
-class Lock(_BaseLock):
+class Lock(_native.LockBase, _BaseLock):
     """Behaves like `redis.lock.Lock`. `Locks.lock` makes one."""
 
-    def __enter__(self) -> Lock:
-        if not self.acquire():
-            raise self._not_acquired()
-        return self
+    # For src/exits.rs, which has `__exit__`.
+    _present_frame = staticmethod(sys._getframe)
 
-    def __exit__(self, *_: object) -> None:
+    def __enter__(self) -> Lock:
+        origin = Origin(sys._getframe(1), who := caller())
+        earlier = self._ownership.acquired_by(who)
+        try:
+            if self.acquire():
+                if held := self._ownership.acquired_by(who):
+                    self._open[held] = origin
+                return self
+        except BaseException:
+            if (held := self._ownership.acquired_by(who)) is not earlier:
+                self._ownership.abandon(who, [held])
+            raise
+        raise self._not_acquired()
+
+    def _exit(self, frame: FrameType, _: object) -> None:
+        self._ownership.end_section(frame, caller())
         try:
             self.release()
         except exceptions.LockError as error:
@@ -256,7 +244,7 @@ class Lock(_BaseLock):
         while True:
             attempt = _lock._Attempt(lock, tries.wait, who)
             try:
-                self._keep(attempt.take(block(attempt.call, attempt.waits)), who)
+                self._ownership.keep(attempt.take(block(attempt.call, attempt.waits)), who)
                 return True
             except BaseException as error:
                 attempt.call.cancel()
@@ -267,10 +255,14 @@ class Lock(_BaseLock):
 
     def release(self) -> None:
         """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
+        choices: Choices = []
         try:
-            self._take_for_release(caller()).release()
+            self._take_for_release(caller(), choices).release()
         except LockLost as error:
             raise self._translate(error, "release") from None
+        except BaseException:
+            self._ownership.abandon(caller(), choices)
+            raise
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
         """Puts off the end of the lock by this time, or with `replace_ttl`, to this time from now."""
@@ -282,7 +274,7 @@ class Lock(_BaseLock):
 
     def owned(self) -> bool:
         """Whether this object holds the lock. It asks no server."""
-        held = self._held()
+        held = self._ownership.held()
         return held is not None and held.valid
 
     def locked(self) -> bool:
@@ -310,16 +302,27 @@ class Lock(_BaseLock):
             # The limit has moved, and only its confirmation is missing.
             seconds, adds = 0, True
 
+    # `copy.copy` can't copy the native base.
+    def __copy__(self) -> Lock:
+        other = type(self).__new__(type(self))
+        vars(other).update(vars(self))
+        return other
+
 
 class AsyncLock(_BaseLock):
     """Behaves like `redis.asyncio.lock.Lock`. `AsyncLocks.lock` makes one."""
 
     async def __aenter__(self) -> AsyncLock:
-        if not await self.acquire():
-            raise self._not_acquired()
-        return self
+        # Python 3.10 runs signal handlers at a jump, so there is none before the `return`.
+        if await self.acquire():
+            return self
+        raise self._not_acquired()
 
-    @ending
+    def _release_early(self) -> None:
+        if held := self._ownership.held():
+            held._release_early()
+
+    @exiting
     async def __aexit__(self, *_: object) -> None:
         try:
             await self.release()
@@ -340,7 +343,7 @@ class AsyncLock(_BaseLock):
         who, tries = _calling_task.get() or caller(), _Tries(wait)
         while True:
             try:
-                self._keep(await _lock._Attempt(lock, tries.wait, who).take_async(), who)
+                await lock._take_async(tries.wait, who, keep=self._ownership.keep)
                 return True
             except (Contended, Unavailable) as error:
                 if not tries.go_on(error):
@@ -351,10 +354,14 @@ class AsyncLock(_BaseLock):
     @_noting_caller
     async def release(self) -> None:
         """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
+        choices: Choices = []
         try:
-            await self._take_for_release(_calling_task.get() or caller()).release_async()
+            await self._take_for_release(_calling_task.get() or caller(), choices).release_async()
         except LockLost as error:
             raise self._translate(error, "release") from None
+        except BaseException:
+            self._ownership.abandon(_calling_task.get() or caller(), choices)
+            raise
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Coroutine[Any, Any, Literal[True]]:
         """Puts off the end of the lock by this time, or with `replace_ttl`, to this time from now."""
@@ -366,7 +373,7 @@ class AsyncLock(_BaseLock):
 
     async def owned(self) -> bool:
         """Whether this object holds the lock. It asks no server."""
-        held = self._held()
+        held = self._ownership.held()
         return held is not None and held.valid
 
     async def locked(self) -> bool:
