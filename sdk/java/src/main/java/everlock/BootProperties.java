@@ -18,7 +18,7 @@ import org.springframework.core.type.AnnotatedTypeMetadata;
 
 /**
  * Makes a client of Spring Boot's properties. Spring Boot's report of a failed binding prints the value, which may be a
- * secret. So no error here has a value, or such a failure as its cause.
+ * secret. So no error here has such a failure as its cause, or any value but the prefix.
  */
 final class BootProperties {
     private static final ConfigurationPropertyName ROOT = ConfigurationPropertyName.of("everlock");
@@ -41,9 +41,22 @@ final class BootProperties {
             builder.urls(urls);
         }, String[].class, new String[0]);
         apply(API_KEY, builder::apiKey, String.class, null);
-        apply(PREFIX, builder::prefix, String.class, null);
+        apply(PREFIX, text -> setPrefix(builder, text), String.class, null);
         apply(LEASE, text -> setLease(builder, text), String.class, "");
         return builder.build();
+    }
+
+    /** Spring Boot follows EVERLOCK_PREFIX, unless the application has changed how it reads variables. */
+    private static void setPrefix(Everlock.Builder builder, String text) {
+        if (text == null) {
+            PrefixRules.requireNoVariable("set " + PREFIX + " to %s, without the quotes");
+        }
+        try {
+            builder.prefix(text);
+        } catch (IllegalArgumentException e) {
+            throw new IllegalArgumentException(e.getMessage() + ". The variable EVERLOCK_PREFIX overrides "
+                    + "application.properties, and the argument --" + PREFIX + "= overrides both with an empty prefix");
+        }
     }
 
     /** A template may leave the property empty. */

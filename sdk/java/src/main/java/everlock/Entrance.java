@@ -59,6 +59,14 @@ final class Entrance {
         return entry;
     }
 
+    /** Leaves an entry because the application has called {@code unlock}. */
+    void unlock(Entry entry) {
+        entry.leave();
+        if (!entry.tenure().isValid()) {
+            lock.noteRelease();
+        }
+    }
+
     private Lock within(long timeLimit) {
         return timeLimit == 0 ? lock : lock.timeLimit(Duration.ofMillis(timeLimit));
     }

@@ -11,6 +11,12 @@ final class Entries {
 
     private final Map<Entry.Owner, Entry> entries = new ConcurrentHashMap<>();
     private volatile int nextSweep = FIRST_SWEEP;
+    /** Null for a client that starts no thread. */
+    private final EndedThreads endedThreads;
+
+    Entries(boolean hasTimers) {
+        endedThreads = hasTimers ? new EndedThreads(entries.values()) : null;
+    }
 
     /** The entry of the calling thread, or null. */
     Entry own(Set<String> keys, Entry.Role role) {
@@ -29,6 +35,9 @@ final class Entries {
         }
         var entry = new Entry(this, new Entry.Owner(Thread.currentThread(), keys, role), tenure);
         entries.put(entry.owner(), entry);
+        if (endedThreads != null) {
+            endedThreads.watch();
+        }
         return entry;
     }
 

@@ -1,6 +1,7 @@
 package everlock;
 
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 
 /**
@@ -12,6 +13,7 @@ final class Entry {
     private final Owner owner;
     private final Tenure tenure;
     private final AtomicLong count = new AtomicLong(1);
+    private final AtomicBoolean isAbandoned = new AtomicBoolean();
 
     /** Each role has a count of its own. */
     enum Role {
@@ -80,6 +82,15 @@ final class Entry {
             table.remove(this);
             tenure.leave();
         }
+    }
+
+    /** Notes that its thread has ended. Returns false if that is known already. */
+    boolean abandon() {
+        return isAbandoned.compareAndSet(false, true);
+    }
+
+    boolean isAbandoned() {
+        return isAbandoned.get();
     }
 
     /** Drops a lost lock that its thread has not unlocked. */

@@ -12,13 +12,15 @@ public final class Everlock implements AutoCloseable {
     private final ProcessNote processNote;
     /** The lease of each lock that sets none, or null to leave that to the proxy. */
     private final Duration lease;
-    private final Entries entries = new Entries();
+    private final Entries entries;
+    private final EarlyReleases earlyReleases = new EarlyReleases();
 
     Everlock(Service service, Prefix prefix, ProcessNote processNote, Duration lease) {
         this.lease = lease;
         this.prefix = prefix;
         this.processNote = processNote;
         this.service = service;
+        this.entries = new Entries(service.hasTimers());
     }
 
     /** Begins the settings of a client. */
@@ -108,6 +110,10 @@ public final class Everlock implements AutoCloseable {
         return entries;
     }
 
+    EarlyReleases earlyReleases() {
+        return earlyReleases;
+    }
+
     /** The settings of a client. */
     public static final class Builder {
         private List<String> urls = List.of();
@@ -137,9 +143,12 @@ public final class Everlock implements AutoCloseable {
         /**
          * Goes before each name, with a colon: "staging" locks "staging:report". Null and a blank text add nothing. A
          * new prefix changes all locks, so stop the clients with the old one first.
+         *
+         * @throws IllegalArgumentException if it begins or ends with white space, is in quotes, or has a comment
          */
         public Builder prefix(String value) {
-            prefix = value == null ? null : Arguments.text("prefix", value, 0, Lock.MAX_NAME_BYTES - 2);
+            prefix = value == null ? null
+                    : PrefixRules.check(Arguments.text("prefix", value, 0, Lock.MAX_NAME_BYTES - 2));
             return this;
         }
 
@@ -168,11 +177,16 @@ public final class Everlock implements AutoCloseable {
             return this;
         }
 
-        /** Creates the client. This sends no request. */
+        /**
+         * Creates the client. This sends no request.
+         *
+         * @throws IllegalArgumentException if the variable {@code EVERLOCK_PREFIX} is set, and {@link #prefix} is not.
+         *     The client does not follow the variable, and an empty prefix confirms that you want none
+         */
         public Everlock build() {
             Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
-            var service = new ProxyService(new Transport(urls, apiKey, sslContext));
-            return new Everlock(service, Prefix.of(prefix), processNote, lease);
+            Prefix chosen = Prefix.of(prefix);
+            return new Everlock(new ProxyService(new Transport(urls, apiKey, sslContext)), chosen, processNote, lease);
         }
     }
 }

@@ -97,6 +97,11 @@ final class FakeService implements Service {
     }
 
     @Override
+    public boolean hasTimers() {
+        return false;
+    }
+
+    @Override
     public ManualCalls manual() {
         return new Manual();
     }

@@ -7,10 +7,10 @@ import java.util.Map;
 /** One acquisition of a lock. It is renewed until it is closed, without a thread of its own. Any thread may use it. */
 public final class Held implements AutoCloseable {
     private final Holding holding;
-    private final Prefix prefix;
+    private final Lock lock;
 
-    Held(Holding holding, Prefix prefix) {
-        this.prefix = prefix;
+    Held(Holding holding, Lock lock) {
+        this.lock = lock;
         this.holding = holding;
     }
 
@@ -21,7 +21,7 @@ public final class Held implements AutoCloseable {
 
     /** The token of each name, for a mutex with several. */
     public Map<String, Long> tokens() {
-        return prefix.byName(holding.tokens());
+        return lock.client().prefix().byName(holding.tokens());
     }
 
     /** The numbers of its permits, from 1 on. No other holder of the semaphore has them. */
@@ -77,6 +77,10 @@ public final class Held implements AutoCloseable {
      */
     @Override
     public void close() {
+        boolean wasValid = isValid();
         holding.close();
+        if (wasValid) {
+            lock.noteRelease();
+        }
     }
 }

@@ -158,7 +158,7 @@ public final class Lock {
     }
 
     Held acquire(long wait) throws InterruptedException {
-        return new Held(hold(wait), client.prefix());
+        return new Held(hold(wait), this);
     }
 
     Holding hold(long wait) throws InterruptedException {
@@ -167,6 +167,13 @@ public final class Lock {
 
     Holding holdUninterruptibly(long wait) {
         return client.service().acquireUninterruptibly(request(), wait, times);
+    }
+
+    /** Follows a release by the application. Permits guard no data, and a minimum hold outlasts the release. */
+    void noteRelease() {
+        if (!fields.has("permits") && Json.number(fields, "minHold") == 0) {
+            client.earlyReleases().note(keys());
+        }
     }
 
     Everlock client() {

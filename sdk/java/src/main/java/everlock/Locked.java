@@ -10,13 +10,13 @@ import java.lang.annotation.Target;
  * Runs a method of a Spring bean under the lock that {@link Everlock#getLock} returns for the key. Spring Boot turns it
  * on by itself. Without Spring Boot, import {@link LockedSupport}.
  *
- * <p>The lock wraps {@code @Transactional}, so the commit comes before the release. If the caller's transaction is
- * active already, the lock is released when that has completed. A lock that is lost before the commit rolls that
- * transaction back, but not one that begins inside the method. After any loss, the call throws
- * {@link LockLostException}.
+ * <p>The lock wraps {@code @Transactional}, so the commit comes before the release. If the method takes part in its
+ * caller's transaction, the lock is released when that has completed. A transaction that reaches its commit after a
+ * loss is rolled back, also one that begins inside the method. After any loss, the call throws
+ * {@link LockLostException}. With {@code @Async}, the thread that runs the method takes the lock.
  *
  * <p><b>A call on {@code this} takes no lock</b>, since it does not pass Spring's proxy. A method that can't be
- * protected, such as a private one or one that returns a future, stops the application at its start.
+ * protected, such as a private one, stops the application at its start.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -24,7 +24,8 @@ import java.lang.annotation.Target;
 public @interface Locked {
     /**
      * The name of the lock as a Spring expression, such as {@code 'account:' + #id}. A parameter is {@code #name}, or
-     * {@code #p0} for the first. The value is text, and is never evaluated again.
+     * {@code #p0} for the first. The value is text, and is never evaluated again. A collection, an array and an
+     * object whose text does not follow from its value are refused. For several names, use {@link Everlock#mutex}.
      */
     String key();
 

@@ -3,25 +3,17 @@ package everlock;
 import java.lang.reflect.Method;
 import java.util.Arrays;
 import java.util.Map;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import java.util.function.Function;
-import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
-import org.springframework.aop.Advisor;
 import org.springframework.aop.ProxyMethodInvocation;
-import org.springframework.aop.framework.Advised;
-import org.springframework.aop.support.DefaultPointcutAdvisor;
-import org.springframework.aop.support.StaticMethodMatcherPointcut;
-import org.springframework.util.ClassUtils;
 
-/**
- * What the proxy of one bean does in a call of a {@link Locked} method. The outermost advice holds the lock. The
- * innermost one runs within the method's transaction, and keeps that from committing after a loss.
- */
+/** What a proxy does in a call of a {@link Locked} method. {@link LockedChain} puts each step in its place. */
 final class LockedAdvice {
-    private static final boolean HAS_TRANSACTIONS = ClassUtils.isPresent(
-            "org.springframework.transaction.support.TransactionSynchronization", LockedAdvice.class.getClassLoader());
-    /** The attribute of a call that has its entry. */
-    private static final String ENTRY = Entry.class.getName();
+    /** The attribute of an invocation that has its {@link LockedCall}. */
+    private static final String CALL = LockedCall.class.getName();
 
     private final Map<Method, LockedMethod> methods;
     private final Function<LockedMethod, Everlock> client;
@@ -31,38 +23,47 @@ final class LockedAdvice {
         this.client = client;
     }
 
-    void addTo(Advised proxy) {
-        proxy.addAdvisor(0, advisor(this::holdLock));
-        proxy.addAdvisor(advisor(LockedAdvice::guardCommit));
+    boolean appliesTo(Method method) {
+        return methods.containsKey(method);
     }
 
-    private Advisor advisor(MethodInterceptor interceptor) {
-        return new DefaultPointcutAdvisor(new StaticMethodMatcherPointcut() {
-            @Override
-            public boolean matches(Method method, Class<?> type) {
-                return methods.containsKey(method);
-            }
-        }, interceptor);
-    }
-
-    private Object holdLock(MethodInvocation call) throws Throwable {
-        Entry entry = enter(call);
-        Object result;
-        try {
-            ((ProxyMethodInvocation) call).setUserAttribute(ENTRY, entry);
-            if (HAS_TRANSACTIONS) {
-                LockedTransactions.holdUntilCompletion(entry);
-            }
-            result = call.proceed();
-        } catch (Throwable failure) {
-            try {
-                entry.leave();
-            } catch (RuntimeException e) {
-                failure.addSuppressed(e);
-            }
-            throw failure;
+    /** The first step. It holds the lock around all later advice. */
+    Object holdLock(MethodInvocation invocation) throws Throwable {
+        try (var call = new LockedCall(this, enter(invocation))) {
+            ((ProxyMethodInvocation) invocation).setUserAttribute(CALL, call);
+            return run(call, invocation);
         }
-        entry.leave();
+    }
+
+    /** Follows {@code @Transactional}. The proxy of a repository ends a call before it reaches the last step. */
+    Object joinTransaction(MethodInvocation invocation) throws Throwable {
+        LockedCall call = LockedCall.innermost();
+        if (call != null && call.belongsTo(this)) {
+            call.beginWork();
+        }
+        return invocation.proceed();
+    }
+
+    /** The last step. If an advice has moved the call to another thread, that thread takes the lock over. */
+    Object requireLock(MethodInvocation invocation) throws Throwable {
+        if (((ProxyMethodInvocation) invocation).getUserAttribute(CALL) instanceof LockedCall first) {
+            if (first.coversThisThread()) {
+                first.beginWork();
+                return invocation.proceed();
+            }
+            first.handOver();
+        }
+        try (var call = new LockedCall(this, enter(invocation))) {
+            return run(call, invocation);
+        }
+    }
+
+    private Object run(LockedCall call, MethodInvocation invocation) throws Throwable {
+        call.joinCaller();
+        Object result = invocation.proceed();
+        if (result instanceof Future<?> work && methods.get(invocation.getMethod()).returnsFuture()) {
+            await(work);
+        }
         return result;
     }
 
@@ -81,10 +82,21 @@ final class LockedAdvice {
         }
     }
 
-    private static Object guardCommit(MethodInvocation call) throws Throwable {
-        if (HAS_TRANSACTIONS && ((ProxyMethodInvocation) call).getUserAttribute(ENTRY) instanceof Entry entry) {
-            LockedTransactions.checkBeforeCommit(entry);
+    /** The work of an {@code @Async} method lasts until its future is done. An interruption does not end that work. */
+    private static void await(Future<?> work) {
+        boolean interrupted = false;
+        while (!work.isDone()) {
+            try {
+                work.get();
+            } catch (InterruptedException e) {
+                interrupted = true;
+            } catch (ExecutionException | CancellationException e) {
+                // The caller gets it from the future.
+                break;
+            }
         }
-        return call.proceed();
+        if (interrupted) {
+            Thread.currentThread().interrupt();
+        }
     }
 }

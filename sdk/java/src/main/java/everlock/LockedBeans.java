@@ -30,8 +30,8 @@ final class LockedBeans implements BeanFactoryPostProcessor, SmartInstantiationA
     private final Set<String> early = ConcurrentHashMap.newKeySet();
 
     /**
-     * After the proxies of {@code @Transactional}, so that the lock wraps these. Before {@code @Async}, which must wrap
-     * the lock, and before {@code @Scheduled} and listeners, which must call the proxy.
+     * After the proxies of {@code @Transactional}, so that the lock wraps these. Before {@code @Scheduled} and
+     * listeners, which must call the proxy.
      */
     @Override
     public int getOrder() {
@@ -49,6 +49,14 @@ final class LockedBeans implements BeanFactoryPostProcessor, SmartInstantiationA
                 for (LockedMethod method : types.methodsOf(bean.getClass()).values()) {
                     LockedRules.checkLifecycle(method, name, beanFactory);
                     needed.put(name, method);
+                }
+                return bean;
+            }
+
+            @Override
+            public Object postProcessAfterInitialization(Object bean, String name) {
+                if (Transactions.HAVE_LISTENERS) {
+                    LockedCommits.watch(bean);
                 }
                 return bean;
             }
@@ -76,6 +84,9 @@ final class LockedBeans implements BeanFactoryPostProcessor, SmartInstantiationA
                 throw method.refusal("Spring has created the bean '" + name + "' before it could get a proxy, because "
                         + "a BeanPostProcessor depends on it. Inject it there with @Lazy");
             }
+            if (factory.getSingleton(name) instanceof Advised proxy) {
+                new LockedChain(proxy).check(types.methodsOfBean(proxy));
+            }
         });
         for (String name : factory.getBeanDefinitionNames()) {
             if (!factory.containsSingleton(name)) {
@@ -83,6 +94,9 @@ final class LockedBeans implements BeanFactoryPostProcessor, SmartInstantiationA
             }
         }
         types.anyMethod().ifPresent(this::client);
+        if (Transactions.HAVE_LISTENERS) {
+            LockedCommits.watchAll(factory);
+        }
     }
 
     /** A lazy bean, or one of another scope, would otherwise fail only at its first use. */
@@ -104,15 +118,15 @@ final class LockedBeans implements BeanFactoryPostProcessor, SmartInstantiationA
         if (bean instanceof AopInfrastructureBean || types.methodsOfBean(bean).isEmpty()) {
             return bean;
         }
-        var advice = new LockedAdvice(types.methodsOfBean(bean), this::client);
         proxied.add(name);
-        if (bean instanceof Advised proxy && !proxy.isFrozen()) {
-            advice.addTo(proxy);
-            return bean;
-        }
+        Object result = bean instanceof Advised proxy && !proxy.isFrozen() ? bean : newProxy(bean);
+        new LockedChain(result).add(types.methodsOfBean(bean), this::client);
+        return result;
+    }
+
+    private Object newProxy(Object bean) {
         var proxy = new ProxyFactory(bean);
         proxy.setProxyTargetClass(!Proxy.isProxyClass(bean.getClass()));
-        advice.addTo(proxy);
         return proxy.getProxy(factory.getBeanClassLoader());
     }
 

@@ -2,28 +2,26 @@ package everlock;
 
 import java.lang.reflect.Method;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import org.springframework.beans.factory.BeanFactory;
-import org.springframework.context.expression.BeanFactoryResolver;
 import org.springframework.core.DefaultParameterNameDiscoverer;
-import org.springframework.core.convert.TypeDescriptor;
+import org.springframework.core.NestedExceptionUtils;
 import org.springframework.expression.EvaluationException;
 import org.springframework.expression.ParseException;
-import org.springframework.expression.TypeConverter;
 import org.springframework.expression.spel.SpelNode;
 import org.springframework.expression.spel.ast.BeanReference;
 import org.springframework.expression.spel.ast.CompoundExpression;
 import org.springframework.expression.spel.ast.Indexer;
+import org.springframework.expression.spel.ast.InlineList;
 import org.springframework.expression.spel.ast.MethodReference;
+import org.springframework.expression.spel.ast.OpPlus;
 import org.springframework.expression.spel.ast.Projection;
 import org.springframework.expression.spel.ast.PropertyOrFieldReference;
 import org.springframework.expression.spel.ast.Selection;
 import org.springframework.expression.spel.ast.VariableReference;
 import org.springframework.expression.spel.standard.SpelExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
-import org.springframework.expression.spel.support.StandardEvaluationContext;
-import org.springframework.expression.spel.support.StandardTypeConverter;
-import org.springframework.util.ClassUtils;
 
 /**
  * The key of a {@link Locked} method. Only the text of the annotation is ever parsed, so an argument can't run code.
@@ -31,8 +29,6 @@ import org.springframework.util.ClassUtils;
  */
 final class LockedKey {
     private static final String EXAMPLE = "Put text in single quotes, and # before a parameter: 'account:' + #id";
-    private static final TypeDescriptor TEXT = TypeDescriptor.valueOf(String.class);
-    private static final TypeConverter CONVERTER = new StableTexts();
 
     private final String source;
     private final SpelExpression expression;
@@ -60,22 +56,28 @@ final class LockedKey {
             throw wrong("does not parse (" + e.getMessage() + "). " + EXAMPLE);
         }
         check(expression.getAST(), false, false);
+        checkText(expression.getAST(), method.getParameterTypes());
     }
 
     String of(Object[] arguments) {
-        var context = new StandardEvaluationContext();
-        context.setBeanResolver(new BeanFactoryResolver(beans));
-        context.setTypeConverter(CONVERTER);
+        var context = new LockedKeyContext(beans);
         variables.forEach((name, position) -> context.setVariable(name, arguments[position]));
         try {
             Object value = expression.getValue(context);
             if (value == null) {
                 throw wrong("is null for these arguments. Check them before the call");
             }
-            TypeDescriptor type = TypeDescriptor.forObject(value);
-            return String.valueOf(CONVERTER.canConvert(type, TEXT) ? CONVERTER.convertValue(value, type, TEXT) : value);
+            String text = LockedKeyContext.text(value);
+            // A method that the key calls may have written an argument.
+            for (Object argument : arguments) {
+                LockedKeyTexts.checkIdentities(argument, text);
+            }
+            return text;
         } catch (EvaluationException e) {
-            throw new IllegalArgumentException("the key \"" + source + "\" fails: " + e.getMessage(), e);
+            // Spring hides why it could not convert an argument of a method.
+            Throwable cause = NestedExceptionUtils.getMostSpecificCause(e);
+            String reason = cause == e ? e.getMessage() : e.getMessage() + ": " + cause.getMessage();
+            throw new IllegalArgumentException("the key \"" + source + "\" fails: " + reason, e);
         }
     }
 
@@ -105,28 +107,20 @@ final class LockedKey {
         }
     }
 
-    private IllegalArgumentException wrong(String what) {
-        return new IllegalArgumentException("the key \"" + source + "\" " + what);
+    /** Refuses at the start what the types of the parameters show already. The node's value becomes text. */
+    private void checkText(SpelNode node, Class<?>[] parameters) {
+        if (node instanceof VariableReference) {
+            LockedKeyTexts.checkDeclared(parameters[variables.get(node.toStringAST().substring(1))]);
+        }
+        if (node instanceof InlineList) {
+            throw LockedKeyTexts.group(List.class);
+        }
+        for (int i = 0; node instanceof OpPlus && i < node.getChildCount(); i++) {
+            checkText(node.getChild(i), parameters);
+        }
     }
 
-    /** Refuses a text such as "Order@1b6d3586". It differs for equal objects, so the lock would keep nobody out. */
-    private static final class StableTexts implements TypeConverter {
-        private final TypeConverter standard = new StandardTypeConverter();
-
-        @Override
-        public boolean canConvert(TypeDescriptor from, TypeDescriptor to) {
-            boolean can = standard.canConvert(from, to);
-            if (!can && from != null && to.getType() == String.class
-                    && ClassUtils.getMethod(from.getObjectType(), "toString").getDeclaringClass() == Object.class) {
-                throw new IllegalArgumentException(from.getName() + " has no toString of its own, so each object would "
-                        + "get another lock. Use one of its properties, as in #order.id");
-            }
-            return can;
-        }
-
-        @Override
-        public Object convertValue(Object value, TypeDescriptor from, TypeDescriptor to) {
-            return standard.convertValue(value, from, to);
-        }
+    private IllegalArgumentException wrong(String what) {
+        return new IllegalArgumentException("the key \"" + source + "\" " + what);
     }
 }

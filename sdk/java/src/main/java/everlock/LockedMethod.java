@@ -3,12 +3,14 @@ package everlock;
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.Optional;
+import java.util.concurrent.Future;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.annotation.MergedAnnotation;
 
 /** The settings of one {@link Locked} method. The constructor checks all of them. Times are in milliseconds. */
 final class LockedMethod {
     private final Method method;
+    private final boolean returnsFuture;
     private final LockedKey key;
     private final long wait;
     private final long timeLimit;
@@ -16,9 +18,10 @@ final class LockedMethod {
     LockedMethod(Class<?> type, Method method, MergedAnnotation<Locked> annotation,
             ConfigurableListableBeanFactory factory) {
         this.method = method;
+        returnsFuture = Future.class.isAssignableFrom(method.getReturnType());
         Method annotated = annotation.getSource() instanceof Method source ? source : method;
         try {
-            LockedRules.check(type, method);
+            LockedRules.check(type, method, factory);
             key = new LockedKey(annotation.getString("key"), annotated, factory);
             wait = time("waitFor", annotation, factory, 0, Arguments.FOREVER);
             timeLimit = time("timeLimit", annotation, factory, Lock.MIN_LEASE, 0);
@@ -29,6 +32,11 @@ final class LockedMethod {
 
     Method method() {
         return method;
+    }
+
+    /** Only an {@code @Async} method may. */
+    boolean returnsFuture() {
+        return returnsFuture;
     }
 
     /** Takes the lock for a call with these arguments. */

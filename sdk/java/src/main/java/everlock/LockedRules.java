@@ -6,9 +6,11 @@ import static java.lang.reflect.Modifier.isProtected;
 import static java.lang.reflect.Modifier.isPublic;
 import static java.lang.reflect.Modifier.isStatic;
 
+import java.lang.reflect.AnnotatedElement;
 import java.lang.reflect.Method;
 import java.util.Arrays;
 import java.util.Set;
+import java.util.concurrent.Future;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.InitializingBean;
@@ -16,9 +18,14 @@ import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.ResolvableType;
+import org.springframework.core.annotation.MergedAnnotations;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.scheduling.annotation.AsyncAnnotationBeanPostProcessor;
+import org.springframework.scheduling.config.TaskManagementConfigUtils;
 
 /** Refuses the methods that {@link Locked} can't protect. */
 final class LockedRules {
+    static final String SPLIT_ASYNC = "let the @Async method call a @Locked method of another bean";
     /** Types whose work goes on after the method has returned them. Names need no library on the class path. */
     private static final Set<String> DEFERRED = Set.of("java.util.concurrent.Future",
             "java.util.concurrent.CompletionStage", "java.util.concurrent.Flow$Publisher",
@@ -38,7 +45,7 @@ final class LockedRules {
     }
 
     /** Throws {@link IllegalArgumentException} with the cause and the remedy. */
-    static void check(Class<?> type, Method method) {
+    static void check(Class<?> type, Method method, ConfigurableListableBeanFactory factory) {
         int modifiers = method.getModifiers();
         refuse(isStatic(modifiers), "it is static, so no proxy gets its calls. Remove static");
         refuse(isPrivate(modifiers), "it is private, so no proxy gets its calls. Make it public, and call it from "
@@ -51,11 +58,20 @@ final class LockedRules {
                 "it is inherited from another package, so no proxy gets its calls. Make it public");
         refuse(isCallback(type, method), CALLBACK);
 
+        boolean isAsync = isAsync(method) || isAsync(type);
+        refuse(isAsync && factory.containsBean(TaskManagementConfigUtils.ASYNC_EXECUTION_ASPECT_BEAN_NAME),
+                "AspectJ hands it to another thread behind the proxy. Use the default mode of @EnableAsync, or "
+                        + SPLIT_ASYNC);
+        boolean isAwaited = isAsync && Future.class.isAssignableFrom(method.getReturnType())
+                && factory.getBeanNamesForType(AsyncAnnotationBeanPostProcessor.class, true, false).length > 0;
+
         Class<?> result = ResolvableType.forMethodReturnType(method, type).resolve(method.getReturnType());
         String remedy = ", so the lock would end before the work. Wait for the result in the method, or hold a lock "
                 + "from Everlock.mutex until the work has ended";
-        refuse(isDeferred(result) || ReactiveAdapterRegistry.getSharedInstance().getAdapter(result) != null,
-                "it returns a " + result.getSimpleName() + remedy);
+        boolean isReactive = ReactiveAdapterRegistry.getSharedInstance().getAdapter(result) != null;
+        refuse(!isAwaited && (isDeferred(result) || isReactive),
+                "it returns a " + result.getSimpleName() + remedy
+                        + (Future.class.isAssignableFrom(result) ? ". It may do so with @Async and @EnableAsync" : ""));
         refuse(Arrays.stream(method.getParameterTypes()).map(Class::getName)
                 .anyMatch("kotlin.coroutines.Continuation"::equals), "it is a suspending function" + remedy);
     }
@@ -77,6 +93,10 @@ final class LockedRules {
                 || DisposableBean.class.isAssignableFrom(type) && name.equals("destroy")
                 || Arrays.stream(method.getAnnotations())
                         .anyMatch(it -> CALLBACKS.contains(it.annotationType().getName()));
+    }
+
+    private static boolean isAsync(AnnotatedElement element) {
+        return MergedAnnotations.from(element, MergedAnnotations.SearchStrategy.TYPE_HIERARCHY).isPresent(Async.class);
     }
 
     private static boolean isDeferred(Class<?> type) {

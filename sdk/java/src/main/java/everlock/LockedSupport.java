@@ -12,7 +12,7 @@ import org.springframework.core.type.AnnotationMetadata;
  * Turns {@link Locked} on. Without Spring Boot, add {@code @Import(LockedSupport.class)} to a configuration.
  *
  * <p>Spring Boot runs it as an initializer, so a method also gets its lock where the auto-configuration is off. It
- * changes no bean that lacks the annotation.
+ * adds a listener to each transaction manager, and changes no other bean that lacks the annotation.
  */
 public final class LockedSupport
         implements ImportBeanDefinitionRegistrar, ApplicationContextInitializer<ConfigurableApplicationContext> {

@@ -47,6 +47,7 @@ public final class ManualLocks {
      */
     public void release(String name, String owner) {
         calls().release(heldBy(name, owner));
+        client.mutex(name).noteRelease();
     }
 
     private JsonObject heldBy(String name, String owner) {

@@ -9,13 +9,10 @@ import java.util.stream.Collectors;
 record Prefix(String text) {
     static final Prefix NONE = new Prefix("");
 
-    /** Null means that the application has not chosen. Following the variable would split locks that are in use. */
+    /** Null means that the application has not chosen. */
     static Prefix of(String setting) {
-        String variable = System.getenv("EVERLOCK_PREFIX");
-        if (setting == null && variable != null && !variable.isBlank()) {
-            System.getLogger("everlock").log(System.Logger.Level.WARNING, "this client ignores EVERLOCK_PREFIX, so it "
-                    + "shares no lock with clients that follow it. Give the builder a prefix, or an empty one to keep "
-                    + "your locks. A new prefix changes all locks: stop the clients without it first");
+        if (setting == null) {
+            PrefixRules.requireNoVariable("give its builder prefix(%s)");
         }
         return setting == null || setting.isBlank() ? NONE : new Prefix(setting + ":");
     }

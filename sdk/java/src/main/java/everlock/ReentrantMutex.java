@@ -43,7 +43,7 @@ final class ReentrantMutex implements java.util.concurrent.locks.Lock {
 
     @Override
     public void unlock() {
-        entrance.requireOwn().leave();
+        entrance.unlock(entrance.requireOwn());
     }
 
     @Override

@@ -68,7 +68,7 @@ class RegistryLock implements java.util.concurrent.locks.Lock {
             if (entry == null) {
                 throw new IllegalStateException(entrance.lock().keys() + ": this thread does not hold the lock");
             }
-            entry.leave();
+            entrance.unlock(entry);
         } catch (LockLostException e) {
             throw new ConcurrentModificationException(e.getMessage(), e);
         } finally {

@@ -16,6 +16,11 @@ interface Service {
 
     LockStatus status(String name) throws InterruptedException;
 
+    /** Whether the client may start threads. */
+    default boolean hasTimers() {
+        return true;
+    }
+
     /** Warns once of each lock that is still held. */
     void warnOfHeldLocks();
 

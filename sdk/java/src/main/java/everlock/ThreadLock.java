@@ -14,6 +14,9 @@ import java.util.concurrent.locks.Condition;
  * <p>A {@code timeLimit} is a {@link Lock#timeLimit}. One that is zero or negative adds no limit. If the thread holds
  * the lock already, it only moves an existing limit, and only to a later time.
  *
+ * <p>A thread that ends keeps its lock. The client warns of that, and of an {@link #unlock} before the commit of the
+ * thread's Spring transaction.
+ *
  * <p>The methods that take the lock throw {@link UnavailableException} if they get no decision.
  */
 public final class ThreadLock implements java.util.concurrent.locks.Lock {
@@ -82,7 +85,7 @@ public final class ThreadLock implements java.util.concurrent.locks.Lock {
     @Override
     public void unlock() {
         try {
-            entrance.requireOwn().leave();
+            entrance.unlock(entrance.requireOwn());
         } catch (LockLostException e) {
             throw notHeld(e);
         }
@@ -127,7 +130,7 @@ public final class ThreadLock implements java.util.concurrent.locks.Lock {
      */
     public void setTimeLimit(Duration time) throws InterruptedException {
         try {
-            new Held(holding(), entrance.lock().client().prefix()).setTimeLimit(time);
+            new Held(holding(), entrance.lock()).setTimeLimit(time);
         } catch (LockLostException e) {
             throw notHeld(e);
         }

@@ -11,6 +11,12 @@ final class BootLibraries {
     private BootLibraries() {
     }
 
+    /** Also has JPA, Spring MVC and spring-retry. */
+    static String ofLedger() throws IOException {
+        return System.getProperty("boot.jar") + ":"
+                + Files.readString(Path.of(System.getProperty("boot.classpath") + "-ledger")).strip();
+    }
+
     /** Leaves out the jars whose names begin in one of these ways. */
     static String without(String... prefixes) throws IOException {
         String[] jars = Files.readString(Path.of(System.getProperty("boot.classpath"))).strip().split(":");

@@ -68,6 +68,24 @@ final class Servers implements AutoCloseable {
                 "-tcp", "-tcpPort", server.port, "-ifNotExists");
     }
 
+    /** A PostgreSQL server with the user postgres, and its data in this folder. It refuses to run as root. */
+    Server postgres(Path folder) throws Exception {
+        List<String> launcher = List.of();
+        if (run("id", "-u").equals("0")) {
+            run("chown", "65534", folder);
+            launcher = List.of("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups");
+        }
+        String initdb = run("sh", "-c", "command -v initdb || ls /usr/lib/postgresql/*/bin/initdb | tail -1");
+        Path programs = Path.of(initdb).toRealPath().getParent();
+        run(launcher, initdb, "-D", folder, "-U", "postgres", "--auth=trust", "--no-sync", "--no-locale");
+        var server = new Server();
+        server.start(launcher, programs.resolve("postgres"), "-D", folder, "-h", server.host,
+                "-p", server.port, "-k", "", "-F");
+        eventually("PostgreSQL is ready", () ->
+                command(programs.resolve("pg_isready"), "-h", server.host, "-p", server.port).start().waitFor() == 0);
+        return server;
+    }
+
     Process spawn(ProcessBuilder builder) throws IOException {
         Process process = builder.start();
         processes.add(process);
@@ -145,6 +163,12 @@ final class Servers implements AutoCloseable {
 
         void kill() throws InterruptedException {
             process.destroyForcibly().waitFor();
+        }
+
+        /** Lets it clean up. */
+        void stop() throws InterruptedException {
+            process.destroy();
+            process.waitFor();
         }
 
         void restart() throws Exception {

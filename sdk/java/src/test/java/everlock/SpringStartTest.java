@@ -25,7 +25,9 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.PriorityOrdered;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.StandardEnvironment;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
+import org.springframework.scheduling.annotation.Async;
 import reactor.core.publisher.Mono;
 
 /** What the auto-configuration and {@link Locked} accept and refuse at the start of an application. */
@@ -99,6 +101,17 @@ class SpringStartTest {
     }
 
     @Test
+    void thePrefixFollowsTheTableOfAllClients() throws Exception {
+        for (PrefixTest.Row row : PrefixTest.table().accepted()) {
+            assertEquals(row.beforeNames() + "a", withPrefix(row.prefix()).mutex("a").key());
+        }
+        for (PrefixTest.Row row : PrefixTest.table().refused()) {
+            String message = assertThrows(IllegalArgumentException.class, () -> withPrefix(row.prefix())).getMessage();
+            assertTrue(message.contains("everlock.prefix is wrong") && message.contains(row.cause()), message);
+        }
+    }
+
+    @Test
     void aWrongPropertyStopsItIfOnlyALazyBeanHasALockedMethod() {
         context.registerBean(Good.class, definition -> definition.setLazyInit(true));
         assertStops(URLS + " everlock.prefx=staging", "everlock.prefx is wrong");
@@ -122,6 +135,8 @@ class SpringStartTest {
         "ReturnsFuture    | it returns a CompletableFuture",
         "ReturnsMono      | it returns a Mono",
         "GenericFuture    | it returns a CompletableFuture",
+        "AsyncIsOff       | It may do so with @Async and @EnableAsync",
+        "ListKey          | java.util.List gives one lock for its whole text",
         "EmptyKey         | the key is empty",
         "BrokenKey        | does not parse",
         "UnquotedKey      | has the unknown name orders",
@@ -172,6 +187,13 @@ class SpringStartTest {
         fake.setBusy("EU:1:a:2", true);
         Rich bean = context.getBean(Rich.class);
         assertThrows(ContendedException.class, () -> bean.work(List.of("", "a"), Map.of("x", 2)));
+    }
+
+    private static Everlock withPrefix(String prefix) {
+        var environment = new StandardEnvironment();
+        environment.getPropertySources().addFirst(new MapPropertySource("test",
+                Map.of("everlock.urls", "http://127.0.0.1:1", "everlock.prefix", prefix)));
+        return new BootProperties(environment).client();
     }
 
     private void start(String properties) {
@@ -276,6 +298,20 @@ class SpringStartTest {
     }
 
     static class GenericFuture extends Generic<CompletableFuture<String>> {
+    }
+
+    static class AsyncIsOff {
+        @Async
+        @Locked(key = "'a'")
+        CompletableFuture<String> work() {
+            return new CompletableFuture<>();
+        }
+    }
+
+    static class ListKey {
+        @Locked(key = "'accounts:' + #ids")
+        void work(List<Long> ids) {
+        }
     }
 
     static class EmptyKey {
