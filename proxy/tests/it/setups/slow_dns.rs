@@ -54,7 +54,8 @@ impl Site {
     }
 
     async fn runs_a_job(&self) {
-        let output = self.run(&["lock", "job", "--lease", "10s", "--", "echo", "ran"]).await;
+        let job = ["lock", "job", "--identity", "acme", "--lease", "10s", "--", "echo", "ran"];
+        let output = self.run(&job).await;
         assert!(output.lines().any(|line| line == "ran"), "{output}");
     }
 }

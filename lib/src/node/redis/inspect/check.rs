@@ -150,9 +150,6 @@ impl Checker {
                 join3(lacking, connection.find_marker(facts.evicts().is_some()), is_signed).await;
             (lacking.transpose()?.flatten(), found, is_signed.transpose()? == Some(true))
         };
-        if let Some(sign) = sign.filter(|_| is_signed) {
-            return Ok(Err(sign.problem.clone()));
-        }
         if let Some(problem) = lacking {
             return Ok(Err(problem));
         }
@@ -171,6 +168,9 @@ impl Checker {
         };
         if let Some(problem) = context.forgotten_move(found.marked.stored.as_ref()) {
             return Ok(Err(problem.to_owned()));
+        }
+        if let Some(sign) = sign.filter(|_| is_signed) {
+            return Ok(Err(sign.problem.clone()));
         }
         let joins_format_2 = context.cluster().is_some_and(|known| known.settings.is_none());
         let problem =
