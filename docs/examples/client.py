@@ -20,6 +20,7 @@ Json = dict[str, Any]
 # All times are in seconds.
 LONGEST_WAIT = 25.0  # of one request, since load balancers end longer ones
 PAUSE = 0.25  # before a request is repeated
+LONGEST_RETRY = 1.5  # before a renewal is repeated
 RELEASE_WITHIN = 5.0
 UNDO_WITHIN = 1.0  # for the release after an acquire that has failed
 
@@ -136,9 +137,14 @@ class Lock:
             # A slow request stays open, while the next one may reach another proxy.
             request = threading.Thread(target=self._extend, args=(left,), daemon=True)
             request.start()
-            request.join(min(left / 2, self._renew_within))
-            share, within = (3, self._renew_within) if self._valid_until > before else (4, self._renew_within / 2)
-            pause = 0.01 if request.is_alive() else max(min(self.remaining() / share, began + within - now()), 0.01)
+            request.join(min(left / 3, self._renew_within))
+            if request.is_alive():
+                due = now()
+            elif self._valid_until > before:
+                due = began + min((self._valid_until - began) / 3, self._renew_within)
+            else:
+                due = min(now() + min(self.remaining() / 4, LONGEST_RETRY), began + self._renew_within / 2)
+            pause = max(due - now(), 0.01)
 
     def _extend(self, left: float) -> None:
         fields = {"lease": millis(self._lease), "validFor": millis(left), "step": self._step}

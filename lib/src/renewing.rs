@@ -13,16 +13,13 @@ use parking_lot::Mutex;
 use crate::clock::{Clock, Moment};
 #[allow(deprecated, reason = "old names")]
 pub use crate::compat::deprecated::renewal::until_lost;
+use crate::core::holding::schedule::Pace;
 use crate::core::time::micros;
-use crate::core::validity::{LossReason, RENEW_AT};
+use crate::core::validity::LossReason;
 
 /// Tokio's timers stop while the machine is suspended, and the validity does not. So the clock is
 /// read at least this often.
 pub(crate) const READ_CLOCK_EVERY: Duration = Duration::from_millis(250);
-/// After a failure, the next renewal follows after this fraction of the remaining validity.
-pub(crate) const RETRY_AFTER: f64 = 0.25;
-/// The shortest time between renewals.
-pub(crate) const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How a renewal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +40,7 @@ pub struct Renewal {
     again_by: Mutex<Option<Moment>>,
     due: Mutex<Option<Moment>>,
     interval: Option<Duration>,
+    lease: Duration,
     not_after: Option<Moment>,
     longest_retry: Duration,
     grid: Option<Duration>,
@@ -64,6 +62,7 @@ impl Renewal {
             again_by: Mutex::new(None),
             due: Mutex::new(None),
             interval: None,
+            lease: Duration::MAX,
             not_after: None,
             longest_retry: Duration::MAX,
             grid: None,
@@ -77,8 +76,8 @@ impl Renewal {
         self
     }
 
-    /// Tries again at most this long after a renewal that has failed. By default, the interval is a quarter of the
-    /// remaining validity.
+    /// Tries again at most this long after a renewal that has failed. The pause is never longer than a quarter of the
+    /// remaining validity, or than 1.5 s.
     #[must_use]
     pub const fn retry_within(mut self, longest: Duration) -> Self {
         self.longest_retry = longest;
@@ -89,6 +88,12 @@ impl Renewal {
     #[must_use]
     pub const fn not_after(mut self, not_after: Option<Moment>) -> Self {
         self.not_after = not_after;
+        self
+    }
+
+    /// Renews as often as this lease needs it, also if the validity is longer.
+    pub(crate) const fn for_lease(mut self, lease: Duration) -> Self {
+        self.lease = lease;
         self
     }
 
@@ -131,12 +136,16 @@ impl Renewal {
     where
         F: Future<Output = Renewed>,
     {
-        let mut time = self.next_turn(clock.now(), Renewed::Until(self.valid_until()));
+        let mut time =
+            self.next_turn(clock.now(), Renewed::Until(self.valid_until()), Duration::ZERO);
         loop {
             *self.due.lock() = Some(time);
             sleep_until(clock, time).await;
-            let next = match self.turn(clock.now()) {
-                RenewalAction::Renew => self.after(self.renew(clock, renew()).await, clock.now()),
+            let began = clock.now();
+            let next = match self.turn(began) {
+                RenewalAction::Renew => {
+                    self.after(self.renew(clock, renew()).await, began, clock.now())
+                }
                 RenewalAction::Rest(next) => next,
             };
             match next {
@@ -146,10 +155,10 @@ impl Renewal {
         }
     }
 
-    /// Goes on with a validity that was confirmed elsewhere. Returns the time of the next turn.
-    pub(crate) fn restart(&self, valid_until: Moment, now: Moment) -> Moment {
+    /// Goes on with a validity that was confirmed elsewhere, for a request of this `age`. Returns the time of the next turn.
+    pub(crate) fn restart(&self, valid_until: Moment, age: Duration, now: Moment) -> Moment {
         *self.valid_until.lock() = valid_until;
-        self.next_turn(now, Renewed::Until(valid_until))
+        self.next_turn(now, Renewed::Until(valid_until), age)
     }
 
     pub(crate) fn turn(&self, now: Moment) -> RenewalAction {
@@ -163,10 +172,15 @@ impl Renewal {
     }
 
     /// The time of the turn after a renewal that has ended `now`, unless the lock is gone.
-    pub(crate) fn after(&self, renewed: Renewed, now: Moment) -> Result<Moment, LossReason> {
+    pub(crate) fn after(
+        &self,
+        renewed: Renewed,
+        began: Moment,
+        now: Moment,
+    ) -> Result<Moment, LossReason> {
         match renewed {
             Renewed::Gone => Err(LossReason::Gone),
-            renewed => Ok(self.next_turn(now, renewed)),
+            renewed => Ok(self.next_turn(now, renewed, now.saturating_since(began))),
         }
     }
 
@@ -176,8 +190,8 @@ impl Renewal {
     }
 
     /// The time of the next renewal, or the end of the validity if none follows before it.
-    fn next_turn(&self, now: Moment, renewed: Renewed) -> Moment {
-        let (due, valid_until) = (self.next(now, renewed), self.valid_until());
+    fn next_turn(&self, now: Moment, renewed: Renewed, took: Duration) -> Moment {
+        let (due, valid_until) = (self.next(now, renewed, took), self.valid_until());
         if self.is_over(due) { valid_until } else { due.min(valid_until) }
     }
 
@@ -205,22 +219,18 @@ impl Renewal {
     }
 
     /// The time of the next renewal.
-    fn next(&self, now: Moment, renewed: Renewed) -> Moment {
+    fn next(&self, now: Moment, renewed: Renewed, took: Duration) -> Moment {
         let left = self.valid_until().saturating_since(now);
-        let interval = match renewed {
+        let within =
+            self.again_by.lock().map(|latest| latest.saturating_since(now).saturating_add(took));
+        let pace = Pace { lease: self.lease, left, took, within };
+        let interval = match (renewed, self.interval) {
+            (Renewed::Until(_), None) => pace.after_success(),
             // If it fails, there must be time for another one.
-            Renewed::Until(_) => match self.interval {
-                Some(interval) => interval.min(left / 2),
-                None => left.mul_f64(1.0 - RENEW_AT),
-            },
-            _ => left.mul_f64(RETRY_AFTER).min(self.longest_retry),
+            (Renewed::Until(_), Some(interval)) => pace.pause(interval.min(left / 2)),
+            _ => pace.after_failure().min(pace.pause(self.longest_retry)),
         };
-        let again_by = *self.again_by.lock();
-        // After a failure, the node may be in its pause. One slow request must not use up the time for a reclaim.
-        let tries = if renewed == Renewed::Unknown { 2 } else { 1 };
-        let interval =
-            again_by.map_or(interval, |latest| interval.min(latest.saturating_since(now) / tries));
-        let due = now + interval.max(SHORTEST_INTERVAL);
+        let due = now + interval;
         match self.grid.filter(|grid| *grid * 10 <= interval) {
             Some(grid) => due - Duration::from_micros(micros(due.since_origin()) % micros(grid)),
             None => due,
@@ -309,6 +319,18 @@ mod tests {
             assert!(time.abs_diff(expected) < 10, "{times:?}");
         }
         assert_eq!(times.len(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_interval_counts_from_the_request_and_a_failure_is_repeated_soon() {
+        let (clock, renewal) = (TestClock::start(), Renewal::new(at(90_000)));
+        let (_, times) = run(&clock, &renewal, |number, now| {
+            clock.suspend(4_000);
+            [Renewed::Until(at(now + 90_000)), Renewed::Unknown, Renewed::Gone][number - 1]
+        })
+        .await;
+        let tenths: Vec<_> = times.iter().map(|millis| (millis + 50) / 100).collect();
+        assert_eq!(tenths, [300, 600, 655]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,10 +14,8 @@ import (
 const (
 	// Timers stop while the machine is suspended, so the validity is checked at least this often.
 	checkEvery = time.Second
-	// The bounds of the time between a renewal that fails and the next one.
+	// The bounds of the pauses between repeated requests that a caller waits for.
 	minPause, maxPause = 20 * time.Millisecond, time.Second
-	// A renewal that SetTimeLimit waits for is slow after this time, so that other proxies get a turn.
-	awaitedSlow = responseTimeout / 3
 )
 
 // A Lock is one acquisition. Between its renewals it has a timer, and no goroutine.
@@ -47,8 +45,7 @@ type Lock struct {
 	endWork             context.CancelCauseFunc
 	failure             error // why the last renewal has not succeeded
 
-	// The next renewal begins at most renewWithin after the start of the last one, or after the grant.
-	began       time.Time
+	// The longest time between the starts of two renewals.
 	renewWithin time.Duration
 
 	limit *timeLimit // nil without one
@@ -65,7 +62,7 @@ type renewal struct {
 }
 
 func newUnrenewedLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
-	l := &Lock{client: c, wish: w, grant: grant, since: time.Now(), began: time.Now()}
+	l := &Lock{client: c, wish: w, grant: grant, since: time.Now()}
 	l.outer, _ = ctx.Value(enclosing{}).(*Lock)
 	l.ctx, l.end = context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), enclosing{}, l))
 	return l
@@ -84,9 +81,11 @@ func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
 		if l.validUntil.After(l.limit.end) {
 			l.validUntil = l.limit.end
 		}
-		l.renewAt = l.validUntil.Add(-w.firstLease() * 2 / 3)
 	}
-	l.timer = time.AfterFunc(min(l.untilRenewal(), checkEvery), l.tick)
+	// The default reserve for clock drift is no part of the grant's age.
+	age := max(w.firstLease()-w.firstLease()/100-until(l.validUntil), 0)
+	l.renewAt = time.Now().Add(l.pace(age).afterSuccess())
+	l.timer = time.AfterFunc(min(until(l.renewAt), checkEvery), l.tick)
 	return l
 }
 
@@ -154,6 +153,9 @@ func (l *Lock) Unlock(ctx context.Context) error {
 		if l.timer != nil {
 			l.timer.Stop()
 		}
+		if l.limit != nil && l.limit.release != nil {
+			l.limit.release.Stop()
+		}
 		if l.isRevoked {
 			fields.MinHold, left = 0, releaseWithin
 		}
@@ -193,7 +195,7 @@ func (l *Lock) tick() {
 		return
 	}
 	next := min(left, checkEvery)
-	switch due := l.untilRenewal(); {
+	switch due := until(l.renewAt); {
 	case time.Since(l.since) >= l.wish.maxHold:
 		l.failure = errors.New("MaxHold is over")
 	case l.limit.isTooNear(left):
@@ -204,15 +206,11 @@ func (l *Lock) tick() {
 		if l.pending != nil {
 			l.client.leave(l.pending.proxy)
 		}
-		slow := min(max(left/3, 2*minPause), responseTimeout)
-		if l.limit.isAwaited() {
-			slow = min(slow, awaitedSlow)
-		}
-		l.began = time.Now()
-		l.pending = &renewal{proxy: l.client.current.Load(), began: l.began, validUntil: l.validUntil, lease: l.wish.lease}
-		l.renewAt = l.began.Add(slow)
-		l.limit.cut(l.pending, left+l.reserve)
-		next = min(next, slow, l.renewWithin)
+		slow := l.pace(0).inSilence(l.limit.isAwaited())
+		l.pending = &renewal{proxy: l.client.current.Load(), began: time.Now(), validUntil: l.validUntil, lease: l.wish.lease}
+		l.renewAt = l.pending.began.Add(slow)
+		l.limit.cut(l.pending, left, l.reserve)
+		next = min(next, slow)
 		go l.renew(l.pending)
 	}
 	l.timer.Reset(next)
@@ -230,6 +228,7 @@ func (l *Lock) renew(own *renewal) {
 	case r.err == nil:
 		l.accept(r, own.began.Add(own.lease))
 		l.confirmLimit(own)
+		l.pending, l.failure, l.renewAt = nil, nil, time.Now().Add(l.afterSuccess(own))
 	case r.isGone():
 		l.isRevoked = r.Code == "revoked"
 		l.lose(r.err)
@@ -241,8 +240,7 @@ func (l *Lock) renew(own *renewal) {
 		if l.pending != own {
 			return
 		}
-		// Several attempts must fit into a short pause.
-		l.pending, l.failure, l.renewAt = nil, r.err, sent.Add(min(max(left/8, minPause), maxPause, l.renewWithin/2))
+		l.pending, l.failure, l.renewAt = nil, r.err, time.Now().Add(l.pace(time.Since(own.began)).afterFailure())
 		if l.limit.isAwaited() {
 			l.renewAt = sent.Add(minPause)
 		}
@@ -251,8 +249,19 @@ func (l *Lock) renew(own *renewal) {
 
 // The callers of the following methods hold the mutex.
 
-func (l *Lock) untilRenewal() time.Duration {
-	return min(until(l.renewAt), until(l.began.Add(l.renewWithin)))
+func (l *Lock) pace(took time.Duration) pace {
+	return pace{lease: l.wish.lease, left: until(l.validUntil), took: took, within: l.renewWithin}
+}
+
+func (l *Lock) afterSuccess(own *renewal) time.Duration {
+	switch p := l.pace(time.Since(own.began)); {
+	case l.limit.isAwaited():
+		return 0
+	case l.limit.isReachedAt(l.validUntil):
+		return p.atLimit()
+	default:
+		return p.afterSuccess()
+	}
 }
 
 // accept takes the validity of a success, whose request has asked for a lease until leaseEnd.
@@ -267,8 +276,7 @@ func (l *Lock) accept(r *reply, leaseEnd time.Time) {
 		end = l.limit.end
 	}
 	if end.After(l.validUntil) {
-		l.validUntil, l.renewAt = end, end.Add(-l.wish.lease*2/3)
-		l.pending, l.failure = nil, nil
+		l.validUntil = end
 		// A response about a longer lease than the requested one does not show its reserve.
 		if leaseEnd.After(r.validUntil) {
 			l.reserve = leaseEnd.Sub(r.validUntil)
@@ -300,6 +308,7 @@ func (l *Lock) remaining() time.Duration {
 }
 
 func (l *Lock) lose(why error) {
+	l.planReleaseAtLimit()
 	l.end(fmt.Errorf("%w: %q: %w", ErrLost, l.wish.Key, why))
 	l.client.forget(l)
 	if l.endWork != nil {

@@ -61,12 +61,16 @@ func (c *Client) undo(w *wish) {
 // repeat goes on with a release that has failed, if it would shorten a minimum hold. No uuid is used twice, so a late
 // release ends no other lock.
 func (c *Client) repeat(w *wish, fields request) {
-	end := time.Now().Add(w.lasts())
 	if fields.MinHold < w.MinHold {
-		c.backlog.add(func() bool {
-			return time.Now().After(end) || !c.post(context.Background(), "release", fields, releaseTimeout).isTransient()
-		})
+		c.releaseUntil(time.Now().Add(w.lasts()), fields)
 	}
+}
+
+// releaseUntil sends a release in the background, and repeats it through an outage.
+func (c *Client) releaseUntil(end time.Time, fields request) {
+	c.backlog.add(func() bool {
+		return time.Now().After(end) || !c.post(context.Background(), "release", fields, releaseTimeout).isTransient()
+	})
 }
 
 // A backlog runs its tasks in turn, each until it returns true. So an outage gets one request in a second.

@@ -19,6 +19,8 @@ type timeLimit struct {
 	// moves counts the calls of SetTimeLimit. Only a renewal that began after a call confirms it.
 	moves   int
 	waiters []*confirmation
+	// release is set after a loss.
+	release *time.Timer
 }
 
 // A confirmation is what a call of SetTimeLimit waits for.
@@ -96,7 +98,7 @@ func (l *Lock) moveLimit(d time.Duration) *confirmation {
 	// A renewal that is under way is followed by another as soon as it ends, or is slow.
 	if l.pending == nil {
 		l.renewAt = time.Now()
-	} else if slow := l.began.Add(awaitedSlow); slow.Before(l.renewAt) {
+	} else if slow := l.pending.began.Add(awaitedSlow); slow.Before(l.renewAt) {
 		l.renewAt = slow
 	}
 	return awaited
@@ -129,21 +131,19 @@ func (l *Lock) unconfirmed(kind, why error) error {
 
 // The callers of the following methods hold the mutex of the lock. A nil limit stands for none.
 
-// cut shortens the lease of a renewal to the limit. It still lasts for the needed time, which is the validity with its
-// reserve for clock drift, since a server that has lost the lock stores it again for this lease.
-func (t *timeLimit) cut(own *renewal, needed time.Duration) {
+// cut shortens the lease of a renewal to the limit.
+func (t *timeLimit) cut(own *renewal, left, reserve time.Duration) {
 	if t == nil {
 		return
 	}
 	own.moves = t.moves
 	if rest := time.Until(t.end); rest <= own.lease {
-		own.lease, own.covers = min(max(rest, needed, minLease), own.lease), t.end
+		own.lease, own.covers = limited{own.lease, left, rest}.cutLease(reserve), t.end
 	}
 }
 
-// isTooNear reports whether the shortest lease would outlast both the limit and the validity.
 func (t *timeLimit) isTooNear(left time.Duration) bool {
-	return t != nil && !t.isAwaited() && max(time.Until(t.end), left) < minLease
+	return t != nil && !t.isAwaited() && limited{left: left, untilLimit: time.Until(t.end)}.isTooNear()
 }
 
 // isReachedAt reports whether a validity with this end lacks nothing but the reserve for clock drift.
@@ -153,7 +153,7 @@ func (t *timeLimit) isReachedAt(validUntil time.Time) bool {
 
 func (t *timeLimit) isAwaited() bool { return t != nil && len(t.waiters) > 0 }
 
-// confirmLimit answers the calls that a successful renewal confirms, and plans the next renewal.
+// confirmLimit answers the calls that a successful renewal confirms.
 func (l *Lock) confirmLimit(own *renewal) {
 	t := l.limit
 	if t == nil {
@@ -168,16 +168,23 @@ func (l *Lock) confirmLimit(own *renewal) {
 		}
 		return c.move <= own.moves
 	})
-	l.pending, l.failure = nil, nil
-	switch {
-	case t.isAwaited():
-		l.renewAt = time.Now()
-	case t.isReachedAt(l.validUntil):
-		// Further renewals gain no time. They notice a revocation, and store the lock again after a restart.
-		l.renewAt = time.Now().Add(l.wish.lease / 3)
-	default:
-		l.renewAt = l.validUntil.Add(-l.wish.lease * 2 / 3)
+}
+
+// planReleaseAtLimit is for a lock that is lost. Work that hangs releases nothing, and a request that the servers have
+// executed late keeps the lock too long.
+func (l *Lock) planReleaseAtLimit() {
+	if l.limit == nil || l.client.fake != nil {
+		return
 	}
+	delay, isNeeded := limited{l.wish.lease, until(l.validUntil), time.Until(l.limit.end)}.releaseAfter()
+	if !isNeeded {
+		return
+	}
+	fields, end := l.wish.held(), time.Now().Add(delay+l.wish.lease)
+	if l.isRevoked {
+		fields.MinHold = 0
+	}
+	l.limit.release = time.AfterFunc(delay, func() { l.client.releaseUntil(end, fields) })
 }
 
 // failLimit answers the calls that have had their last try with this renewal.

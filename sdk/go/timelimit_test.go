@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -148,6 +149,39 @@ func TestALateResponseNeitherConfirmsNorOutlastsALaterLimit(t *testing.T) {
 	equal(t, renewals.Load() > 1, true)
 	is(t, <-first, nil)
 	equal(t, lock.Remaining().Round(10*time.Minute), 20*time.Minute)
+}
+
+// Each renewal gets a longer lease on its way, as if it were executed late. testing/scenarios has a real stall.
+func TestALateRenewalKeepsNoKindOfLockBeyondItsTimeLimit(t *testing.T) {
+	t.Parallel()
+	const limit = 4 * time.Second
+	lengthen := roundTripper(func(r *http.Request) (*http.Response, error) {
+		if strings.HasSuffix(r.URL.Path, "extend") {
+			text, _ := io.ReadAll(r.Body)
+			text = regexp.MustCompile(`"lease":\d+`).ReplaceAll(text, []byte(`"lease":240000`))
+			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(text)), int64(len(text))
+		}
+		return http.DefaultTransport.RoundTrip(r)
+	})
+	client := connectWith(t, startCluster(t, 1).startProxy(t), everlock.Config{Transport: lengthen})
+	kinds := [][]everlock.Option{nil, {everlock.Also("other")}, {everlock.Shared()}, {everlock.Permits(3)}, {everlock.MinHold(limit)}}
+	is(t, together(len(kinds), func(i int) error {
+		name, asked := fmt.Sprint(i), time.Now()
+		lock, err := client.Lock(t.Context(), name, append(kinds[i], everlock.Lease(time.Minute), everlock.TimeLimit(limit))...)
+		if err != nil {
+			return err
+		}
+		if _, err := client.Lock(t.Context(), name, everlock.Lease(time.Minute), everlock.Wait(patience)); err != nil {
+			return err
+		}
+		if lock.Remaining() > 0 || time.Since(asked) < limit-100*time.Millisecond {
+			return fmt.Errorf("kind %d is free after %v", i, time.Since(asked))
+		}
+		if cause := context.Cause(lock.Context()); !errors.Is(cause, everlock.ErrTimeLimit) {
+			return cause
+		}
+		return nil
+	}), nil)
 }
 
 // A server that has lost the lock stores it again for the lease of the renewal, and its clock may be fast.

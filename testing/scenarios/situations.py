@@ -207,6 +207,40 @@ async def work_hangs_until_its_time_limit(stage: Stage, variant: tuple[int, int]
 
 
 @situation(WITH_TIME_LIMIT)
+async def a_stall_does_not_put_off_the_time_limit(stage: Stage) -> None:
+    """The server executes the first renewal 8 s late, so that its lease ends 8 s after the limit."""
+    await stage.start(proxy := await stage.cluster(1))
+    limit, kinds, grants = 24, ("plain", "read", "permit"), {}
+
+    async def begin(client: Client) -> None:
+        asked = time.monotonic()
+        for kind in kinds:
+            await client.gets("held", key=f"{client.key}-{kind}", kind=kind, lease=limit, time_limit=limit)
+        grants[client] = asked, time.monotonic()
+
+    async def play(client: Client) -> None:
+        asked, held = grants[client]
+
+        async def rival(kind: str) -> float:
+            assert await rival_gets(proxy, f"{client.key}-{kind}", kind, wait=60)
+            return time.monotonic()
+
+        told, *taken = await asyncio.gather(client.hangs_until_its_limit(), *map(rival, kinds))
+        assert min(told, *taken) - asked > limit - 1, "the holder has lost its lock early"
+        assert told - held < limit + 4, "the holder counts on its lock beyond the limit"
+        assert max(taken) - held < limit + 4, "the late renewal has kept the lock"
+        for _ in kinds:
+            await client.ends_at_its_limit()
+
+    # A client that has noticed the stall would send no renewal. So it begins just before the first one.
+    await asyncio.gather(stage.each(begin), sleep(limit / 3 - 0.7))
+    stage.nodes[0].freeze()
+    await sleep(8.7)
+    stage.nodes[0].thaw()
+    await stage.each(play)
+
+
+@situation(WITH_TIME_LIMIT)
 async def a_time_limit_is_moved_in_the_restart_of_the_only_server(stage: Stage) -> None:
     """The acquire asks for the limit, and later renewals for the whole lease. Over HTTP, only these can show that the
     lease is above the maximum."""

@@ -94,6 +94,9 @@ class Server(Address):
     def freeze(self):
         self.process.send_signal(signal.SIGSTOP)
 
+    def thaw(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
+
 
 class Link(Address):
     """Passes bytes between a client and a server."""

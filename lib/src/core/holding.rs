@@ -8,6 +8,7 @@ pub(crate) mod machine;
 pub(crate) mod missed;
 pub(crate) mod receipt;
 pub(crate) mod release;
+pub(crate) mod schedule;
 pub(crate) mod stale_writer;
 pub(crate) mod step;
 pub(crate) mod time_limit;

@@ -8,6 +8,7 @@ mod job;
 mod leftovers;
 mod link;
 mod processes;
+mod schedule;
 mod supervise;
 mod warden;
 

@@ -42,7 +42,8 @@ export async function acquireHold(
     const fresh = await valid(operations, options, first, () => Math.floor(longestWaitOf(options) - elapsedSince(started)));
     const limit = timeLimit === Infinity ? undefined : new TimeLimit(answeredAt(fresh) + timeLimit, timeLimit <= Math.max(lease, renew ? 0 : minHold));
     const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
-    return new Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure }, limit);
+    const [maxHold, hasOwnUuid] = [options.maxHold ?? Infinity, !isGiven(options.uuid)];
+    return new Hold(operations, granted, { renew, lease, minHold, maxHold, hasOwnUuid, onReleaseFailure }, limit);
   } catch (error) {
     if (!isGiven(options.uuid)) {
       operations.undo(first.body.config);

@@ -13,8 +13,9 @@ import { withOneLockPerOwner } from "./owners.js";
 import { checkPrefixVariable, prefixOf } from "./prefix.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
+import { MIN_LEASE } from "./schedule.js";
 import { SERVICE, type Service } from "./service.js";
-import { MIN_LEASE, checkTimeLimit } from "./time-limit.js";
+import { checkTimeLimit } from "./time-limit.js";
 import { type Transport, fetchTransport, withoutCache } from "./transport.js";
 import type {
   AcquireOptions,

@@ -7,7 +7,8 @@
  * Invariants:
  * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
  * - `signal` is aborted if the lock is lost, and only then.
- * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
+ * - `release` covers each kind of lock that the owner may have, and nothing follows it. Without it, only a lock that
+ *   is lost gets a release, at its time limit.
  * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
@@ -17,10 +18,11 @@ import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import { type Operations, endsWithin } from "./operations.js";
 import { Renewals, renewWithinOf } from "./renewals.js";
 import { isTransient } from "./retry.js";
-import { MIN_LEASE, type Plan, REACHED, TimeLimit, checkTimeLimit, lossOf, maxLeaseOf, unconfirmed } from "./time-limit.js";
+import { MIN_LEASE, releaseAfter } from "./schedule.js";
+import { type Plan, REACHED, TimeLimit, checkTimeLimit, lossOf, maxLeaseOf, unconfirmed } from "./time-limit.js";
 import type { Reply } from "./transport.js";
 import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock } from "./types.js";
-import { type Validity, answeredAt, remaining, reserveOf, validityOf } from "./validity.js";
+import { type Validity, ageOf, answeredAt, remaining, reserveOf, validityOf } from "./validity.js";
 
 /**
  * The longest time between two checks whether the lock has expired, in milliseconds. A timer may stop
@@ -44,6 +46,8 @@ export interface HoldOptions {
   readonly minHold: number;
   /** The lock is not renewed after this time. */
   readonly maxHold: number;
+  /** Whether this client has made up the uuid, so that no other acquisition has it. */
+  readonly hasOwnUuid: boolean;
   readonly onReleaseFailure: ((error: EverlockError) => void) | undefined;
 }
 
@@ -81,6 +85,7 @@ export class Hold {
   #limit: TimeLimit | undefined;
   #term: Term;
   #cancelCheck: () => void = () => {};
+  #cancelReleaseAtLimit: () => void = () => {};
   #upgrading: Promise<unknown> = Promise.resolve();
   #releasing: Promise<void> | undefined;
   /** The error of the last renewal, if it failed. */
@@ -199,6 +204,7 @@ export class Hold {
   /** Ends the acquisition, whatever its term. Further calls return the same promise. */
   release(): Promise<void> {
     this.#check();
+    this.#cancelReleaseAtLimit();
     // A lost lock may have a successor with the same uuid, which its release must not end.
     const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
     this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
@@ -250,6 +256,7 @@ export class Hold {
       renewals: new Renewals({
         lease: () => this.#lease,
         isAwaited: () => this.#limit?.isAwaited === true,
+        isAtLimit: () => this.#isAtLimit(term),
         remainingMs: () => (this.#mayRenew(term) ? this.remainingMs(term) : 0),
         withinMs: () => term.renewWithin,
         renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
@@ -272,8 +279,12 @@ export class Hold {
     return performance.now() < this.#renewsUntil && this.#limit?.isTooNear(remaining(term.validity)) !== true;
   }
 
+  #isAtLimit({ validity: { since, millis } }: Term): boolean {
+    return this.#limit?.isReachedAt(since.monotonic + millis) === true;
+  }
+
   #plan(term: Term, lease: number): Plan {
-    return this.#limit?.plan(lease, remaining(term.validity) + term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
+    return this.#limit?.plan(lease, remaining(term.validity), term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
   }
 
   /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
@@ -299,7 +310,8 @@ export class Hold {
     this.#failure = undefined;
     this.#scheduleCheck();
     if (this.#options.renew) {
-      this.#term.renewals.start();
+      const { renewals, grant, validity } = this.#term;
+      renewals.start(ageOf(grant.config.lease, remaining(validity)));
     }
   }
 
@@ -493,8 +505,7 @@ export class Hold {
   /** Notices that the lock has expired. */
   #check(): void {
     if (!this.#ended.signal.aborted && remaining(this.#term.validity) === 0) {
-      const { since, millis } = this.#term.validity;
-      if (this.#limit?.isReachedAt(since.monotonic + millis)) {
+      if (this.#isAtLimit(this.#term)) {
         this.#lose(REACHED, undefined);
         return;
       }
@@ -513,10 +524,36 @@ export class Hold {
   }
 
   #lose(reason: string, cause: unknown): void {
+    if (!this.#ended.signal.aborted) {
+      this.#planReleaseAtLimit();
+    }
     this.#end();
     this.#term.renewals.cancel();
     // Only the first reason counts.
     this.#lost.abort(lossOf(reason, String(this.#term.lock.key), cause));
+  }
+
+  /** Work that hangs releases nothing, and a request that the servers have executed late keeps the lock too long. */
+  #planReleaseAtLimit(): void {
+    const term = this.#term;
+    const delay = this.#limit && releaseAfter({ lease: this.#lease, left: remaining(term.validity), untilLimit: this.#limit.rest });
+    if (delay !== undefined) {
+      const minimum = this.#isRevoked ? 0 : this.#staysUntil - performance.now();
+      this.#cancelReleaseAtLimit = timer(Math.max(delay, minimum), false, () => this.#releaseAtLimit(term));
+    }
+  }
+
+  #releaseAtLimit({ lock, step, perhaps, isAcquiredAgain }: Term): void {
+    if (this.#isAbandoned || isAcquiredAgain()) {
+      return;
+    }
+    const release = (held: HeldLock): void => this.#operations.repeatRelease({ ...held, minHold: undefined }, this.#lease);
+    if (this.#options.hasOwnUuid) {
+      [lock, ...(perhaps === undefined ? [] : [perhaps])].forEach(release);
+    } else if (step !== undefined) {
+      // Another process may have acquired the lock with this uuid by now.
+      release({ ...lock, step });
+    }
   }
 
   #end(): void {

@@ -1,28 +1,17 @@
 /**
- * Decides when a lock is renewed.
+ * Renews a lock at the times of `schedule.ts`.
  *
  * A slow renewal is not given up, but joined by another one. Its response may have arrived already, while the
  * program blocks the event loop.
  */
 
 import { timer } from "./clock.js";
+import { type Outcome, nextRenewal } from "./schedule.js";
 
-/** The lease is extended after this fraction of it. Two more attempts fit into the rest. */
-const RENEW_AFTER = 1 / 3;
-/** After a failure, the lease is extended again after this fraction of the remaining time. */
-const RETRY_AFTER = 1 / 4;
-/** Without a response, it is extended again after this fraction of the remaining time. */
-const SLOW_AFTER = 1 / 2;
-/** The shortest time between two renewals, in milliseconds. */
-const MIN_PAUSE = 20;
-/** The shortest time after which a renewal is slow, in milliseconds. */
-const MIN_SLOW = 50;
-/** A renewal that a caller waits for is slow after this many milliseconds, so that other servers get a turn. */
-const AWAITED_SLOW = 3_000;
+/** The time between two renewals while a caller waits for one, in milliseconds. */
+const AWAITED_PAUSE = 20;
 /** A lower `renewWithin` counts as this many milliseconds. No proxy sends one. */
 const MIN_WITHIN = 100;
-/** After a failure, this fraction of `renewWithin` is the limit, so that several attempts fit into a short pause. */
-const RETRY_WITHIN = 1 / 2;
 /** How long a release or a downgrade waits for the renewals in progress, in milliseconds. */
 const FINISH_WITHIN = 500;
 
@@ -31,6 +20,8 @@ export interface Renewable {
   lease(): number;
   /** Whether a caller waits for a renewal. */
   isAwaited(): boolean;
+  /** Whether its lease reaches its time limit. */
+  isAtLimit(): boolean;
   /** The time for which the lock is valid, or 0 if it must not be renewed any more. */
   remainingMs(): number;
   /** The longest time between the starts of two renewals. */
@@ -51,17 +42,16 @@ export class Renewals {
   readonly #inProgress = new Set<Promise<void>>();
   #cancelTimer: () => void = () => {};
   #isStopped = false;
-  /** The start of the last renewal, or else the grant, on the monotonic clock. */
-  #beganAt = performance.now();
+  /** The start of the last renewal on the monotonic clock. */
+  #beganAt = 0;
 
   constructor(lock: Renewable) {
     this.#lock = lock;
   }
 
-  /** Renews the lock from now on. */
-  start(): void {
-    const lease = this.#lock.lease();
-    this.#schedule(Math.max(Math.min(lease * RENEW_AFTER, this.#lock.remainingMs() * SLOW_AFTER), MIN_PAUSE));
+  /** Renews the lock from now on. Its lease began this long ago. */
+  start(ageMs: number): void {
+    this.#schedule(this.#next("success", ageMs));
   }
 
   /** Renews the lock at once, after its `withinMs` has fallen or its time limit has moved. */
@@ -89,8 +79,12 @@ export class Renewals {
     this.#cancelTimer();
   }
 
-  #schedule(wantedMs: number, withinMs: number = this.#lock.withinMs()): void {
-    const delayMs = Math.min(wantedMs, Math.ceil(this.#beganAt + withinMs - performance.now()));
+  #next(after: Outcome, took: number): number {
+    const lock = this.#lock;
+    return nextRenewal(after, { lease: lock.lease(), left: lock.remainingMs(), took, within: lock.withinMs() });
+  }
+
+  #schedule(delayMs: number): void {
     this.#cancelTimer();
     if (this.#isStopped) {
       return;
@@ -104,10 +98,8 @@ export class Renewals {
   }
 
   #renew(): void {
-    const remainingMs = this.#lock.remainingMs();
-    if (remainingMs > 0) {
-      const longest = Math.min(this.#lock.withinMs(), this.#lock.isAwaited() ? AWAITED_SLOW : Infinity);
-      const slowMs = Math.min(Math.max(remainingMs * SLOW_AFTER, MIN_SLOW), longest);
+    if (this.#lock.remainingMs() > 0) {
+      const slowMs = this.#next(this.#lock.isAwaited() ? "awaited silence" : "silence", 0);
       const renewal: Promise<void> = this.#lock.renew(this.#cancelled.signal, slowMs).then((tookMs) => {
         this.#inProgress.delete(renewal);
         return this.#ended(tookMs);
@@ -120,11 +112,11 @@ export class Renewals {
 
   #ended(tookMs: number | undefined): void {
     if (this.#lock.isAwaited()) {
-      this.#schedule(MIN_PAUSE);
+      this.#schedule(AWAITED_PAUSE);
     } else if (tookMs === undefined) {
-      this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE), this.#lock.withinMs() * RETRY_WITHIN);
+      this.#schedule(this.#next("failure", performance.now() - this.#beganAt));
     } else {
-      this.#schedule(Math.max(this.#lock.lease() * RENEW_AFTER, MIN_PAUSE) - tookMs);
+      this.#schedule(this.#next(this.#lock.isAtLimit() ? "success at the limit" : "success", tookMs));
     }
   }
 }

@@ -7,10 +7,9 @@
 import { timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, LockLostError, TimeoutError, UnavailableError } from "./errors.js";
 import { isGiven } from "./names.js";
+import { MIN_LEASE, cutLease, isTooNear } from "./schedule.js";
 import type { LockOptions } from "./types.js";
 
-/** The server's minimum for `lease`. */
-export const MIN_LEASE = 10;
 /** The reason of a loss. */
 export const REACHED = "it has reached its time limit";
 
@@ -126,13 +125,10 @@ export class TimeLimit {
     }
   }
 
-  /**
-   * Shortens a lease to the limit. It still lasts for the `needed` time, which is the rest of the validity with its
-   * reserve for clock drift, since a server that has lost the lock stores it again for this lease.
-   */
-  plan(lease: number, needed: number): Plan {
+  /** Shortens a lease to the limit, for a lock with this rest of its validity and this reserve for clock drift. */
+  plan(lease: number, left: number, reserve: number): Plan {
     const { rest } = this;
-    const cut = Math.min(Math.max(Math.floor(Math.max(rest, needed)), MIN_LEASE), lease);
+    const cut = cutLease({ lease, left, untilLimit: rest }, reserve);
     return { lease: cut, covers: rest <= lease ? this.#end : -Infinity, moves: this.#moves };
   }
 
@@ -143,7 +139,7 @@ export class TimeLimit {
 
   /** Whether the shortest lease would outlast both the limit and the validity. */
   isTooNear(left: number): boolean {
-    return !this.isAwaited && Math.max(this.rest, left) < MIN_LEASE;
+    return !this.isAwaited && isTooNear({ left, untilLimit: this.rest });
   }
 
   /** Whether a validity with this end lacks nothing but the reserve for clock drift. Sums of times are not exact. */

@@ -39,6 +39,11 @@ export function reserveOf(reply: Reply<{ validity?: number }>, lease: number, be
   return reserve > 0 ? reserve : undefined;
 }
 
+/** How much of a lease is used up, if its validity has this rest. */
+export function ageOf(lease: number, left: number): number {
+  return Math.max(lease * (1 - DRIFT) - left, 0);
+}
+
 /** The milliseconds until a validity ends. */
 export function remaining({ since, millis }: Validity): number {
   return Math.max(millis - elapsedSince(since), 0);

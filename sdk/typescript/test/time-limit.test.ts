@@ -140,6 +140,41 @@ test("a renewal beyond a closer limit keeps the reserve for clock drift", async 
   }
 });
 
+// Each renewal gets a longer lease on its way, as if it were executed late. testing/scenarios has a real stall.
+function fetchLengthened(url: string, init: RequestInit): Promise<Response> {
+  return fetch(url, url.endsWith("extend") ? { ...init, body: String(init.body).replace(/"lease":\d+/, `"lease":${HOUR}`) } : init);
+}
+
+test("a late renewal keeps no kind of lock beyond its limit", async () => {
+  const everlock = new Everlock({ endpoint: server.url, fetch: fetchLengthened });
+  const kinds = [{}, { also: ["also late"] }, { shared: true }, { permits: 3 }, { minHold: 6_000 }, { uuid: "given" }];
+  await Promise.all(kinds.map(async (kind, index) => {
+    const [key, asked] = [`late ${index}`, performance.now()];
+    const lock = await everlock.lock({ key, ...kind, lease: MINUTE, timeLimit: 6_000 });
+    await everlock.withLock({ key, wait }, () => assert.ok(!lock.isHeld && performance.now() - asked > 5_900, key));
+    await awaitLimit(lock);
+  }));
+});
+
+test("the release at the limit spares a later acquisition with the same uuid", async () => {
+  const releases: Promise<Response>[] = [];
+  const [other, options] = [new Everlock({ endpoint: server.url }), { key: "successor", uuid: "host" }];
+  const everlock = new Everlock({
+    endpoint: server.url,
+    fetch: (url, init) => {
+      if (!url.endsWith("release")) {
+        return fetch(url, init);
+      }
+      releases.push(other.acquire({ ...options, lease: HOUR }).then(() => fetch(url, init)));
+      return releases.at(-1)!;
+    },
+  });
+  await everlock.lock({ ...options, timeLimit: 2_000 });
+  await eventually("the lock gets a release", () => releases.length > 0);
+  await releases[0];
+  assert.equal((await other.status(options)).locked, true);
+});
+
 test("many reports of progress at once share their renewals, and cause no warning", async (t) => {
   const { everlock, leases } = recording();
   const warnings = t.mock.method(process, "emitWarning");

@@ -45,6 +45,7 @@ mod port;
 mod postgres;
 mod process;
 mod redis;
+pub mod renewals;
 pub mod scenarios;
 pub mod schedules;
 mod seeds;

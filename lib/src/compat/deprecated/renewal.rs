@@ -7,8 +7,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::clock::{Clock, Moment};
+use crate::core::holding::schedule::{RETRY_AFTER, SHORTEST_INTERVAL};
 use crate::core::validity::{LossReason, RENEW_AT};
-use crate::renewing::{RETRY_AFTER, SHORTEST_INTERVAL, sleep_until};
+use crate::renewing::sleep_until;
 
 /// How to renew a lock.
 #[deprecated(note = "use `renewing::Renewal`")]

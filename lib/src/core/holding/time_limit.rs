@@ -1,7 +1,9 @@
 //! The time at which a lock ends unless its holder moves it, and the leases that lead up to that time.
 //!
 //! With a lease of 10 s and a limit of 14 s, the acquire and the first renewal ask for 10 s, and the second renewal, after
-//! 6.6 s, asks for 7.4 s. So the lock expires on the nodes at the limit, also if its holder has died by then.
+//! 6.6 s, asks for 7.4 s. So the lock expires on the nodes at the limit, also if its holder has died by then. Nodes
+//! count a lease from when they execute its request. If they do so late, the validity still ends at the limit, and the
+//! holder's client then releases the lock.
 //!
 //! Invariant: a lease covers the validity that the holder may have read, also beyond a limit that was moved closer. A node
 //! that has lost the lock stores it again for that lease, so a shorter one would give a second holder.
@@ -44,6 +46,21 @@ impl TimeLimit {
         self.0.saturating_since(now).max(promised).min(leases.full)
     }
 
+    /// Whether the shortest lease would outlast both the limit and the validity.
+    pub(crate) fn is_too_near(self, leases: Leases, valid_until: Moment, now: Moment) -> bool {
+        self.0.max(valid_until) < now + leases.shortest
+    }
+
+    /// The latest time for the release of a lock that is lost `now`. `None` if no lease reaches the limit.
+    pub(crate) fn release_at(
+        self,
+        leases: Leases,
+        valid_until: Moment,
+        now: Moment,
+    ) -> Option<Moment> {
+        (self.0 <= now + leases.full).then(|| self.0.max(valid_until).max(now))
+    }
+
     /// Whether a renewal could not add to this validity, apart from the margin for clock drift.
     pub(crate) fn is_reached(self, leases: Leases, valid_until: Moment) -> bool {
         valid_until + leases.drift.of(leases.full) + leases.shortest >= self.0
@@ -53,6 +70,7 @@ impl TimeLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use everlock_testkit::renewals::table;
     use proptest::prelude::*;
 
     const fn ms(millis: u64) -> Duration {
@@ -65,6 +83,37 @@ mod tests {
 
     fn leases(full: u64) -> Leases {
         Leases { full: ms(full), shortest: ms(10), drift: Drift::default() }
+    }
+
+    /// The present in the cases of the table.
+    const NOW: u64 = 1_000_000;
+
+    fn limit_in(millis: i64) -> TimeLimit {
+        TimeLimit(at(NOW.saturating_add_signed(millis)))
+    }
+
+    #[test]
+    fn leases_are_cut_as_in_the_table() {
+        for row in table().leases {
+            let leases =
+                Leases { drift: Drift::new(0.0, ms(row.reserve)).unwrap(), ..leases(row.lease) };
+            let (limit, valid_until) = (limit_in(row.until_limit), at(NOW + row.left));
+            let is_sent = !limit.is_too_near(leases, valid_until, at(NOW));
+            let asked = is_sent.then(|| limit.lease(leases, valid_until, at(NOW)));
+            assert_eq!(asked, row.asks.map(ms), "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_lost_lock_is_released_as_in_the_table() {
+        for row in table().releases {
+            let time = limit_in(row.until_limit).release_at(
+                leases(row.lease),
+                at(NOW + row.left),
+                at(NOW),
+            );
+            assert_eq!(time, row.after.map(|after| at(NOW + after)), "{row:?}");
+        }
     }
 
     #[test]

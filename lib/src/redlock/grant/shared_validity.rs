@@ -1,6 +1,6 @@
 //! The end of a grant's validity, which its clones share.
 //!
-//! Invariant: a validity that has ended is never extended.
+//! Invariant: a validity that has ended is never extended, and none is extended beyond its time limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +10,7 @@ use crate::clock::Moment;
 
 /// The value of `Shared::until` after a release or a loss. It never changes again.
 const ENDED: u64 = 0;
+const NO_LIMIT: u64 = u64::MAX;
 
 /// The end of a grant's validity. Clones of the grant share it, and extensions move it.
 ///
@@ -23,6 +24,8 @@ pub(crate) struct Validity {
 
 struct Shared {
     until: AtomicU64,
+    /// The time limit of the section that has the lock.
+    limit: AtomicU64,
     /// The highest sequence number with which nodes may have stored the lock: that of the round that acquired it, of
     /// the last extension that was sent, or of the release.
     number: AtomicU64,
@@ -32,19 +35,28 @@ struct Shared {
 
 impl Validity {
     pub(crate) fn new(until: Moment, number: u64) -> Self {
-        let shared =
-            Shared { until: nanos(until).into(), number: number.into(), section: 0.into() };
+        let shared = Shared {
+            until: nanos(until).into(),
+            limit: NO_LIMIT.into(),
+            number: number.into(),
+            section: 0.into(),
+        };
         Self { shared: Arc::new(shared), section: 0 }
     }
 
     /// Ends this validity, and returns the one for the next section.
     pub(crate) fn pass_on(&self) -> Self {
         let section = self.shared.section.fetch_add(1, Ordering::AcqRel) + 1;
+        self.shared.limit.store(NO_LIMIT, Ordering::Release);
         Self { shared: Arc::clone(&self.shared), section }
     }
 
     pub(crate) fn was_released(&self) -> bool {
         nanos(self.until()) == ENDED
+    }
+
+    pub(crate) const fn is_of_first_section(&self) -> bool {
+        self.section == 0
     }
 
     fn was_passed_on(&self) -> bool {
@@ -62,10 +74,23 @@ impl Validity {
         Moment::from_origin(Duration::from_nanos(self.shared.until.load(Ordering::Acquire)))
     }
 
+    /// Lets no later extension reach beyond this time. The present validity stays.
+    pub(crate) fn set_limit(&self, limit: Moment) {
+        if !self.was_passed_on() {
+            self.shared.limit.store(nanos(limit), Ordering::Release);
+        }
+    }
+
+    /// Ends the validity by this time. No caller may have read it yet.
+    pub(crate) fn shorten(&self, latest: Moment) {
+        self.shared.until.fetch_min(nanos(latest), Ordering::AcqRel);
+    }
+
     /// Extends the validity after a quorum has confirmed an extension. Responses may arrive out of order, so
     /// it never gets shorter.
     pub(crate) fn extend(&self, until: Moment, now: Moment) {
-        let longer = |present| (present > nanos(now)).then_some(nanos(until).max(present));
+        let until = nanos(until).min(self.shared.limit.load(Ordering::Acquire));
+        let longer = |present| (present > nanos(now)).then_some(until.max(present));
         // A validity that has ended is not extended.
         let _ = self.shared.until.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer);
     }

@@ -171,6 +171,8 @@ impl Inner {
         if valid_until <= now || held.has_expired(now) {
             return Err(Error::Lost);
         }
+        // A time limit may end the validity before the lease.
+        let valid_until = held.validity().map_or(valid_until, |it| it.until().min(valid_until));
         Ok(Extension { valid_until, token: held.token, step, clock })
     }
 }

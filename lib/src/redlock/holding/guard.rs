@@ -5,6 +5,7 @@
 mod convert;
 mod held;
 mod hold;
+mod last_release;
 pub(crate) mod owners;
 mod renewal;
 mod tenure;

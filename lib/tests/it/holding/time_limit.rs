@@ -65,6 +65,124 @@ async fn work_that_hangs_loses_each_kind_of_lock_at_its_limit() {
     }
 }
 
+/// A client whose nodes execute its requests late without a timeout, and a rival.
+async fn patient_pair() -> (World, Redlock, Redlock) {
+    let (world, _, rival) = pair_of_format(3, 3).await;
+    let client = world.builder().node_timeout(SECOND * 5).connect().await.unwrap();
+    (world, client, rival)
+}
+
+/// The nodes execute the first renewal of a lease of 10 s about 3 s late.
+async fn stall(world: &World) {
+    sleep(SECOND * 3).await;
+    world.always(Mishap::Stopped);
+    sleep(ms(3_500)).await;
+    world.heal();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_renewal_puts_off_the_end_of_no_kind_of_lock() {
+    for (kind, limit) in KINDS.iter().flat_map(|kind| [10, 14].map(|it| (*kind, SECOND * it))) {
+        let (world, client, rival) = patient_pair().await;
+        let started = Instant::now();
+        let (held, _guard) = take(&client, kind, limit).await;
+        stall(&world).await;
+        let lost = async { (held.lost().await, started.elapsed()) };
+        let next = async {
+            let _guard = rival.mutex("r").lock().await.unwrap();
+            assert!(!held.is_valid(), "{kind}: two holders");
+            started.elapsed()
+        };
+        let ((reason, told), taken) = tokio::join!(lost, next);
+        assert_eq!(reason, LossReason::HeldTooLong, "{kind}, {limit:?}");
+        assert_just_before(told, limit);
+        assert!(taken < limit + SECOND, "{kind}, {limit:?}: {taken:?}");
+        assert!(!kind.contains("minimum") || taken >= limit, "{kind}, {limit:?}: {taken:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_renewal_does_not_put_off_a_limit_that_was_moved_closer() {
+    let (world, client, _) = patient_pair().await;
+    let (guard, started) = (client.mutex("r").lock().await.unwrap(), Instant::now());
+    guard.set_time_limit(SECOND).await.unwrap();
+    stall(&world).await;
+    assert_eq!(guard.lost().await, LossReason::HeldTooLong);
+    assert_just_before(started.elapsed(), LEASE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revoked_lock_stays_until_its_limit_but_not_for_a_late_renewal() {
+    let (world, client, rival) = patient_pair().await;
+    let started = Instant::now();
+    let guard = client.mutex("r").time_limit(LEASE).lock().await.unwrap();
+    stall(&world).await;
+    sleep(ms(10)).await;
+    rival.revoke("r", None).await.unwrap();
+    assert_lost(&guard.set_time_limit(LEASE.saturating_sub(started.elapsed())).await);
+    assert!(guard.is_revoked());
+    let _next = rival.mutex("r").lock().await.unwrap();
+    assert!((LEASE..LEASE + SECOND).contains(&started.elapsed()), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_release_at_the_limit_spares_a_later_acquisition_of_the_owner() {
+    let (_world, client, other) = pair_of_format(3, 3).await;
+    let options = once().owner(OwnerId::fresh());
+    let limited = options.clone().with_time_limit(SECOND * 5);
+    let guard = client.lock_all(["r", "s"], limited).await.unwrap();
+    let grant: &everlock::Grant = &guard;
+    client.extend(grant, MINUTE).await.unwrap();
+    other.revoke("r", None).await.unwrap();
+    guard.lost().await;
+    let next = other.lock("s", options.lease(MINUTE)).await.unwrap();
+    sleep(MINUTE).await;
+    assert!(guard.is_revoked() && next.is_valid());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_by_the_holder_does_not_put_off_the_limit() {
+    let (_world, client, rival) = pair_of_format(3, 3).await;
+    let (limit, started) = (SECOND * 5, Instant::now());
+    let guard = client.mutex("r").time_limit(limit).lock().await.unwrap();
+    let grant: &everlock::Grant = &guard;
+    assert!(client.extend(grant, MINUTE).await.unwrap().remaining() <= limit);
+    let _next = rival.mutex("r").lock().await.unwrap();
+    assert!(!guard.is_valid() && started.elapsed() < limit + SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conversion_keeps_a_limit_that_was_moved_closer_during_its_round() {
+    let (world, client, _) = pair_of_format(3, 3).await;
+    let writer = client.rw_lock("r").time_limit(MINUTE).write().await.unwrap();
+    sleep(SECOND * 2).await;
+    let (held, read) = (writer.held(), writer.valid_until());
+    world.always(Mishap::ReplyDelayed(ms(50)));
+    let move_closer = async {
+        sleep(ms(10)).await;
+        held.set_time_limit(SECOND).await.unwrap();
+    };
+    assert_eq!(tokio::join!(writer.downgrade(), move_closer).0.unwrap().valid_until(), read);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_of_a_section_does_not_apply_to_the_next_one() {
+    let (_world, client) = simulated(3).await;
+    let mutex = client.mutex("r");
+    let section = |number: u32| {
+        mutex.with_lock(async move |held| {
+            if number.is_multiple_of(2) {
+                held.set_time_limit(SECOND).await.unwrap();
+            } else {
+                sleep(LEASE * 2).await;
+            }
+            held.attempts()
+        })
+    };
+    let attempts: Vec<_> = join_all((0..6).map(section)).await.into_iter().flatten().collect();
+    assert!(attempts.len() == 6 && attempts.contains(&0), "{attempts:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_lock_of_a_holder_that_is_cut_off_expires_at_its_limit() {
     for (limit, cut_at) in [(4, 0), (14, 7), (400, 398)] {

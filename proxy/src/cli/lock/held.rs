@@ -12,6 +12,7 @@ use everlock::renewing::{Renewal, Renewed};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
+use super::schedule::Schedule;
 use super::warden::READ_CLOCK_EVERY;
 use crate::cli::client::{Acquired, LockClient};
 use crate::cli::output::Failure;
@@ -19,13 +20,6 @@ use crate::config::shown;
 
 /// The longest timeout of a renewal, which is also at most half of the remaining validity.
 const LONGEST_RENEWAL: Duration = Duration::from_secs(3);
-/// The command is ended `kill_after` before the end of the validity. The lock is renewed this often within the rest of
-/// the lease, so that an outage may take most of it.
-const RENEWALS: u32 = 5;
-/// After a failure, it is tried this often within that time.
-const RETRIES: u32 = 40;
-/// A lower `renewWithin` counts as this. No proxy sends one.
-const SHORTEST_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the release waits for a renewal in progress.
 const FINISH_RENEWAL_WITHIN: Duration = Duration::from_millis(500);
 
@@ -38,10 +32,7 @@ pub(super) struct HeldLock<'a> {
     /// `--max-hold`, and its end.
     max_hold: Option<(Duration, Moment)>,
     renewal: Renewal,
-    /// The time between renewals that the lease needs.
-    usual_interval: Duration,
-    /// `renewWithin` of the last success.
-    renew_within: Cell<Option<Duration>>,
+    schedule: Cell<Schedule>,
     /// The time of the next renewal. It counts from the last request, since a slow response leaves less of the lease.
     due: Cell<Moment>,
     /// The failure of the last renewal.
@@ -60,33 +51,31 @@ impl<'a> HeldLock<'a> {
         let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
         // The first lease may cover a minimum hold. That must not delay the news of a revocation or a loss.
         let usable = acquired.lease.saturating_sub(kill_after);
+        let within = acquired.answer.known.renew_within.map(Duration::from_millis);
+        let schedule = Schedule { usable, within };
         let renewal = Renewal::new(acquired.valid_until)
             .not_after(max_hold.map(|(_, end)| end))
             .interval(Duration::ZERO)
-            .retry_within(usable / RETRIES);
+            .retry_within(schedule.longest_retry());
         let now = SystemClock.now();
         let used = acquired.lease.saturating_sub(acquired.valid_until.saturating_since(now));
-        let held = Self {
+        Self {
             client,
             lease: acquired.lease,
             min_hold: acquired.min_hold,
             max_hold,
             renewal,
-            usual_interval: usable / RENEWALS,
-            renew_within: Cell::new(acquired.answer.known.renew_within.map(Duration::from_millis)),
-            due: Cell::new(now),
+            schedule: Cell::new(schedule),
+            due: Cell::new(now + schedule.interval().saturating_sub(used)),
             failure: RefCell::default(),
             is_renewing: Cell::new(false),
             has_started: Cell::new(false),
-        };
-        held.due.set(now + held.interval().saturating_sub(used));
-        held
+        }
     }
 
-    /// The time from the start of one renewal to the start of the next.
-    fn interval(&self) -> Duration {
-        let within = self.renew_within.get().unwrap_or(Duration::MAX);
-        self.usual_interval.min(within.max(SHORTEST_INTERVAL))
+    /// The time after which a request that begins now is slow.
+    fn slow_after(&self) -> Duration {
+        self.schedule.get().in_silence(self.valid_until().saturating_since(SystemClock.now()))
     }
 
     pub(super) fn valid_until(&self) -> Moment {
@@ -118,7 +107,7 @@ impl<'a> HeldLock<'a> {
         self.until_due().await;
         self.is_renewing.set(true);
         let mut open = FuturesUnordered::from_iter([self.request()]);
-        let mut next = pin!(tokio::time::sleep(self.interval()));
+        let mut next = pin!(tokio::time::sleep(self.slow_after()));
         let renewed = loop {
             tokio::select! {
                 biased;
@@ -128,7 +117,7 @@ impl<'a> HeldLock<'a> {
                 },
                 () = &mut next, if self.client.uses_proxy() => {
                     open.push(self.request());
-                    next.set(tokio::time::sleep(self.interval()));
+                    next.set(tokio::time::sleep(self.slow_after()));
                 }
             }
         };
@@ -146,14 +135,16 @@ impl<'a> HeldLock<'a> {
 
     async fn request(&self) -> Renewed {
         let (sent, end) = (SystemClock.now(), self.valid_until());
-        self.renewal.again_by(self.renew_within.get().map(|_| sent + self.interval()));
+        let schedule = self.schedule.get();
+        self.renewal.again_by(schedule.within.map(|_| sent + schedule.interval()));
         let within = LONGEST_RENEWAL.min(end.saturating_since(sent) / 2);
         let extended = self.client.renew(self.lease, self.min_hold, Some(end), within).await;
         let renewed = match &extended {
             Ok(extended) => {
                 let validity = extended.valid_until.saturating_since(sent);
-                self.renew_within.set(extended.renew_within);
-                self.due.set(sent + self.interval().min(validity / 2));
+                let schedule = Schedule { within: extended.renew_within, ..schedule };
+                self.schedule.set(schedule);
+                self.due.set(sent + schedule.after_success(validity));
                 Renewed::Until(extended.valid_until)
             }
             Err(failure) if failure.is_not_held() => Renewed::Gone,

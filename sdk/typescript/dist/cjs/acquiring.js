@@ -36,7 +36,8 @@ async function acquireHold(operations, given, uuid, onReleaseFailure) {
         const fresh = await valid(operations, options, first, () => Math.floor((0, waiting_js_1.longestWaitOf)(options) - (0, clock_js_1.elapsedSince)(started)));
         const limit = timeLimit === Infinity ? undefined : new time_limit_js_1.TimeLimit((0, validity_js_1.answeredAt)(fresh) + timeLimit, timeLimit <= Math.max(lease, renew ? 0 : minHold));
         const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
-        return new hold_js_1.Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure }, limit);
+        const [maxHold, hasOwnUuid] = [options.maxHold ?? Infinity, !(0, names_js_1.isGiven)(options.uuid)];
+        return new hold_js_1.Hold(operations, granted, { renew, lease, minHold, maxHold, hasOwnUuid, onReleaseFailure }, limit);
     }
     catch (error) {
         if (!(0, names_js_1.isGiven)(options.uuid)) {

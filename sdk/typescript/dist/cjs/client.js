@@ -14,6 +14,7 @@ const owners_js_1 = require("./owners.js");
 const prefix_js_1 = require("./prefix.js");
 const process_note_js_1 = require("./process-note.js");
 const retry_js_1 = require("./retry.js");
+const schedule_js_1 = require("./schedule.js");
 const service_js_1 = require("./service.js");
 const time_limit_js_1 = require("./time-limit.js");
 const transport_js_1 = require("./transport.js");
@@ -264,7 +265,7 @@ function ownerOf(options, defaultNote) {
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold, timeLimit }) {
     const times = [
-        ["lease", minHold || (0, names_js_1.isGiven)(timeLimit) ? lease : undefined, time_limit_js_1.MIN_LEASE],
+        ["lease", minHold || (0, names_js_1.isGiven)(timeLimit) ? lease : undefined, schedule_js_1.MIN_LEASE],
         ["minHold", minHold, 0],
         ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
     ];

@@ -8,7 +8,8 @@
  * Invariants:
  * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
  * - `signal` is aborted if the lock is lost, and only then.
- * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
+ * - `release` covers each kind of lock that the owner may have, and nothing follows it. Without it, only a lock that
+ *   is lost gets a release, at its time limit.
  * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
@@ -19,6 +20,7 @@ const errors_js_1 = require("./errors.js");
 const operations_js_1 = require("./operations.js");
 const renewals_js_1 = require("./renewals.js");
 const retry_js_1 = require("./retry.js");
+const schedule_js_1 = require("./schedule.js");
 const time_limit_js_1 = require("./time-limit.js");
 const validity_js_1 = require("./validity.js");
 /**
@@ -48,6 +50,7 @@ class Hold {
     #limit;
     #term;
     #cancelCheck = () => { };
+    #cancelReleaseAtLimit = () => { };
     #upgrading = Promise.resolve();
     #releasing;
     /** The error of the last renewal, if it failed. */
@@ -161,6 +164,7 @@ class Hold {
     /** Ends the acquisition, whatever its term. Further calls return the same promise. */
     release() {
         this.#check();
+        this.#cancelReleaseAtLimit();
         // A lost lock may have a successor with the same uuid, which its release must not end.
         const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
         this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
@@ -208,6 +212,7 @@ class Hold {
             renewals: new renewals_js_1.Renewals({
                 lease: () => this.#lease,
                 isAwaited: () => this.#limit?.isAwaited === true,
+                isAtLimit: () => this.#isAtLimit(term),
                 remainingMs: () => (this.#mayRenew(term) ? this.remainingMs(term) : 0),
                 withinMs: () => term.renewWithin,
                 renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
@@ -227,8 +232,11 @@ class Hold {
     #mayRenew(term) {
         return performance.now() < this.#renewsUntil && this.#limit?.isTooNear((0, validity_js_1.remaining)(term.validity)) !== true;
     }
+    #isAtLimit({ validity: { since, millis } }) {
+        return this.#limit?.isReachedAt(since.monotonic + millis) === true;
+    }
     #plan(term, lease) {
-        return this.#limit?.plan(lease, (0, validity_js_1.remaining)(term.validity) + term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
+        return this.#limit?.plan(lease, (0, validity_js_1.remaining)(term.validity), term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
     }
     /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
     #adoptsMaxLease(error) {
@@ -252,7 +260,8 @@ class Hold {
         this.#failure = undefined;
         this.#scheduleCheck();
         if (this.#options.renew) {
-            this.#term.renewals.start();
+            const { renewals, grant, validity } = this.#term;
+            renewals.start((0, validity_js_1.ageOf)(grant.config.lease, (0, validity_js_1.remaining)(validity)));
         }
     }
     #convert(granted) {
@@ -403,7 +412,7 @@ class Hold {
     }
     /** Asks whether a lock that gets no release was revoked after its last renewal. The shortest lease changes nothing. */
     #wasRevoked(lock) {
-        return this.#operations.extend({ ...lock, lease: time_limit_js_1.MIN_LEASE }, { timeoutMs: ASK_WITHIN, slowMs: ASK_WITHIN }).then(() => false, (error) => error instanceof errors_js_1.EverlockError && error.code === "revoked");
+        return this.#operations.extend({ ...lock, lease: schedule_js_1.MIN_LEASE }, { timeoutMs: ASK_WITHIN, slowMs: ASK_WITHIN }).then(() => false, (error) => error instanceof errors_js_1.EverlockError && error.code === "revoked");
     }
     #require(term) {
         this.#requireUnended();
@@ -432,8 +441,7 @@ class Hold {
     /** Notices that the lock has expired. */
     #check() {
         if (!this.#ended.signal.aborted && (0, validity_js_1.remaining)(this.#term.validity) === 0) {
-            const { since, millis } = this.#term.validity;
-            if (this.#limit?.isReachedAt(since.monotonic + millis)) {
+            if (this.#isAtLimit(this.#term)) {
                 this.#lose(time_limit_js_1.REACHED, undefined);
                 return;
             }
@@ -450,10 +458,35 @@ class Hold {
         }
     }
     #lose(reason, cause) {
+        if (!this.#ended.signal.aborted) {
+            this.#planReleaseAtLimit();
+        }
         this.#end();
         this.#term.renewals.cancel();
         // Only the first reason counts.
         this.#lost.abort((0, time_limit_js_1.lossOf)(reason, String(this.#term.lock.key), cause));
+    }
+    /** Work that hangs releases nothing, and a request that the servers have executed late keeps the lock too long. */
+    #planReleaseAtLimit() {
+        const term = this.#term;
+        const delay = this.#limit && (0, schedule_js_1.releaseAfter)({ lease: this.#lease, left: (0, validity_js_1.remaining)(term.validity), untilLimit: this.#limit.rest });
+        if (delay !== undefined) {
+            const minimum = this.#isRevoked ? 0 : this.#staysUntil - performance.now();
+            this.#cancelReleaseAtLimit = (0, clock_js_1.timer)(Math.max(delay, minimum), false, () => this.#releaseAtLimit(term));
+        }
+    }
+    #releaseAtLimit({ lock, step, perhaps, isAcquiredAgain }) {
+        if (this.#isAbandoned || isAcquiredAgain()) {
+            return;
+        }
+        const release = (held) => this.#operations.repeatRelease({ ...held, minHold: undefined }, this.#lease);
+        if (this.#options.hasOwnUuid) {
+            [lock, ...(perhaps === undefined ? [] : [perhaps])].forEach(release);
+        }
+        else if (step !== undefined) {
+            // Another process may have acquired the lock with this uuid by now.
+            release({ ...lock, step });
+        }
     }
     #end() {
         this.#cancelCheck();

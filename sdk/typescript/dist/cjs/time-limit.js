@@ -5,7 +5,7 @@
  * Times are in milliseconds, and points in time are on the monotonic clock.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.TimeLimit = exports.REACHED = exports.MIN_LEASE = void 0;
+exports.TimeLimit = exports.REACHED = void 0;
 exports.checkTimeLimit = checkTimeLimit;
 exports.maxLeaseOf = maxLeaseOf;
 exports.unconfirmed = unconfirmed;
@@ -13,15 +13,14 @@ exports.lossOf = lossOf;
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
 const names_js_1 = require("./names.js");
-/** The server's minimum for `lease`. */
-exports.MIN_LEASE = 10;
+const schedule_js_1 = require("./schedule.js");
 /** The reason of a loss. */
 exports.REACHED = "it has reached its time limit";
 /** Throws unless a lock with these options can have this limit. `minimum` is the name of its `minHold`. */
 function checkTimeLimit(limit, { minHold = 0, maxHold }, minimum) {
     let problem;
-    if (!(limit === Infinity || Number.isInteger(limit)) || limit < exports.MIN_LEASE) {
-        problem = `is ${limit}: it takes an integer of at least ${exports.MIN_LEASE}`;
+    if (!(limit === Infinity || Number.isInteger(limit)) || limit < schedule_js_1.MIN_LEASE) {
+        problem = `is ${limit}: it takes an integer of at least ${schedule_js_1.MIN_LEASE}`;
     }
     else if ((0, names_js_1.isGiven)(maxHold) && maxHold !== Infinity) {
         problem = "can't be combined with maxHold: remove maxHold";
@@ -106,13 +105,10 @@ class TimeLimit {
             this.#waiters.delete(waiter);
         }
     }
-    /**
-     * Shortens a lease to the limit. It still lasts for the `needed` time, which is the rest of the validity with its
-     * reserve for clock drift, since a server that has lost the lock stores it again for this lease.
-     */
-    plan(lease, needed) {
+    /** Shortens a lease to the limit, for a lock with this rest of its validity and this reserve for clock drift. */
+    plan(lease, left, reserve) {
         const { rest } = this;
-        const cut = Math.min(Math.max(Math.floor(Math.max(rest, needed)), exports.MIN_LEASE), lease);
+        const cut = (0, schedule_js_1.cutLease)({ lease, left, untilLimit: rest }, reserve);
         return { lease: cut, covers: rest <= lease ? this.#end : -Infinity, moves: this.#moves };
     }
     /** Whether the limit has moved since this plan was made. */
@@ -121,7 +117,7 @@ class TimeLimit {
     }
     /** Whether the shortest lease would outlast both the limit and the validity. */
     isTooNear(left) {
-        return !this.isAwaited && Math.max(this.rest, left) < exports.MIN_LEASE;
+        return !this.isAwaited && (0, schedule_js_1.isTooNear)({ left, untilLimit: this.rest });
     }
     /** Whether a validity with this end lacks nothing but the reserve for clock drift. Sums of times are not exact. */
     isReachedAt(validUntil) {

@@ -25,5 +25,7 @@ export declare function answeredAt({ sentAt, handledMs }: Reply<unknown>): numbe
 export declare function reserveOf(reply: Reply<{
     validity?: number;
 }>, lease: number, began: number): number | undefined;
+/** How much of a lease is used up, if its validity has this rest. */
+export declare function ageOf(lease: number, left: number): number;
 /** The milliseconds until a validity ends. */
 export declare function remaining({ since, millis }: Validity): number;

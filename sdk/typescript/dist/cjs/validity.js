@@ -4,6 +4,7 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.validityOf = validityOf;
 exports.answeredAt = answeredAt;
 exports.reserveOf = reserveOf;
+exports.ageOf = ageOf;
 exports.remaining = remaining;
 const clock_js_1 = require("./clock.js");
 /** The fraction of a lease that is reserved for clock drift if the server does not send `validity`. */
@@ -31,6 +32,10 @@ function answeredAt({ sentAt, handledMs = Infinity }) {
 function reserveOf(reply, lease, began) {
     const reserve = began + lease - reply.sentAt.monotonic - validityOf(reply, lease).millis;
     return reserve > 0 ? reserve : undefined;
+}
+/** How much of a lease is used up, if its validity has this rest. */
+function ageOf(lease, left) {
+    return Math.max(lease * (1 - DRIFT) - left, 0);
 }
 /** The milliseconds until a validity ends. */
 function remaining({ since, millis }) {

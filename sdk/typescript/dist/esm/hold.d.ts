@@ -7,7 +7,8 @@
  * Invariants:
  * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
  * - `signal` is aborted if the lock is lost, and only then.
- * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
+ * - `release` covers each kind of lock that the owner may have, and nothing follows it. Without it, only a lock that
+ *   is lost gets a release, at its time limit.
  * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
@@ -27,6 +28,8 @@ export interface HoldOptions {
     readonly minHold: number;
     /** The lock is not renewed after this time. */
     readonly maxHold: number;
+    /** Whether this client has made up the uuid, so that no other acquisition has it. */
+    readonly hasOwnUuid: boolean;
     readonly onReleaseFailure: ((error: EverlockError) => void) | undefined;
 }
 /** The time from one grant to the next conversion. */

@@ -7,7 +7,8 @@
  * Invariants:
  * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
  * - `signal` is aborted if the lock is lost, and only then.
- * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
+ * - `release` covers each kind of lock that the owner may have, and nothing follows it. Without it, only a lock that
+ *   is lost gets a release, at its time limit.
  * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
@@ -16,8 +17,9 @@ import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import { endsWithin } from "./operations.js";
 import { Renewals, renewWithinOf } from "./renewals.js";
 import { isTransient } from "./retry.js";
-import { MIN_LEASE, REACHED, TimeLimit, checkTimeLimit, lossOf, maxLeaseOf, unconfirmed } from "./time-limit.js";
-import { answeredAt, remaining, reserveOf, validityOf } from "./validity.js";
+import { MIN_LEASE, releaseAfter } from "./schedule.js";
+import { REACHED, TimeLimit, checkTimeLimit, lossOf, maxLeaseOf, unconfirmed } from "./time-limit.js";
+import { ageOf, answeredAt, remaining, reserveOf, validityOf } from "./validity.js";
 /**
  * The longest time between two checks whether the lock has expired, in milliseconds. A timer may stop
  * while the machine is suspended.
@@ -45,6 +47,7 @@ export class Hold {
     #limit;
     #term;
     #cancelCheck = () => { };
+    #cancelReleaseAtLimit = () => { };
     #upgrading = Promise.resolve();
     #releasing;
     /** The error of the last renewal, if it failed. */
@@ -158,6 +161,7 @@ export class Hold {
     /** Ends the acquisition, whatever its term. Further calls return the same promise. */
     release() {
         this.#check();
+        this.#cancelReleaseAtLimit();
         // A lost lock may have a successor with the same uuid, which its release must not end.
         const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
         this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
@@ -205,6 +209,7 @@ export class Hold {
             renewals: new Renewals({
                 lease: () => this.#lease,
                 isAwaited: () => this.#limit?.isAwaited === true,
+                isAtLimit: () => this.#isAtLimit(term),
                 remainingMs: () => (this.#mayRenew(term) ? this.remainingMs(term) : 0),
                 withinMs: () => term.renewWithin,
                 renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
@@ -224,8 +229,11 @@ export class Hold {
     #mayRenew(term) {
         return performance.now() < this.#renewsUntil && this.#limit?.isTooNear(remaining(term.validity)) !== true;
     }
+    #isAtLimit({ validity: { since, millis } }) {
+        return this.#limit?.isReachedAt(since.monotonic + millis) === true;
+    }
     #plan(term, lease) {
-        return this.#limit?.plan(lease, remaining(term.validity) + term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
+        return this.#limit?.plan(lease, remaining(term.validity), term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
     }
     /** Whether the lease was too long, and is the maximum now. An acquire that a time limit has cut can't show that. */
     #adoptsMaxLease(error) {
@@ -249,7 +257,8 @@ export class Hold {
         this.#failure = undefined;
         this.#scheduleCheck();
         if (this.#options.renew) {
-            this.#term.renewals.start();
+            const { renewals, grant, validity } = this.#term;
+            renewals.start(ageOf(grant.config.lease, remaining(validity)));
         }
     }
     #convert(granted) {
@@ -429,8 +438,7 @@ export class Hold {
     /** Notices that the lock has expired. */
     #check() {
         if (!this.#ended.signal.aborted && remaining(this.#term.validity) === 0) {
-            const { since, millis } = this.#term.validity;
-            if (this.#limit?.isReachedAt(since.monotonic + millis)) {
+            if (this.#isAtLimit(this.#term)) {
                 this.#lose(REACHED, undefined);
                 return;
             }
@@ -447,10 +455,35 @@ export class Hold {
         }
     }
     #lose(reason, cause) {
+        if (!this.#ended.signal.aborted) {
+            this.#planReleaseAtLimit();
+        }
         this.#end();
         this.#term.renewals.cancel();
         // Only the first reason counts.
         this.#lost.abort(lossOf(reason, String(this.#term.lock.key), cause));
+    }
+    /** Work that hangs releases nothing, and a request that the servers have executed late keeps the lock too long. */
+    #planReleaseAtLimit() {
+        const term = this.#term;
+        const delay = this.#limit && releaseAfter({ lease: this.#lease, left: remaining(term.validity), untilLimit: this.#limit.rest });
+        if (delay !== undefined) {
+            const minimum = this.#isRevoked ? 0 : this.#staysUntil - performance.now();
+            this.#cancelReleaseAtLimit = timer(Math.max(delay, minimum), false, () => this.#releaseAtLimit(term));
+        }
+    }
+    #releaseAtLimit({ lock, step, perhaps, isAcquiredAgain }) {
+        if (this.#isAbandoned || isAcquiredAgain()) {
+            return;
+        }
+        const release = (held) => this.#operations.repeatRelease({ ...held, minHold: undefined }, this.#lease);
+        if (this.#options.hasOwnUuid) {
+            [lock, ...(perhaps === undefined ? [] : [perhaps])].forEach(release);
+        }
+        else if (step !== undefined) {
+            // Another process may have acquired the lock with this uuid by now.
+            release({ ...lock, step });
+        }
     }
     #end() {
         this.#cancelCheck();

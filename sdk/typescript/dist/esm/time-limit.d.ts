@@ -5,8 +5,6 @@
  */
 import { LockLostError } from "./errors.js";
 import type { LockOptions } from "./types.js";
-/** The server's minimum for `lease`. */
-export declare const MIN_LEASE = 10;
 /** The reason of a loss. */
 export declare const REACHED = "it has reached its time limit";
 /** What one extension asks for. */
@@ -41,11 +39,8 @@ export declare class TimeLimit {
      * term is `over`, or with the caller's signal.
      */
     confirmation(tries: number, timeoutMs: number, over: AbortSignal, signal: AbortSignal | undefined): Promise<void>;
-    /**
-     * Shortens a lease to the limit. It still lasts for the `needed` time, which is the rest of the validity with its
-     * reserve for clock drift, since a server that has lost the lock stores it again for this lease.
-     */
-    plan(lease: number, needed: number): Plan;
+    /** Shortens a lease to the limit, for a lock with this rest of its validity and this reserve for clock drift. */
+    plan(lease: number, left: number, reserve: number): Plan;
     /** Whether the limit has moved since this plan was made. */
     hasMovedSince({ moves }: Plan): boolean;
     /** Whether the shortest lease would outlast both the limit and the validity. */

@@ -6,8 +6,7 @@
 import { timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, LockLostError, TimeoutError, UnavailableError } from "./errors.js";
 import { isGiven } from "./names.js";
-/** The server's minimum for `lease`. */
-export const MIN_LEASE = 10;
+import { MIN_LEASE, cutLease, isTooNear } from "./schedule.js";
 /** The reason of a loss. */
 export const REACHED = "it has reached its time limit";
 /** Throws unless a lock with these options can have this limit. `minimum` is the name of its `minHold`. */
@@ -99,13 +98,10 @@ export class TimeLimit {
             this.#waiters.delete(waiter);
         }
     }
-    /**
-     * Shortens a lease to the limit. It still lasts for the `needed` time, which is the rest of the validity with its
-     * reserve for clock drift, since a server that has lost the lock stores it again for this lease.
-     */
-    plan(lease, needed) {
+    /** Shortens a lease to the limit, for a lock with this rest of its validity and this reserve for clock drift. */
+    plan(lease, left, reserve) {
         const { rest } = this;
-        const cut = Math.min(Math.max(Math.floor(Math.max(rest, needed)), MIN_LEASE), lease);
+        const cut = cutLease({ lease, left, untilLimit: rest }, reserve);
         return { lease: cut, covers: rest <= lease ? this.#end : -Infinity, moves: this.#moves };
     }
     /** Whether the limit has moved since this plan was made. */
@@ -114,7 +110,7 @@ export class TimeLimit {
     }
     /** Whether the shortest lease would outlast both the limit and the validity. */
     isTooNear(left) {
-        return !this.isAwaited && Math.max(this.rest, left) < MIN_LEASE;
+        return !this.isAwaited && isTooNear({ left, untilLimit: this.rest });
     }
     /** Whether a validity with this end lacks nothing but the reserve for clock drift. Sums of times are not exact. */
     isReachedAt(validUntil) {

@@ -26,6 +26,10 @@ export function reserveOf(reply, lease, began) {
     const reserve = began + lease - reply.sentAt.monotonic - validityOf(reply, lease).millis;
     return reserve > 0 ? reserve : undefined;
 }
+/** How much of a lease is used up, if its validity has this rest. */
+export function ageOf(lease, left) {
+    return Math.max(lease * (1 - DRIFT) - left, 0);
+}
 /** The milliseconds until a validity ends. */
 export function remaining({ since, millis }) {
     return Math.max(millis - elapsedSince(since), 0);

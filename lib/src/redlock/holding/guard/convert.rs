@@ -117,7 +117,7 @@ impl Guard {
         // After the validity, the nodes may have converted keys that were left of a lock that has expired.
         let (error, loss) = match granted.filter(|_| !inner.remaining(valid_until).is_zero()) {
             Some(Ok(reader)) => {
-                self.held = hold.finish_conversion(&writer, reader.take())?;
+                self.held = hold.finish_conversion(&writer, valid_until, reader.take())?;
                 return Ok(self);
             }
             Some(Err(error)) => with_loss(error)?,
@@ -157,7 +157,7 @@ impl Guard {
             }
         };
         hold.begin_conversion(&reader)?;
-        let converted = hold.finish_conversion(&reader, writer.take());
+        let converted = hold.finish_conversion(&reader, reader.grant.valid_until(), writer.take());
         self.may_upgrade = false;
         if takes_over {
             reader.grant.expire();

@@ -18,7 +18,7 @@
 mod moving;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -63,6 +63,8 @@ pub(super) struct Term {
     renewals: Renewals,
     /// The last alarm for its next renewal.
     alarm: Mutex<Option<Alarm>>,
+    /// The end of its validity when it was lost.
+    promised: OnceLock<Moment>,
     /// Ends a renewal that is under way.
     over: Notify,
     /// The caller's span shows which lock was renewed or lost.
@@ -171,6 +173,7 @@ impl Hold {
         }
         *state = if loss.is_revoked { State::Revoked(Arc::clone(term)) } else { State::Ended };
         self.stop_renewing(term);
+        term.promised.get_or_init(|| term.grant.valid_until());
         term.grant.expire();
         self.signal.end(Some(loss));
         true
@@ -181,6 +184,18 @@ impl Hold {
         if !loss.is_revoked {
             // Nodes may have executed an extension whose response was lost.
             self.finish_in_background(term);
+        }
+        if loss.is_revoked || !self.tenure.min_hold.is_zero() {
+            self.release_at_limit(term);
+        }
+    }
+
+    /// For a lock that may stay after its loss.
+    fn release_at_limit(&self, term: &Term) {
+        let (leases, now) = (self.client.leases(self.tenure.lease), self.client.now());
+        let promised = term.promised.get().copied().unwrap_or(now);
+        if let Some(time) = self.limit.get().and_then(|it| it.release_at(leases, promised, now)) {
+            self.client.release_at(time.max(self.since + self.tenure.min_hold), &term.grant);
         }
     }
 
@@ -219,12 +234,14 @@ impl Hold {
     }
 
     /// Begins the term of a lock that a conversion has granted. It fails if the loss of the `last` one was signalled
-    /// meanwhile. It then releases that lock, unless a successor has it.
+    /// meanwhile. It then releases that lock, unless a successor has it. The holder has read the `promised` validity.
     pub(super) fn finish_conversion(
         self: &Arc<Self>,
         last: &Term,
+        promised: Moment,
         grant: Grant,
     ) -> Result<Held, Error> {
+        self.limit.pass_to(&grant, promised);
         let held = self.begin_term(grant, self.client.now());
         self.stop_renewing(last);
         if self.signal.loss().is_some() {
@@ -314,6 +331,7 @@ impl Hold {
             hold: Arc::downgrade(self),
             renewals,
             alarm: Mutex::default(),
+            promised: OnceLock::new(),
             over: Notify::new(),
             scope: Scope::with_span_if(self.client.inner.observer.is_some()),
         });

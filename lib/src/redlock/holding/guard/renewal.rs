@@ -12,9 +12,10 @@ use super::tenure::Tenure;
 use super::time_limit::SharedLimit;
 use crate::clock::Moment;
 use crate::config::MIN_LEASE;
+use crate::core::holding::schedule::Pace;
 use crate::core::holding::time_limit::TimeLimit;
 use crate::core::op::NewLease;
-use crate::core::validity::{LossReason, RENEW_AT};
+use crate::core::validity::LossReason;
 use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::{Client, Extension, Grant};
@@ -46,20 +47,19 @@ impl Renewals {
     ) -> (Self, Moment) {
         let (lease, not_after) = (tenure.lease, tenure.max_hold.map(|most| since + most));
         let covers_minimum = tenure.min_hold > lease && !grant.has_minimum();
-        let mut renewal = Renewal::new(now).not_after(not_after).on_grid(GRID);
-        if covers_minimum {
-            renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
-        }
+        let renewal = Renewal::new(now).for_lease(lease).not_after(not_after).on_grid(GRID);
         let left = grant.valid_until().saturating_since(now);
+        let first = tenure.time_limit.map_or(lease, |(_, first)| first.min(lease));
+        // The grant may be old: sections of `with_lock` pass it on, and each may end before its first renewal.
+        let age = first.saturating_sub(client.drift_of(first) + left);
         if let Some(within) = client.renew_within(left) {
-            // The grant may be old: sections of `with_lock` pass it on, and each may end before its first renewal.
-            let first = tenure.time_limit.map_or(lease, |(_, first)| first.min(lease));
-            let age = first.saturating_sub(client.drift_of(first) + left);
             renewal.again_by(Some(now + within.saturating_sub(age)));
         }
+        // If short sections renewed the lock, they would go on passing it on while other processes wait.
+        let age = if grant.validity.is_of_first_section() { age } else { Duration::ZERO };
         let limit = not_after.filter(|_| covers_minimum);
         let renewals = Self { renewal, lease, since, confirmed: Mutex::default(), limit };
-        let first = renewals.follow(grant, now);
+        let first = renewals.follow(grant, age, now);
         (renewals, first)
     }
 
@@ -91,16 +91,19 @@ impl Renewals {
                 failed => failed,
             }
         };
-        let next = match self.renewal.turn(clock.now()) {
+        let began = clock.now();
+        let next = match self.renewal.turn(began) {
             RenewalAction::Renew => {
-                self.renewal.after(self.renewal.renew(clock, renew).await, clock.now())
+                self.renewal.after(self.renewal.renew(clock, renew).await, began, clock.now())
             }
             RenewalAction::Rest(next) => next,
         };
         match next {
             Ok(time) => Ok(time),
             // The caller may have extended the lock, too.
-            Err(LossReason::Expired) if grant.is_valid() => Ok(self.follow(grant, clock.now())),
+            Err(LossReason::Expired) if grant.is_valid() => {
+                Ok(self.follow(grant, Duration::ZERO, clock.now()))
+            }
             Err(reason) => Err(Loss { reason, is_revoked: is_revoked.load(Ordering::Relaxed) }),
         }
     }
@@ -120,9 +123,6 @@ impl Renewals {
     }
 
     /// Until when no renewal is sent, since the lease already reaches the time limit. `None` if one is due.
-    ///
-    /// Such a lock is still renewed as often as others. That gains no time, but notices a revocation, and stores the lock
-    /// again after a restart of its only node.
     fn rests_until(
         &self,
         client: &Client,
@@ -131,13 +131,14 @@ impl Renewals {
         now: Moment,
     ) -> Option<Moment> {
         let (leases, valid_until) = (client.leases(self.lease), grant.valid_until());
-        if limit.lease(leases, valid_until, now) < MIN_LEASE {
+        if limit.is_too_near(leases, valid_until, now) {
             // The shortest lease would put off the end, and so would each later one.
             return Some(valid_until);
         }
-        let (last, interval) = ((*self.confirmed.lock())?, self.lease.mul_f64(1.0 - RENEW_AT));
+        let last = (*self.confirmed.lock())?;
+        let (left, took) = (valid_until.saturating_since(now), now.saturating_since(last));
         let within = client.renew_within(valid_until.saturating_since(last));
-        let due = last + within.map_or(interval, |within| within.min(interval));
+        let due = now + Pace { lease: self.lease, left, took, within }.at_limit();
         (limit.is_reached(leases, valid_until) && now + GRID < due).then_some(due)
     }
 
@@ -153,8 +154,8 @@ impl Renewals {
     }
 
     /// Takes over the grant's validity. Returns the time of the next turn.
-    fn follow(&self, grant: &Grant, now: Moment) -> Moment {
-        self.renewal.restart(self.limited(grant.valid_until(), now), now)
+    fn follow(&self, grant: &Grant, age: Duration, now: Moment) -> Moment {
+        self.renewal.restart(self.limited(grant.valid_until(), now), age, now)
     }
 
     fn limited(&self, until: Moment, now: Moment) -> Moment {

@@ -22,12 +22,31 @@ impl SharedLimit {
         if let Some((time, first)) = tenure.time_limit {
             let drift = client.inner.settings.drift;
             limit.set(TimeLimit::of_grant(time, grant.valid_until(), first, drift));
+            limit.apply_to(grant);
         }
         limit
     }
 
     pub(super) fn get(&self) -> Option<TimeLimit> {
         self.0.get().map(|limit| *limit.lock())
+    }
+
+    /// Lets no extension take the grant's validity beyond the limit.
+    pub(super) fn apply_to(&self, grant: &Grant) {
+        if let Some(limit) = self.0.get() {
+            // Under the mutex, so that the latest limit is stored last.
+            let limit = limit.lock();
+            grant.validity.set_limit(limit.0);
+        }
+    }
+
+    /// The same for the grant of a conversion, whose holder has read the `promised` validity. The limit may have come
+    /// closer during its round.
+    pub(super) fn pass_to(&self, grant: &Grant, promised: Moment) {
+        if let Some(limit) = self.get() {
+            grant.validity.shorten(limit.0.max(promised));
+        }
+        self.apply_to(grant);
     }
 
     /// What shortens the lease of a conversion, whose holder has read this validity.

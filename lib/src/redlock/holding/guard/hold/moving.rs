@@ -9,12 +9,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::{Hold, State};
+use crate::core::holding::schedule::SHORTEST_INTERVAL;
 use crate::core::holding::time_limit::TimeLimit;
 use crate::error::Error;
 use crate::redlock::holding::guard::held::{Limited, Loss};
 use crate::redlock::holding::guard::renewal::loss_of;
 use crate::redlock::holding::guard::tenure::check_time_limit;
-use crate::renewing::SHORTEST_INTERVAL;
 
 impl Limited for Hold {
     fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>> {
@@ -46,6 +46,7 @@ impl Hold {
                 tokio::time::sleep(SHORTEST_INTERVAL).await;
                 continue;
             };
+            self.limit.apply_to(&term.grant);
             let extended = term.renewals.extend(&self.client, &term.grant, self.limit.get()).await;
             if self.term().is_none_or(|present| !Arc::ptr_eq(&present, &term)) {
                 continue;

@@ -73,6 +73,15 @@ final class Releases {
         }
     }
 
+    /** Sends a release in the background, and repeats it through an outage for this time. */
+    void releaseLost(JsonObject fields, long within) {
+        transport.postAsync("release", fields, TIMEOUT).thenAccept(reply -> {
+            if (reply.isTransient()) {
+                backlog.add(fields, within);
+            }
+        });
+    }
+
     /** Releases what an acquire may have taken. It does so three times, since releases may overtake the acquire. */
     void undo(JsonObject request) {
         JsonObject fields = Json.held(request, 0);

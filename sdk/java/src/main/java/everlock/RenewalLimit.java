@@ -37,8 +37,8 @@ final class RenewalLimit {
         return Math.max(within - began.elapsed(), 0);
     }
 
-    /** The longest time from the start of a failed renewal to the next. Several attempts must fit into the pause. */
-    long afterFailure() {
-        return within / 2;
+    /** The longest time between the starts of two renewals. */
+    long within() {
+        return within;
     }
 }

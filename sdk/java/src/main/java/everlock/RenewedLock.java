@@ -18,9 +18,8 @@ final class RenewedLock implements Holding {
     // Times are in milliseconds.
     /** Timers stop while the machine is suspended, so the validity is checked at least this often. */
     private static final long CHECK_EVERY = 1_000;
-    /** The bounds of the time between a renewal that fails and the next one. */
+    /** The time between two renewals that a caller waits for. */
     private static final long MIN_PAUSE = 20;
-    private static final long MAX_PAUSE = 1_000;
 
     private final ProxyService client;
     private final JsonObject request;
@@ -37,10 +36,13 @@ final class RenewedLock implements Holding {
     /** Null without one. */
     private TimeLimit timeLimit;
     private Moment validUntil;
+    /** How much longer than the validity the servers keep the lock. */
+    private long reserve;
     /** Null while no renewal is planned. */
     private Moment renewAt;
     private Future<?> timer = CompletableFuture.completedFuture(null);
     private Future<?> renewal = timer;
+    private Future<?> releaseAtLimit = timer;
     /** The latest renewal, until it fails or any succeeds. */
     private Renewal pending;
     private String failure;
@@ -66,10 +68,7 @@ final class RenewedLock implements Holding {
         client.heldLocks().add(held, request, closingsBefore);
         held.lost.thenRun(held::leaveClient);
         synchronized (held.state) {
-            held.accept(grant);
-            if (times.hasTimeLimit()) {
-                held.beginTimeLimit(grant);
-            }
+            held.acceptGrant(grant);
             held.tick();
         }
         return held;
@@ -153,10 +152,17 @@ final class RenewedLock implements Holding {
         }
     }
 
-    private void beginTimeLimit(Reply granted) {
-        timeLimit = new TimeLimit(granted.grantedAt().plus(times.timeLimit()), times.timeLimit() <= lease);
-        validUntil = timeLimit.cap(validUntil);
-        renewAt = validUntil.plus(-Math.min(lease, times.timeLimit()) * 2 / 3);
+    private void acceptGrant(Reply granted) {
+        long first = times.hasTimeLimit() ? Math.min(lease, times.timeLimit()) : lease;
+        accept(granted, granted.grantedAt().plus(first));
+        if (times.hasTimeLimit()) {
+            timeLimit = new TimeLimit(granted.grantedAt().plus(times.timeLimit()), times.timeLimit() <= lease);
+            validUntil = timeLimit.cap(validUntil);
+        }
+        long left = validUntil.left();
+        // The default reserve for clock drift is no part of the grant's age.
+        long age = Math.max(first - first / 100 - left, 0);
+        renewAt = Moment.now().plus(Schedule.afterSuccess(lease, left, age, limit.within()));
     }
 
     /** Makes a renewal due. One that is under way is followed by another as soon as it ends, or is slow. */
@@ -166,7 +172,8 @@ final class RenewedLock implements Holding {
             timeLimit = timeLimit == null ? new TimeLimit(since, false) : timeLimit;
             // Each proxy gets a request, and one gets a second: its connection may have been stale.
             CompletableFuture<Reply> result = timeLimit.move(time, client.transport().proxies() + 1);
-            renewAt = pending == null || renewAt == null ? Moment.now() : renewAt;
+            Moment due = pending == null || renewAt == null ? Moment.now() : pending.sent.plus(Schedule.AWAITED_SLOW);
+            renewAt = renewAt == null || due.isBefore(renewAt) ? due : renewAt;
             tick();
             return result;
         }
@@ -200,6 +207,7 @@ final class RenewedLock implements Holding {
             }
             isClosed = true;
             timer.cancel(false);
+            releaseAtLimit.cancel(false);
             latest = renewal;
         }
         latest.cancel(false);
@@ -210,12 +218,23 @@ final class RenewedLock implements Holding {
     public long left() {
         synchronized (state) {
             long left = isClosed || lost.isDone() ? 0 : validUntil.left();
-            if (left == 0 && !isClosed) {
+            if (left == 0 && !isClosed && !lost.isDone()) {
                 boolean isTimeLimit = timeLimit != null && timeLimit.isReachedAt(validUntil);
-                lost.complete(isTimeLimit ? TimeLimit.REACHED : "its validity has ended: " + failure);
+                lose(isTimeLimit ? TimeLimit.REACHED : "its validity has ended: " + failure);
             }
             return left;
         }
+    }
+
+    /** Work that hangs releases nothing, and a request that the servers have executed late keeps the lock too long. */
+    private void lose(String reason) {
+        if (timeLimit != null) {
+            JsonObject fields = Json.held(request, isRevoked ? 0 : Json.number(request, "minHold"));
+            long within = lease;
+            timeLimit.releaseAfter(lease, validUntil.left()).ifPresent(delay ->
+                    releaseAtLimit = Threads.after(delay, () -> client.releases().releaseLost(fields, within)));
+        }
+        lost.complete(reason);
     }
 
     /** Notices the end of the validity, begins a renewal if one is due, and sets the timer again. */
@@ -241,7 +260,7 @@ final class RenewedLock implements Holding {
     }
 
     private long untilRenewal() {
-        return renewAt == null ? Long.MAX_VALUE : Math.min(renewAt.left(), limit.left());
+        return renewAt == null ? Long.MAX_VALUE : renewAt.left();
     }
 
     private JsonObject extension(long asked) {
@@ -257,12 +276,11 @@ final class RenewedLock implements Holding {
         if (pending != null) {
             client.transport().leave(pending.proxy);
         }
-        var plan = timeLimit == null ? new TimeLimit.Plan(lease, null, 0) : timeLimit.plan(lease, left);
+        var plan = timeLimit == null ? new TimeLimit.Plan(lease, null, 0) : timeLimit.plan(lease, left, reserve);
         var own = new Renewal(client.transport().current(), Moment.now(), plan);
         long timeout = Math.min(left, Transport.RESPONSE_TIMEOUT);
         pending = own;
-        limit.begin();
-        renewAt = own.sent.plus(Math.max(timeout / 3, 2 * MIN_PAUSE));
+        renewAt = own.sent.plus(Schedule.inSilence(left, limit.within(), isAwaited()));
         CompletableFuture<Reply> reply = client.transport().postAsync("extend", extension(plan.lease()), timeout);
         renewal = reply;
         reply.thenAccept(result -> renewed(result, own));
@@ -276,11 +294,10 @@ final class RenewedLock implements Holding {
                 return;
             }
             if (reply.isSuccess()) {
-                accept(reply);
-                confirmTimeLimit(reply, own);
+                succeeded(reply, own);
             } else if (reply.isGone()) {
                 isRevoked = reply.is("revoked");
-                lost.complete(reply.failure());
+                lose(reply.failure());
             } else if (times.hasTimeLimit() && reply.maxLease() > 0) {
                 // The acquire has asked for less than the lease, so it could not show that the maximum is lower.
                 lease = Math.min(lease, reply.maxLease());
@@ -300,26 +317,29 @@ final class RenewedLock implements Holding {
         if (pending == own) {
             pending = null;
             failure = reply.failure();
-            boolean isAwaited = timeLimit != null && timeLimit.isAwaited();
-            long pause = isAwaited ? MIN_PAUSE : Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE);
-            renewAt = own.sent.plus(Math.min(pause, limit.afterFailure()));
+            renewAt = isAwaited() ? own.sent.plus(MIN_PAUSE)
+                    : Moment.now().plus(Schedule.afterFailure(left, own.sent.elapsed(), limit.within()));
         }
     }
 
-    private void confirmTimeLimit(Reply success, Renewal own) {
-        if (timeLimit == null) {
-            return;
+    private void succeeded(Reply reply, Renewal own) {
+        accept(reply, own.sent.plus(own.plan.lease()));
+        if (timeLimit != null) {
+            timeLimit.follow(own.plan, reply);
         }
-        timeLimit.follow(own.plan, success);
-        if (timeLimit.isAwaited()) {
-            renewAt = Moment.now();
-        } else if (timeLimit.isReachedAt(validUntil)) {
-            // Further renewals gain no time. They notice a revocation, and store the lock again after a restart.
-            renewAt = Moment.now().plus(lease / 3);
-        }
+        long took = own.sent.elapsed();
+        long pause = timeLimit != null && timeLimit.isReachedAt(validUntil)
+                ? Schedule.atLimit(lease, took, limit.within())
+                : Schedule.afterSuccess(lease, validUntil.left(), took, limit.within());
+        renewAt = Moment.now().plus(isAwaited() ? 0 : pause);
     }
 
-    private void accept(Reply reply) {
+    private boolean isAwaited() {
+        return timeLimit != null && timeLimit.isAwaited();
+    }
+
+    /** Takes the validity of a success, whose request has asked for a lease until {@code leaseEnd}. */
+    private void accept(Reply reply, Moment leaseEnd) {
         // No more than a lease counts, nothing beyond the time limit, and responses may arrive out of order.
         Moment until = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
         if (timeLimit == null) {
@@ -332,8 +352,10 @@ final class RenewedLock implements Holding {
         boolean isLater = validUntil == null || until.left() > validUntil.left()
                 || timeLimit != null && validUntil.isBefore(until);
         validUntil = isLater ? until : validUntil;
+        if (isLater && reply.validUntil().isBefore(leaseEnd)) {
+            reserve = reply.validUntil().elapsed() - leaseEnd.elapsed();
+        }
         pending = null;
-        renewAt = validUntil.plus(-lease * 2 / 3);
         failure = "no renewal has succeeded in time";
     }
 }

@@ -3,6 +3,7 @@ package everlock;
 import com.google.gson.JsonObject;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -73,20 +74,21 @@ final class TimeLimit {
     }
 
     /**
-     * Shortens the lease of a renewal to the limit. It still covers the rest of the validity, since a server that has
-     * lost the lock stores it again for this time. That server's clock may be fast, so the rest gets the proxy's
-     * default reserve for drift.
+     * Shortens the lease of a renewal to the limit. The reserve for clock drift is at least the proxy's default, since
+     * a response about a longer lease does not show it.
      */
-    Plan plan(long lease, long left) {
+    Plan plan(long lease, long left, long reserve) {
         long rest = -end.elapsed();
-        long promised = left + left / 100 + 2;
-        long cut = Math.min(Math.max(Math.max(rest, promised), Lock.MIN_LEASE), lease);
+        long cut = Schedule.cutLease(lease, left, rest, Math.max(reserve, left / 100 + 2));
         return new Plan(cut, rest <= lease ? end : null, moves);
     }
 
-    /** Whether the shortest lease would outlast both the limit and the validity. */
     boolean isTooNear(long left) {
-        return !isAwaited() && Math.max(-end.elapsed(), left) < Lock.MIN_LEASE;
+        return !isAwaited() && Schedule.isTooNear(left, -end.elapsed());
+    }
+
+    OptionalLong releaseAfter(long lease, long left) {
+        return Schedule.releaseAfter(lease, left, -end.elapsed());
     }
 
     /** The part of a validity that lies within the limit. */

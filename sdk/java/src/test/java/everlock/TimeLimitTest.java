@@ -85,9 +85,47 @@ class TimeLimitTest {
     @Test
     void aRenewalBeyondTheLimitKeepsTheReserveForDrift() {
         var passed = new TimeLimit(Moment.now(), false);
-        long lease = passed.plan(60_000, 50_000).lease();
+        long lease = passed.plan(60_000, 50_000, 0).lease();
         assertTrue(50_500 <= lease && lease < 50_600, lease + " ms");
-        assertEquals(60_000, passed.plan(60_000, 59_900).lease());
+        assertEquals(60_000, passed.plan(60_000, 59_900, 0).lease());
+    }
+
+    @Test
+    void aRenewalBeyondTheLimitKeepsALargerReserveOfTheProxy() throws Exception {
+        try (var servers = new Servers(1, "--max-lease=12h")) {
+            Everlock client = servers.proxy("--drift-factor=0.1").client();
+            Held held = client.mutex("a").lease(ofHours(10)).acquire(PATIENCE);
+            // The node now has only as much of the lock as the next renewal asks for.
+            String key = servers.nodes.get(0).redis("KEYS", "*:a");
+            assertEquals("1", servers.nodes.get(0).redis("PEXPIRE", key, "600000"));
+            held.setTimeLimit(ofSeconds(1));
+            Duration reserve = client.status("a").remaining().orElseThrow().minus(held.remaining());
+            assertEquals(59, reserve.toMinutes(), 2);
+        }
+    }
+
+    /** A renewal that is executed late leaves such a key. testing/scenarios has a real stall, also for other kinds. */
+    @Test
+    void aKeyThatOutlastsTheLimitIsReleasedThen() throws Exception {
+        try (var servers = new Servers(1)) {
+            Everlock client = servers.proxy().client();
+            Servers.Server node = servers.nodes.get(0);
+            client.mutex("first").acquire(PATIENCE).close();
+            var numbers = new AtomicInteger();
+            Servers.together(3, () -> {
+                int i = numbers.getAndIncrement();
+                String name = "late" + i;
+                Lock kind = i == 0 ? client.mutex(name, "other") : client.mutex(name).minHold(ofSeconds(3L * i));
+                Moment asked = Moment.now();
+                Held held = kind.lease(ofMinutes(1)).timeLimit(ofSeconds(6)).acquire(PATIENCE);
+                String lengthened = node.redis("PEXPIRE", "Evermind:anonymous:" + name, "240000");
+                assertTrue(lengthened.equals("1") || !held.isValid(), name);
+                client.mutex(name).acquire(PATIENCE).close();
+                assertTrue(!held.isValid() && asked.elapsed() > 5_900, name);
+                awaitLimit(held);
+                return null;
+            });
+        }
     }
 
     /** Without its proxy, a call that sent a request would be unavailable. */

@@ -1,0 +1,48 @@
+//! Releases a lost lock at its time limit, if a revocation or a minimum hold keeps it until then. A request that the
+//! nodes have executed late would keep it for longer.
+//!
+//! Invariant: the grant has expired, so its release ends no later acquisition of its owner.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::background::callbacks::let_go;
+use crate::clock::Moment;
+use crate::redlock::background::alarms::{Alarm, Sleeper};
+use crate::redlock::{Client, Grant, LockRef};
+
+struct LastRelease {
+    client: Client,
+    grant: Grant,
+    alarm: Mutex<Option<Alarm>>,
+}
+
+impl Sleeper for LastRelease {
+    fn wake(self: Arc<Self>) {
+        if let Some(alarm) = self.alarm.lock().take() {
+            self.client.inner.alarms.cancel(alarm);
+        }
+        // Each of several locks has a validity of its own, which the limit has not ended.
+        for held in LockRef::from(&self.grant).take_apart() {
+            held.end(0);
+        }
+        self.client.release_in_background(&self.grant);
+    }
+
+    fn expire(self: Arc<Self>, _: Moment) -> Option<Moment> {
+        let_go(self);
+        None
+    }
+}
+
+impl Client {
+    /// Releases an expired grant at this time, whatever becomes of its guard.
+    pub(super) fn release_at(&self, time: Moment, grant: &Grant) {
+        let (client, grant) = (self.clone(), grant.clone());
+        let release = Arc::new(LastRelease { client, grant, alarm: Mutex::default() });
+        // The alarm may ring on another thread at once.
+        let mut alarm = release.alarm.lock();
+        *alarm = Some(self.inner.set_alarm(self.now(), time, Arc::<LastRelease>::clone(&release)));
+    }
+}
