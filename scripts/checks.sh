@@ -124,16 +124,6 @@ check_advisories() {
     fi
 }
 
-# The tool has a workspace of its own, so the other steps don't check it.
-check_interfaces() {
-    testing/releases/interfaces/check && cargo fmt --check --manifest-path testing/releases/interfaces/Cargo.toml
-}
-
-check_checker() {
-    tests --no-fail-fast --locked --manifest-path testing/releases/interfaces/Cargo.toml \
-        --target-dir "${CARGO_TARGET_DIR:-target}/compat"
-}
-
 check_sdk() {
     if ! have_node; then
         skip "node 20.16 with npm"

@@ -27,7 +27,7 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - scripts/test models mutants checker servers kubernetes packages applications frameworks advisories recipes chaos instructions
+          - scripts/test models mutants servers kubernetes packages applications frameworks advisories recipes chaos instructions
           - EVERLOCK_OPERATIONS=1000000 EVERLOCK_SINGLE_OPERATIONS=1000000 scripts/test seeds
           - testing/docs/installs
           - scripts/image

@@ -4,8 +4,7 @@ description: Installs the version of Rust that the checks and the packages are m
 runs:
   using: composite
   steps:
-    # The check of interfaces reads the JSON of this version's rustdoc, and later versions of clippy have more lints.
-    # After a change, run `scripts/test lints interfaces checker`.
+    # Later versions of clippy have more lints. After a change, run `scripts/test lints`.
     - run: |
         rustup toolchain install "$VERSION" --profile minimal --component clippy,rustfmt --no-self-update
         rustup default "$VERSION"

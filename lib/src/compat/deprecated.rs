@@ -1,7 +1,5 @@
 //! Names of earlier releases, so that programs that use them still compile and work. Other modules
 //! re-export them at their old paths. Nothing else in this crate uses them.
-//!
-//! `testing/releases/interfaces/listings` lists the names that could not be kept.
 
 #![allow(deprecated, reason = "deprecated items refer to each other")]
 

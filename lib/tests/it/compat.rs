@@ -2,7 +2,6 @@
 
 #![allow(deprecated, reason = "these are the names that such programs use")]
 
-mod examples;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod old_names;

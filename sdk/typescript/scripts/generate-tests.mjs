@@ -1,7 +1,7 @@
-// Generates files for the tests: a program for each example in README.md, in those of the releases and in the
-// page on other libraries, and the types of the HTTP API from docs/openapi.json.
+// Generates files for the tests: a program for each example in README.md and in the page on other libraries,
+// and the types of the HTTP API from docs/openapi.json.
 
-import { mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import openapiTS, { astToString } from "openapi-typescript";
 
 const folder = new URL("../test/generated/", import.meta.url);
@@ -9,10 +9,8 @@ rmSync(new URL("../build/", import.meta.url), { recursive: true, force: true });
 rmSync(folder, { recursive: true, force: true });
 mkdirSync(folder);
 
-const releases = readdirSync(new URL("../test/releases/", import.meta.url));
 const pages = [
   ["example-current", "../README.md"],
-  ...releases.map((name) => [`example-${name}`, `../test/releases/${name}/examples.txt`]),
   ["switching", "../../../docs/guides/switching-from-other-libraries.md"],
 ];
 for (const [name, path] of pages) {

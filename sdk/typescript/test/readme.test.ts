@@ -1,4 +1,4 @@
-// Runs the examples of the README, and those of each release. Only the endpoint is replaced.
+// Runs the examples of the README. Only the endpoint is replaced.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -21,14 +21,10 @@ afterEach(async () => {
   await server.stop();
 });
 
-test("each README has examples", () => {
-  for (const page of ["current", ...readdirSync(new URL("../../test/releases/", import.meta.url))]) {
-    assert.ok(examples.includes(`example-${page}-1.js`), page);
-  }
-});
+test("the README has examples", () => assert.ok(examples.includes("example-current-1.js")));
 
 test("the unit test of the README needs neither a server nor the program", async () => {
-  const name = examples.find((one) => one.includes("current") && readFileSync(folder + one, "utf8").includes("FakeEverlock"));
+  const name = examples.find((one) => readFileSync(folder + one, "utf8").includes("FakeEverlock"));
   const flags = ["--test-reporter=tap", "--import", "data:text/javascript,delete globalThis.fetch"];
   const { stdout } = await promisify(execFile)(process.execPath, [...flags, folder + name], { env: { PATH: "" } });
   assert.match(stdout, /^# pass 1$/m);

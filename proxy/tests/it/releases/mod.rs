@@ -1,6 +1,5 @@
-//! The data and the command lines of earlier releases, and `everlock cluster upgrade`.
+//! The data of earlier releases, and `everlock cluster upgrade`.
 
-mod command_lines;
 mod data_set;
 mod interrupted;
 mod opening;

@@ -1,1 +1,0 @@
-export declare function uuidv7(millis?: number): string;

@@ -1,4 +1,0 @@
-export type Operation = "acquire" | "extend" | "release" | "status";
-type Body = Readonly<Record<string, unknown>>;
-export declare function read(operation: Operation, uuid: string | undefined, response: Response, text: string): Body;
-export {};
