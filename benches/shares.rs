@@ -58,7 +58,7 @@ impl Case {
     async fn cycle(&self, redlock: &Redlock, cycles: u64) -> Duration {
         let (started, mut last) = (Instant::now(), FencingToken::ZERO);
         for _ in 0..cycles {
-            let grant = redlock.try_acquire(&self.name, self.options.clone()).await;
+            let grant = redlock.acquire(&self.name, self.options.clone().retries(0)).await;
             let grant = grant.expect("there is room");
             assert!(grant.token() > last, "tokens rise");
             last = grant.token();

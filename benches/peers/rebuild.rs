@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::observer::{Event, Observer};
-use everlock::{AcquireOptions, Redlock, Vote};
+use everlock::protocol::Vote;
+use everlock::{AcquireOptions, Redlock};
 use everlock_benches::runtime;
 use everlock_testkit::{RedisCluster, RedisServer};
 use tokio::sync::Notify;

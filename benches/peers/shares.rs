@@ -52,7 +52,7 @@ async fn beside(others: u32, nodes: &RedisCluster, plan: Plan) -> Vec<Row> {
             let (meter, started) = (Meter::start(nodes), Instant::now());
             let (mut cycles, mut last) = (0.0, FencingToken::ZERO);
             while started.elapsed() < plan.time / 2 {
-                let grant = redlock.try_acquire(*kind, options.clone()).await;
+                let grant = redlock.acquire(*kind, options.clone().retries(0)).await;
                 let grant = grant.expect("there is room");
                 assert!(grant.token() > last, "tokens rise");
                 last = grant.token();

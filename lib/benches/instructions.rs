@@ -25,12 +25,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use everlock::clock::{Clock, Moment, WallTime};
 use everlock::protocol::{
-    self, Baseline, Call, ClusterInfo, Counts, Drift, MarkerCommand, NodeClock, NodeState, Terms,
-    VoteCount,
+    self, Baseline, Call, ClusterInfo, Counts, Drift, MarkerCommand, NodeClock, NodeState, Reply,
+    Terms, Vote, VoteCount,
 };
-use everlock::{
-    AcquireOptions, FencingToken, LockRef, OwnerId, Redlock, RedlockBuilder, Reply, Resource, Vote,
-};
+use everlock::{AcquireOptions, FencingToken, LockRef, OwnerId, Redlock, RedlockBuilder, Resource};
 use everlock_testkit::{RedisCluster, RedisServer, TempDir};
 
 /// The benchmark fails if an operation needs this many percent more instructions than expected.
@@ -262,20 +260,22 @@ fn rules(times: u64) {
     let owner = OwnerId::new("owner").unwrap();
     for time in 1..=times {
         let number = now.as_micros() + time;
-        let acquire = protocol::Command::Acquire {
-            resource: resource.clone(),
+        let acquire = protocol::Op::Acquire {
+            lock: resource.clone(),
             owner: owner.clone(),
             lease: LEASE,
-            call: Call::new(number, time),
+            round_id: Call::new(number, time),
             token: FencingToken::new(number),
-            plain: true,
+            mode: protocol::AcquireMode::Plain,
+            min_hold: Duration::ZERO,
             turn: None,
         };
         assert_eq!(node.apply(now, "run", &acquire).vote, Vote::Granted);
-        let release = protocol::Command::Release {
-            resource: resource.clone(),
+        let release = protocol::Op::Release {
+            lock: resource.clone(),
             owner: owner.clone(),
             up_to: number,
+            tombstone: true,
             publish: true,
         };
         black_box(node.apply(now, "run", &release));

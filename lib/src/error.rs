@@ -289,8 +289,8 @@ pub enum ConfigError {
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
         "Redis is not initialised: it is new, or has lost its data. For one server, add `?init=30s` to the URL (with & \
-         after another parameter, and before any #), or its earlier maximum lease if longer; a pool needs \
-         `node_pool_with_url`. For several, run `everlock cluster init --unattended` with their earlier limits. If \
+         after another parameter, and before any #), or its earlier maximum lease if longer. \
+         For several, run `everlock cluster init --unattended` with their earlier limits. If \
          nothing has ever locked on your one server, `?init=test&prefix=test:` skips the first pause"
     )]
     NotInitialised,

@@ -50,8 +50,6 @@ pub use options::{
 };
 pub use token::LeaseToken;
 
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::lease::{Answer, Keeper};
 pub use crate::subscription::Subscription;
 
 use crate::core::validity::LossReason;

@@ -3,7 +3,6 @@
 mod background;
 pub mod clock;
 pub mod cluster;
-mod compat;
 pub mod config;
 mod core;
 pub mod entropy;
@@ -30,11 +29,6 @@ pub use deadpool_redis;
 /// The version of the redis crate that this crate's interface has.
 pub use redis;
 
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::Holding;
-#[cfg(feature = "test-util")]
-#[doc(hidden)]
-pub use crate::compat::explored;
 pub use crate::config::{AcquireOptions, AttemptCounter, Credentials, NodeTls};
 pub use crate::core::holding::receipt::Receipt;
 #[doc(hidden)]
@@ -42,6 +36,9 @@ pub use crate::core::holding::step::Step;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
 };
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub use crate::core::node_state::explored;
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
 pub use crate::error::{ConfigError, Error};
@@ -53,15 +50,6 @@ pub use crate::redlock::{
 pub use crate::redlock::{Pause, Presence, Tentative};
 #[doc(inline)]
 pub use crate::sync::{Mutex, RwLock, Semaphore};
-
-// Releases have these items at the root. The documentation shows them only in their modules.
-#[doc(hidden)]
-pub use crate::operator::{
-    Acquisition, Cause, Holder, Leftover, ListedHolder, ListedKind, ListedLock, LockPage,
-    LockStatus, Occupants, Readiness, Revocation,
-};
-#[doc(hidden)]
-pub use crate::protocol::{Fault, FaultKind, Reply, Report, Vote, majority};
 
 /// What operators and dashboards learn about locks and nodes.
 ///
@@ -81,11 +69,6 @@ pub mod operator {
 /// They are for other implementations of [`Node`](node::Node), simulations and models. Applications meet only the
 /// [`Report`] in an error, which has the vote of each node.
 pub mod protocol {
-    pub use crate::compat::command::Command;
-    #[allow(deprecated, reason = "old names")]
-    pub use crate::compat::deprecated::protocol::{ExtendOutcome, Register, ReleaseOutcome};
-    #[allow(deprecated, reason = "old names")]
-    pub use crate::compat::deprecated::renewal::{RenewStep, Renewal, RenewalPlan, Renewed};
     pub use crate::core::clocks::{
         Agreement, Baseline, ClockRecord, ClockStep, ClockUpdate, NodeClock, SHIFT_ALLOWANCE, Span,
     };
@@ -97,11 +80,12 @@ pub mod protocol {
     };
     pub use crate::core::node_state::NodeState;
     pub use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
-    pub use crate::core::op::{NewLease, Turn};
+    pub use crate::core::op::{ANY_TIME, AcquireMode, NewLease, Op, Turn};
     pub use crate::core::operator::lock_state::LockState;
     pub use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
     pub use crate::core::quorum::replies::Replies;
     pub use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
+    pub use crate::core::shared::{PermitNumbers, Take};
     pub use crate::core::stored::entry::{Call, Entry};
     pub use crate::core::time::{median, millis_ceil};
     pub use crate::core::token::TokenClock;

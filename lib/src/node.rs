@@ -11,8 +11,6 @@ pub mod redis;
 mod subscribers;
 mod unanswered;
 
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::node::{Ballot, BallotReader, Listening, ReplySlot};
 pub use crate::core::members::admission::Admission;
 pub use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
@@ -22,19 +20,12 @@ pub(crate) use recovery::RecoveryClient;
 pub use recovery::{RecoveryReply, RecoveryRequest};
 pub use subscribers::OnRelease;
 
-/// A node with injected faults, as earlier releases had it.
-#[cfg(feature = "test-util")]
-pub mod faulty {
-    pub use crate::compat::deprecated::faulty::{DEFAULT_SILENCE, FaultyNode, Mishap, Odds, Plan};
-}
-
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::compat::command::Command;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::marker::{MarkerCommand, MarkerState};
@@ -46,10 +37,6 @@ use crate::core::vote::Fault;
 pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;
 
 mod sealed {
-    /// An operation, which other crates can neither name nor read.
-    #[derive(Debug)]
-    pub struct Sealed(pub(crate) super::Op);
-
     /// A node's marker and time at the end of a check, and when the client asked for these and got them.
     #[derive(Clone, Debug)]
     pub struct Checked {
@@ -64,7 +51,7 @@ mod sealed {
         }
     }
 }
-pub(crate) use sealed::{Checked, Sealed};
+pub(crate) use sealed::Checked;
 
 /// One independent server that votes.
 pub trait Node: Send + Sync + fmt::Debug {
@@ -74,14 +61,7 @@ pub trait Node: Send + Sync + fmt::Debug {
     /// Submits a command, without waiting for the reply. It is sent even if the caller stops waiting. If it
     /// can't be sent before `not_after`, it fails. `sender` is always answered, possibly within this call.
     /// Commands of one caller for the same lock reach the node in order.
-    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender);
-
-    /// Submits an operation, like [`submit`](Self::submit). The client calls only this. Its own nodes execute the
-    /// operation directly, and others get it as a command.
-    #[doc(hidden)]
-    fn submit_op(&self, op: Sealed, not_after: Moment, sender: ReplySender) {
-        self.submit(op.0.into(), not_after, sender);
-    }
+    fn submit(&self, op: Op, not_after: Moment, sender: ReplySender);
 
     /// Reads or changes the node's marker.
     ///

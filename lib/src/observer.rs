@@ -16,8 +16,6 @@ use crate::core::validity::LossReason;
 use crate::core::vote::{Fault, Vote};
 
 pub use self::health::{ClusterMonitor, NodeHealth};
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::events::{GuardEnd, NoObserver};
 
 /// An event of a client or of one of its nodes.
 #[derive(Debug)]
@@ -192,19 +190,6 @@ pub enum Event<'a> {
         /// Whether too many clocks jumped, so that no lock can be acquired for a while.
         disagree: bool,
     },
-    /// A release or an extension found no quorum of nodes.
-    #[deprecated(note = "use the outcome of `Released` and `Extended`")]
-    #[doc(hidden)]
-    Unavailable { operation: &'static str, report: &'a crate::Report },
-    /// Follows each [`Event::Queued`].
-    #[deprecated(note = "use `Queued`")]
-    #[doc(hidden)]
-    InLine { took: Duration },
-    /// A guard was released or dropped, or has lost its lock.
-    #[deprecated(note = "use `Released` and `Lost`")]
-    #[doc(hidden)]
-    #[allow(deprecated, reason = "an old event has an old type")]
-    GuardEnded { end: GuardEnd, held: Duration },
     /// An acquire is refused, since the client [is overloaded](crate::Error::is_overloaded).
     Overloaded,
     /// A lock of this client could get a second holder in a failover, since its settings don't suit the node, or since the

@@ -11,8 +11,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::clock::{Clock, Moment};
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::renewal::until_lost;
 use crate::core::time::micros;
 use crate::core::validity::{LossReason, RENEW_AT};
 

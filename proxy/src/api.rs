@@ -18,8 +18,9 @@ pub(crate) use self::locks::{AcquireRequest, Config};
 
 use std::ops::RangeInclusive;
 
+use everlock::Step;
 use everlock::config::{MAX_PERMITS, MAX_TOGETHER};
-use everlock::{LockStatus, Step};
+use everlock::operator::LockStatus;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
@@ -218,7 +219,7 @@ pub(crate) struct PermitHolder {
 impl From<LockStatus> for StatusResponse {
     fn from(status: LockStatus) -> Self {
         let holder = status.holder.as_ref();
-        let sharing = |holder: everlock::Holder| PermitHolder {
+        let sharing = |holder: everlock::operator::Holder| PermitHolder {
             note: holder.note,
             held_for: millis(holder.held_for.unwrap_or_default()),
             remaining: millis_up(holder.remaining.unwrap_or_default()),

@@ -15,10 +15,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::NodeId;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::metrics::MetricsObserver;
 use everlock::observer::{ClusterMonitor, Event, NodeHealth, Observer, Trace};
-use everlock::{Cause, FaultKind, NodeId, Report, Vote};
+use everlock::operator::Cause;
+use everlock::protocol::{FaultKind, Report, Vote};
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! What each application does. It uses only what release 0.6.0 has.
+//! What each application does.
 
 use std::error::Error;
 
@@ -6,14 +6,13 @@ use deadpool_redis::{Config, Runtime, redis};
 use everlock::Redlock;
 
 /// Uses the application's own pool, and then takes a lock by the URL and through that pool.
-#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
 pub async fn run(url: &str) -> Result<(), Box<dyn Error>> {
     let pool = Config::from_url(url).create_pool(Some(Runtime::Tokio1))?;
     redis::cmd("PING").exec_async(&mut pool.get().await?).await?;
 
     let by_url = Redlock::builder().node_urls([format!("{url}?init=test")]).connect().await?;
     let guard = by_url.mutex("invoices").lock().await?;
-    let by_pool = Redlock::builder().node_pool("pool", pool).connect().await?;
+    let by_pool = Redlock::builder().node_pool_with_url(url, pool).connect().await?;
     assert!(by_pool.mutex("invoices").try_lock().await?.is_none());
     guard.release().await?;
     by_pool.mutex("invoices").lock().await?.release().await?;

@@ -41,7 +41,7 @@ pub struct Initialised {
     /// Nodes that are guarded, and for how long they don't vote.
     pub guarded: Vec<(NodeId, Duration)>,
     /// Nodes that did not answer, or can't be used. The latter have a fault of the kind
-    /// [`Unsuitable`](crate::FaultKind::Unsuitable).
+    /// [`Unsuitable`](crate::protocol::FaultKind::Unsuitable).
     pub away: Vec<(NodeId, Fault)>,
 }
 

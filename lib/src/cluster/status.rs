@@ -15,7 +15,6 @@ use crate::core::op::Op;
 use crate::core::time::Moment;
 use crate::core::vote::{Fault, Vote, majority};
 use crate::error::ConfigError;
-use crate::node::Sealed;
 use crate::node::{Node, ReplyReceiver};
 
 /// The status of one node.
@@ -138,7 +137,7 @@ impl Cluster {
     async fn write_fault(&self, node: &dyn Node, time: Duration) -> Option<Fault> {
         let mut receiver = ReplyReceiver::new();
         let not_after = self.clock().now() + time;
-        node.submit_op(Sealed(Op::Ping), not_after, receiver.sender(0));
+        node.submit(Op::Ping, not_after, receiver.sender(0));
         match within(time, async { Ok(receiver.next().await.1.vote) }).await {
             Ok(Vote::Failed(fault)) | Err(fault) => Some(fault),
             Ok(_) => None,

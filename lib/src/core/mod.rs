@@ -8,7 +8,6 @@
 //! Start with [`op`], the operations of a node, [`node_state`], its rules, and [`quorum`], which counts the votes of
 //! all nodes. `docs/internals/glossary.md` defines the words.
 
-pub(crate) mod attachment;
 pub(crate) mod clocks;
 pub(crate) mod confirmation;
 pub(crate) mod holding;

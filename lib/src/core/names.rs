@@ -10,8 +10,6 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::attachment::{Attached, Attachment};
-
 /// The longest resource name in bytes. That leaves room for a prefix, an identity and a name of 512 bytes.
 pub const MAX_RESOURCE_BYTES: usize = 1024;
 /// The longest owner id in bytes.
@@ -69,14 +67,14 @@ pub(crate) fn bounded(field: &'static str, text: &str, max: usize) -> Result<(),
 /// [`Node`](crate::node::Node), it is the whole key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
 #[debug("Resource({} bytes)", _0.len())]
-pub struct Resource(Arc<str>, Attached);
+pub struct Resource(Arc<str>);
 
 impl Resource {
     /// Checks a name. Returns an error if it is empty or too long.
     pub fn new(name: impl Into<Arc<str>>) -> Result<Self, InvalidName> {
         let name = name.into();
         bounded("resource", &name, MAX_RESOURCE_BYTES)?;
-        Ok(Self(name, Attached::default()))
+        Ok(Self(name))
     }
 
     /// This `name` behind a prefix. A short one is put together on the stack, which saves each request an allocation.
@@ -86,27 +84,14 @@ impl Resource {
         Self::new(std::str::from_utf8(&bytes).expect("both parts are text"))
     }
 
-    /// The resource of a public command.
-    pub(crate) fn attach(self, attachment: impl Into<Option<Attachment>>) -> Self {
-        Self(self.0, Attached(attachment.into().map(Arc::new)))
-    }
-
-    /// The name and the attachment of a public command's resource.
-    pub(crate) fn detach(&self) -> (Self, Option<Attachment>) {
-        (Self(Arc::clone(&self.0), Attached::default()), self.1.0.as_deref().cloned())
-    }
-
     /// A name for one owner's entry of this shared lock, which differs from those of all locks.
     pub(crate) fn of_holder(&self, (owner, is_exclusive): &(Arc<str>, bool)) -> Self {
-        Self(
-            format!("~{is_exclusive} {} {} {owner}", self.0.len(), self.0).into(),
-            Attached::default(),
-        )
+        Self(format!("~{is_exclusive} {} {} {owner}", self.0.len(), self.0).into())
     }
 
     /// The name under which a process subscribes to the calls of this lock's waiting list.
     pub(crate) fn of_calls(&self, process: u64) -> Self {
-        Self(format!("{}~{process:016x}", self.0).into(), Attached::default())
+        Self(format!("{}~{process:016x}", self.0).into())
     }
 
     /// The key of a permit of format 2, or that of their number.

@@ -7,7 +7,7 @@
 
 mod entries;
 #[cfg(feature = "test-util")]
-pub(crate) mod explored;
+pub mod explored;
 mod holders;
 mod reading;
 mod rebuilding;
@@ -65,7 +65,7 @@ pub struct NodeState {
     /// Whether a revocation was ever stored among the locks.
     has_revocations: bool,
     commands: u32,
-    /// The run of the last call of [`NodeState::execute_on`], which spares the next one an allocation.
+    /// The run of the last call of [`NodeState::apply`], which spares the next one an allocation.
     last_run: Option<Box<ServerRun>>,
 }
 
@@ -188,7 +188,7 @@ impl NodeState {
     }
 
     /// Like [`NodeState::execute`], on a server of which only the run id is known.
-    pub(crate) fn execute_on(&mut self, now: WallTime, run_id: &str, op: &Op) -> Reply {
+    pub fn apply(&mut self, now: WallTime, run_id: &str, op: &Op) -> Reply {
         let known = self.last_run.take().filter(|run| *run.id == *run_id);
         let run = known.unwrap_or_else(|| Box::new(ServerRun::new(run_id)));
         let reply = self.execute(now, &run, op);

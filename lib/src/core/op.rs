@@ -16,11 +16,11 @@ use super::stored::entry::Call;
 use super::token::FencingToken;
 
 /// In place of `began_by`: the extension is for any acquisition of its owner.
-pub(crate) const ANY_TIME: u64 = Call::MAX_NUMBER;
+pub const ANY_TIME: u64 = Call::MAX_NUMBER;
 
 /// How a node takes a whole lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AcquireMode {
+pub enum AcquireMode {
     /// With `SET` and `ZADD`, which cost the node least. They don't show who has the key.
     Plain,
     /// With the script. If another request of the owner has the key, that stays as it is, and the vote is `Newer`.
@@ -40,7 +40,8 @@ pub(crate) enum AcquireMode {
     derive(strum::EnumDiscriminants),
     strum_discriminants(derive(strum::VariantArray))
 )]
-pub(crate) enum Op {
+#[allow(missing_docs, reason = "the fields are explained above")]
+pub enum Op {
     /// Takes a whole lock if its key does not exist, and fences the token: `acquire.lua`.
     Acquire {
         lock: Resource,
@@ -169,7 +170,7 @@ pub(crate) enum Op {
 
 impl Op {
     /// The key that the operation is for; `None` for a ping. The operations for one key keep their order.
-    pub(crate) const fn lock(&self) -> Option<&Resource> {
+    pub const fn lock(&self) -> Option<&Resource> {
         match self {
             Self::Acquire { lock, .. }
             | Self::Extend { lock, .. }
@@ -203,7 +204,7 @@ impl Op {
     }
 
     /// The name in logs and metrics. Similar operations share one, which users' dashboards rely on.
-    pub(crate) const fn name(&self) -> &'static str {
+    pub const fn name(&self) -> &'static str {
         match self {
             Self::Acquire { .. } | Self::AcquireShare { .. } => "acquire",
             Self::Extend { .. }
@@ -231,7 +232,7 @@ impl Op {
     }
 
     /// Whether it asks for a lock or an entry.
-    pub(crate) const fn acquires(&self) -> bool {
+    pub const fn acquires(&self) -> bool {
         matches!(self, Self::Acquire { .. } | Self::AcquireShare { .. })
     }
 
@@ -262,7 +263,7 @@ impl Op {
     }
 
     /// Whether the answer can count for holding the lock.
-    pub(crate) const fn can_grant(&self) -> bool {
+    pub const fn can_grant(&self) -> bool {
         self.acquires() || self.confirms().is_some()
     }
 

@@ -86,7 +86,7 @@ impl Access {
 
 /// The permits of an entry, and the total that its owner has asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PermitNumbers {
+pub struct PermitNumbers {
     /// In ascending order.
     pub(crate) numbers: Vec<u16>,
     pub(crate) total: u16,
@@ -148,7 +148,7 @@ impl PermitNumbers {
 
 /// One round of a request for an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Take {
+pub struct Take {
     pub(crate) access: Access,
     /// The node chooses the first free permits from this one on, and then from the lowest.
     pub(crate) start: u16,

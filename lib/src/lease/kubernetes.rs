@@ -21,8 +21,6 @@ use super::backend::{AcquireResult, Backend, Defaults, Won};
 use super::managed::ManagedLease;
 use super::options::LeaseOptions;
 use crate::clock::{Clock, Moment, SystemClock, WallTime};
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::lease::KubernetesHold;
 use crate::core::validity::Drift;
 use crate::error::ConfigError;
 

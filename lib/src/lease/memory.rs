@@ -13,8 +13,6 @@ use super::managed::ManagedLease;
 use super::options::LeaseOptions;
 use super::token::LeaseToken;
 use crate::clock::{Clock, Moment, SystemClock};
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::lease::MemoryHold;
 
 /// A lease of a [`MemoryLeases`].
 pub type MemoryLease = ManagedLease<MemoryBackend>;

@@ -14,8 +14,6 @@ use super::managed::ManagedLease;
 use super::options::{DEFAULT_TTL, LeaseOptions};
 use super::token::LeaseToken;
 use crate::clock::{Clock, Moment};
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::lease::RedlockHold;
 use crate::config::{AcquireOptions, MIN_LEASE};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};

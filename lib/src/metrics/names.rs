@@ -54,7 +54,6 @@ metrics! {
     NODE_ERRORS = Counter "everlock_node_errors_total" "Failed commands of the node, by kind.";
     CLOCKS_DISAGREE = Gauge "everlock_clocks_disagree"
         "Whether too many clocks jumped, so that no lock can be acquired.";
-    CLOCKS_ASTRAY = Gauge "everlock_clocks_astray" "Deprecated: use everlock_clocks_disagree.";
     QUORUM_AVAILABLE = Gauge "everlock_quorum_available"
         "Whether a quorum of nodes can grant locks.";
 }

@@ -19,7 +19,7 @@ pub(super) struct Nodes {
     /// Set by [`Event::Opened`].
     known: OnceLock<Vec<NodeMetrics>>,
     /// Under its name, and under that of earlier releases.
-    clocks_disagree: [Gauge; 2],
+    clocks_disagree: Gauge,
     quorum_available: Gauge,
     /// Held while gauges are set, so that they show the last change.
     setting: Mutex<()>,
@@ -47,8 +47,7 @@ impl Nodes {
         Self {
             monitor: ClusterMonitor::default(),
             known: OnceLock::new(),
-            clocks_disagree: [names::CLOCKS_DISAGREE, names::CLOCKS_ASTRAY]
-                .map(|name| source.gauge(name)),
+            clocks_disagree: source.gauge(names::CLOCKS_DISAGREE),
             quorum_available: source.gauge(names::QUORUM_AVAILABLE),
             setting: Mutex::new(()),
             source,
@@ -127,9 +126,7 @@ impl Nodes {
                 set(&node.rebuilding, false);
             }
         }
-        for gauge in &self.clocks_disagree {
-            set(gauge, self.monitor.clocks_disagree());
-        }
+        set(&self.clocks_disagree, self.monitor.clocks_disagree());
         set(&self.quorum_available, self.quorum_available());
         drop(setting);
     }

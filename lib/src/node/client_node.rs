@@ -23,14 +23,12 @@ use super::{
     Subscription, serves,
 };
 use crate::clock::Moment;
-use crate::compat::command::Command;
 use crate::core::members::admission::{Admission, ServerFacts};
 use crate::core::members::marker::{MarkerCommand, MarkerState, NotVoting};
 use crate::core::names::{NodeId, Resource};
 use crate::core::op::Op;
 use crate::core::vote::{Fault, Reply, Vote};
 use crate::environment::Environment;
-use crate::node::Sealed;
 use crate::observer::Event;
 
 /// Attempts are deferred for at least this time.
@@ -83,7 +81,7 @@ impl Shared {
             let trace = trace.and_then(|trace| trace.command(self.node.id(), operation));
             sender.unanswered = Some(Unanswered::new(&self.reporter, operation, trace));
         }
-        self.node.submit_op(Sealed(op), not_after, sender);
+        self.node.submit(op, not_after, sender);
     }
 
     fn has_due(&self, until: Moment) -> bool {
@@ -129,11 +127,7 @@ impl Node for ClientNode {
         self.0.node.id()
     }
 
-    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
-        self.submit_op(Sealed(command.into()), not_after, sender.with_own_token());
-    }
-
-    fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {
+    fn submit(&self, op: Op, not_after: Moment, sender: ReplySender) {
         let Self(shared) = self;
         let deferred = shared.deferred.lock();
         if matches!(op, Op::Ping) {

@@ -22,7 +22,6 @@ use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
 };
 use crate::clock::{Clock, Moment, WallTime};
-use crate::compat::command::Command;
 use crate::core::members::admission::{Admission, ServerFacts, admit_marked};
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::{Marked, ServerRun};
@@ -33,7 +32,6 @@ use crate::core::op::Op;
 use crate::core::operator::survey::Seen;
 use crate::core::quorum::replies::Details;
 use crate::core::vote::{Reply, Vote};
-use crate::node::Sealed;
 
 /// An in-memory node.
 #[derive(derive_more::Debug)]
@@ -116,15 +114,15 @@ impl MemoryNode {
     }
 
     /// Executes one command, and calls the subscribers if it publishes a release.
-    pub fn apply(&self, command: &Command) -> Reply {
-        self.execute(&command.clone().into()).0
+    pub fn apply(&self, op: &Op) -> Reply {
+        self.execute(op).0
     }
 
     /// Delivers a reply of [`MemoryNode::apply`] together with the node's generations, as `submit` does.
     #[cfg(feature = "test-util")]
     #[doc(hidden)]
-    pub fn deliver(&self, command: &Command, reply: Reply, sender: ReplySender) {
-        let details = self.state.lock().details(&command.clone().into(), &reply.vote);
+    pub fn deliver(&self, op: &Op, reply: Reply, sender: ReplySender) {
+        let details = self.state.lock().details(op, &reply.vote);
         sender.reply_with(reply, details);
     }
 
@@ -208,11 +206,7 @@ impl Node for MemoryNode {
         &self.id
     }
 
-    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
-        self.submit_op(Sealed(command.into()), not_after, sender);
-    }
-
-    fn submit_op(&self, Sealed(op): Sealed, _not_after: Moment, sender: ReplySender) {
+    fn submit(&self, op: Op, _not_after: Moment, sender: ReplySender) {
         let (reply, details) = self.execute(&op);
         sender.reply_with(reply, details);
     }

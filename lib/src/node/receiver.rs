@@ -179,7 +179,9 @@ pub(crate) enum Purpose {
 
 impl ReplySender {
     /// The sender for a caller that expects the vote for its own token.
-    pub(super) const fn with_own_token(mut self) -> Self {
+    #[cfg(feature = "test-util")]
+    #[must_use]
+    pub const fn with_own_token(mut self) -> Self {
         self.may_share_token = false;
         self
     }

@@ -59,13 +59,12 @@ use super::{
     Subscription,
 };
 use crate::clock::Moment;
-use crate::compat::command::Command;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
+use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind};
-use crate::node::Sealed;
 
 /// The most commands that wait for one node. Further ones fail with [`FaultKind::Backlog`].
 const MAX_WAITING: usize = 8_192;
@@ -173,11 +172,7 @@ impl Node for RedisNode {
         &self.id
     }
 
-    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
-        self.submit_op(Sealed(command.into()), not_after, sender.with_own_token());
-    }
-
-    fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {
+    fn submit(&self, op: Op, not_after: Moment, sender: ReplySender) {
         if op.acquires() && self.requests.capacity() <= RESERVED {
             return sender.fail(Fault::unsent(FaultKind::Backlog, ""));
         }

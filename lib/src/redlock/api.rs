@@ -11,7 +11,6 @@ mod operator;
 
 mod health;
 
-mod deprecated;
 mod hidden;
 
 use crate::core::names::Resource;

@@ -15,7 +15,7 @@ use crate::core::op::Op;
 use crate::core::quorum::replies::{Details, Replies};
 use crate::core::quorum::vote_count::VoteCount;
 use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote};
-use crate::node::{Admission, Node, Purpose, ReplyReceiver, ReplySender, Sealed};
+use crate::node::{Admission, Node, Purpose, ReplyReceiver, ReplySender};
 use crate::observer::Trace;
 
 /// Keeps the replies to one command.
@@ -88,7 +88,7 @@ impl Driver {
 
     /// Submits the command to one node. Its reply has this index.
     pub(super) fn send_to(&self, node: &dyn Node, index: usize, op: Op) {
-        node.submit_op(Sealed(op), self.not_after, self.sender(index));
+        node.submit(op, self.not_after, self.sender(index));
     }
 
     /// Submits the command to every node. Each node sends it, even if the caller stops waiting after a quorum.
@@ -112,7 +112,7 @@ impl Driver {
             let mut sender = self.sender(node);
             sender.may_defer = first.is_some_and(|first| !first[node]);
             let not_after = if sender.may_defer { latest } else { self.not_after };
-            nodes[node].submit_op(Sealed(op.clone()), not_after, sender);
+            nodes[node].submit(op.clone(), not_after, sender);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Acquiring locks.
 
 pub(crate) mod cancellation;
+mod doubled_prefix;
 mod from_rslock;
 pub(crate) mod hasty_callers;
 pub(crate) mod min_validity;

@@ -4,7 +4,6 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic if something that it needs is missing")]
 
 mod acquire;
-mod compat;
 mod holding;
 mod lease;
 mod members;

@@ -5,6 +5,8 @@ pub(crate) mod deferred;
 pub(crate) mod fencing;
 pub(crate) mod hanging_node;
 pub(crate) mod late_messages;
+#[cfg(feature = "metrics")]
+mod metrics;
 pub(crate) mod minority_down;
 pub(crate) mod nodes_failing;
 pub(crate) mod nodes_refusing;

@@ -93,8 +93,7 @@ fn each_dependency_is_used_only_where_it_belongs() {
 /// Below the public methods, a request is a `Spec`. A lease is a caller like any other.
 #[test]
 fn only_one_file_below_the_public_methods_reads_the_options() {
-    let defined = "src/config.rs src/config/kinds.rs src/config/hidden.rs \
-        src/compat/deprecated/locks.rs src/lib.rs";
+    let defined = "src/config.rs src/config/kinds.rs src/config/hidden.rs src/lib.rs";
     let passed_on = "src/redlock/api/ src/lease/redlock.rs";
     absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/redlock/spec/options.rs"));
     absent("src", "Spec::of(", "src/redlock/api/");
@@ -143,7 +142,7 @@ fn all_methods_of_redlock_are_in_one_folder() {
 #[test]
 fn the_hidden_methods_of_the_main_types_are_together() {
     let hidden = "doc(hidden)";
-    absent("src/redlock/api", hidden, "src/redlock/api/hidden.rs src/redlock/api/deprecated.rs");
+    absent("src/redlock/api", hidden, "src/redlock/api/hidden.rs");
     // The method for the simulation needs a feature.
     let builder = "src/redlock/builder/hidden.rs src/redlock/builder/simulated.rs";
     absent("src/redlock/builder", hidden, builder);

@@ -6,7 +6,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use everlock::{NodeId, Resource, Vote, majority};
+use everlock::protocol::{Vote, majority};
+use everlock::{NodeId, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::advisor::shown;
@@ -167,7 +168,7 @@ impl Inspection {
 
 #[cfg(test)]
 mod tests {
-    use everlock::{Fault, FaultKind};
+    use everlock::protocol::{Fault, FaultKind};
 
     use super::*;
 

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use everlock::LockPage;
+use everlock::operator::LockPage;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

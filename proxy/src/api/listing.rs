@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use everlock::{Acquisition, LockPage, Occupants, Revocation};
+use everlock::operator::{Acquisition, LockPage, Occupants, Revocation};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -92,8 +92,8 @@ pub(crate) struct Leftover {
     pub(crate) remaining: Option<u64>,
 }
 
-impl From<everlock::Leftover> for Leftover {
-    fn from(leftover: everlock::Leftover) -> Self {
+impl From<everlock::operator::Leftover> for Leftover {
+    fn from(leftover: everlock::operator::Leftover) -> Self {
         Self {
             kind: if leftover.is_placeholder { "placeholder" } else { "leftover" }.to_owned(),
             nodes: leftover.nodes,
@@ -124,8 +124,8 @@ pub(crate) struct ListedHolder {
     pub(crate) revoked: bool,
 }
 
-impl From<everlock::ListedHolder> for ListedHolder {
-    fn from(holder: everlock::ListedHolder) -> Self {
+impl From<everlock::operator::ListedHolder> for ListedHolder {
+    fn from(holder: everlock::operator::ListedHolder) -> Self {
         Self {
             acquisition: holder.acquisition.map(|acquisition| acquisition.to_string()),
             note: holder.note,
@@ -139,7 +139,7 @@ impl From<everlock::ListedHolder> for ListedHolder {
 impl ListResponse {
     /// A page whose names begin with this many bytes that are no part of the keys.
     pub(crate) fn of(page: LockPage, hidden: usize) -> Self {
-        let lock = |lock: everlock::ListedLock| ListedLock {
+        let lock = |lock: everlock::operator::ListedLock| ListedLock {
             key: lock.name.as_str()[hidden..].to_owned(),
             kind: lock.kind.to_string(),
             waiters: lock.waiters,

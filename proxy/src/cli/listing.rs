@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use everlock::{Acquisition, OwnerId};
+use everlock::OwnerId;
+use everlock::operator::Acquisition;
 use serde_json::json;
 
 use super::client::{ClientArgs, KeyArgs, ListClient, Owner};

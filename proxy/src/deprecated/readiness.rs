@@ -5,7 +5,10 @@ use crate::problem::{Code, Problem};
 pub(crate) const NO_QUORUM: &str = "no quorum of nodes votes";
 
 /// The value of `status`. Programs compare it, so these texts never change.
-pub(crate) fn status(problem: Option<&Problem>, seen: &everlock::Readiness) -> &'static str {
+pub(crate) fn status(
+    problem: Option<&Problem>,
+    seen: &everlock::operator::Readiness,
+) -> &'static str {
     match problem.map(|problem| problem.code) {
         None => "ready",
         Some(Code::Draining) => "draining",

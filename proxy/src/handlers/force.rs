@@ -2,7 +2,8 @@
 //!
 //! Invariant: the log records each release by force before it is sent, without key and uuid.
 
-use everlock::{Acquisition, Error, Occupants};
+use everlock::Error;
+use everlock::operator::{Acquisition, Occupants};
 use hyper::StatusCode;
 
 use super::failure;

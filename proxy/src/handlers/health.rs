@@ -11,8 +11,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::NodeId;
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::{Fault, FaultKind, NodeId, Vote, majority};
+use everlock::protocol::{Fault, FaultKind, Vote, majority};
 use hyper::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -114,7 +115,7 @@ pub(crate) async fn ready(app: &App, is_operator: bool, query: Option<&str>) -> 
 }
 
 /// Whether holders can renew or reclaim their locks through this proxy, now or within seconds.
-fn serves_holders(app: &App, seen: &everlock::Readiness) -> bool {
+fn serves_holders(app: &App, seen: &everlock::operator::Readiness) -> bool {
     let waits = match &seen.nodes[..] {
         [(_, Vote::Guarded { .. })] => true,
         // This is the vote after an eviction.
@@ -129,19 +130,22 @@ fn serves_holders(app: &App, seen: &everlock::Readiness) -> bool {
 }
 
 /// The group that stands for all: one that is ready if most are, and one that is not otherwise.
-pub(crate) fn decisive(groups: &[everlock::Readiness]) -> &everlock::Readiness {
+pub(crate) fn decisive(groups: &[everlock::operator::Readiness]) -> &everlock::operator::Readiness {
     let are_ready =
         groups.iter().filter(|group| group.is_ready()).count() >= majority(groups.len());
     groups.iter().find(|group| group.is_ready() == are_ready).expect("there is a group")
 }
 
 /// The state of each node.
-pub(crate) fn nodes(groups: &[everlock::Readiness]) -> impl Iterator<Item = Node<'_>> {
+pub(crate) fn nodes(groups: &[everlock::operator::Readiness]) -> impl Iterator<Item = Node<'_>> {
     let numbers = (1..).map(|number| (groups.len() > 1).then_some(number));
     groups.iter().zip(numbers).flat_map(|(seen, group)| nodes_of(seen, group))
 }
 
-fn nodes_of(seen: &everlock::Readiness, group: Option<usize>) -> impl Iterator<Item = Node<'_>> {
+fn nodes_of(
+    seen: &everlock::operator::Readiness,
+    group: Option<usize>,
+) -> impl Iterator<Item = Node<'_>> {
     seen.nodes.iter().map(move |(id, vote)| {
         let guard = seen.guards.iter().find(|(guarded, _)| guarded == id);
         let (state, votes_in, why) = match vote {
@@ -157,14 +161,16 @@ fn nodes_of(seen: &everlock::Readiness, group: Option<usize>) -> impl Iterator<I
 }
 
 /// The reason if locks can't be served.
-fn problem(app: &App, seen: &everlock::Readiness) -> Option<Problem> {
+fn problem(app: &App, seen: &everlock::operator::Readiness) -> Option<Problem> {
     let (code, message) = if app.leaving.is_cancelled() {
         (Code::Draining, "the proxy is shutting down")
     } else if seen.clocks_disagree {
         (Code::Unavailable, "the clocks of the nodes jumped apart")
     } else if !seen.is_ready() {
         let nodes = seen.nodes.iter().map(|(id, vote)| (id.clone(), Some(vote.clone())));
-        return Some(super::outage::problem(&everlock::Report { nodes: nodes.collect() }));
+        return Some(super::outage::problem(&everlock::protocol::Report {
+            nodes: nodes.collect(),
+        }));
     } else if !app.authenticator.is_ready() {
         (Code::AuthUnavailable, "API keys can't be checked")
     } else {
@@ -175,7 +181,7 @@ fn problem(app: &App, seen: &everlock::Readiness) -> Option<Problem> {
 
 /// The state of each group of nodes. Only one probe runs at a time: requests that arrive during a probe share its
 /// result.
-pub(crate) async fn check_nodes(app: &App) -> Arc<[everlock::Readiness]> {
+pub(crate) async fn check_nodes(app: &App) -> Arc<[everlock::operator::Readiness]> {
     let mut last = app.checked.lock().await;
     if let Some((checked_at, state)) = &*last
         && SystemClock.now().saturating_since(*checked_at) < FRESH
@@ -190,11 +196,14 @@ pub(crate) async fn check_nodes(app: &App) -> Arc<[everlock::Readiness]> {
 }
 
 /// The state if no node has answered. Only an earlier state has their names.
-fn timed_out(app: &App, earlier: Option<&[everlock::Readiness]>) -> Arc<[everlock::Readiness]> {
+fn timed_out(
+    app: &App,
+    earlier: Option<&[everlock::operator::Readiness]>,
+) -> Arc<[everlock::operator::Readiness]> {
     let timeout = |(id, _): &(NodeId, Vote)| {
         (id.clone(), Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, "")))
     };
-    let group = |nodes: &[(NodeId, Vote)], quorum| everlock::Readiness {
+    let group = |nodes: &[(NodeId, Vote)], quorum| everlock::operator::Readiness {
         nodes: nodes.iter().map(timeout).collect(),
         guards: Vec::new(),
         clocks_disagree: false,

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use everlock::{Error, LockRef, Presence, Redlock, Report};
+use everlock::protocol::Report;
+use everlock::{Error, LockRef, Presence, Redlock};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::MIN_LEASE;
+use everlock::operator::LockStatus;
 use everlock::protocol::NewLease;
 use everlock::{
-    AcquireOptions, Error, Extension, Grant, LockRef, LockStatus, Presence, Receipt, Released,
-    Step, Tentative,
+    AcquireOptions, Error, Extension, Grant, LockRef, Presence, Receipt, Released, Step, Tentative,
 };
 use futures_util::future::{Either, TryFutureExt as _, join_all};
 

@@ -2,7 +2,8 @@
 //!
 //! Invariant: the log records each revocation before it is sent, without key and uuid.
 
-use everlock::{Acquisition, Error, Revocation};
+use everlock::Error;
+use everlock::operator::{Acquisition, Revocation};
 use hyper::StatusCode;
 use ring::digest::{SHA256, digest};
 

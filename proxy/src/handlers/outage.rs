@@ -3,7 +3,7 @@
 //! Invariant: it contains no address of a node.
 
 use everlock::config::mistakes::unknown_authority;
-use everlock::{Fault, FaultKind, Report, Vote};
+use everlock::protocol::{Fault, FaultKind, Report, Vote};
 use hyper::header::RETRY_AFTER;
 
 use crate::millis::millis_up;

@@ -5,7 +5,8 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use everlock::clock::WallTime;
-use everlock::{Error, Pause, Readiness, Redlock};
+use everlock::operator::Readiness;
+use everlock::{Error, Pause, Redlock};
 use serde::Serialize;
 
 use super::health::check_nodes;

@@ -22,7 +22,7 @@ use std::time::Duration;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::config::scope::sign_of_api_keys;
 use everlock::entropy::{Entropy as _, SystemEntropy};
-use everlock::majority;
+use everlock::protocol::majority;
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::sync::watch;

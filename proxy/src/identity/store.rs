@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use everlock::config::mistakes::unknown_authority;
-use everlock::majority;
 use everlock::node::redis::DataNode;
+use everlock::protocol::majority;
 use redis::aio::MultiplexedConnection;
 use redis::{FromRedisValue, InfoDict, RedisError, RedisResult};
 use tokio::sync::{Mutex, Notify, OnceCell, mpsc, watch};

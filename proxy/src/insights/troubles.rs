@@ -3,9 +3,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use everlock::NodeId;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::observer::Event;
-use everlock::{NodeId, Vote};
+use everlock::protocol::Vote;
 use serde::Serialize;
 
 use super::Insights;

@@ -10,8 +10,9 @@
 
 use std::sync::Arc;
 
+use everlock::NodeId;
 use everlock::observer::{CommandTrace, Event, Trace};
-use everlock::{NodeId, Vote};
+use everlock::protocol::Vote;
 use hyper::http::request::Parts;
 use hyper::{StatusCode, Uri};
 use opentelemetry::Context;

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use everlock::{ConfigError, Error, FaultKind, Vote};
+use everlock::protocol::{FaultKind, Vote};
+use everlock::{ConfigError, Error};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;

@@ -1,6 +1,6 @@
 //! The results of `status`, `list` and `revoke`, as dictionaries with the fields of `_reports.py`.
 
-use everlock::{ListedHolder, ListedLock, LockStatus};
+use everlock::operator::{ListedHolder, ListedLock, LockStatus};
 use pyo3::prelude::*;
 
 #[derive(Default, IntoPyObject)]
@@ -24,8 +24,8 @@ impl From<ListedHolder> for Holder {
     }
 }
 
-impl From<everlock::Holder> for Holder {
-    fn from(holder: everlock::Holder) -> Self {
+impl From<everlock::operator::Holder> for Holder {
+    fn from(holder: everlock::operator::Holder) -> Self {
         Self {
             note: holder.note,
             held_for: holder.held_for.map(|time| time.as_secs_f64()),

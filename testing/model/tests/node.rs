@@ -11,9 +11,10 @@ use std::time::Duration;
 use everlock::clock::WallTime;
 use everlock::entropy::Entropy;
 use everlock::protocol::{
-    self, ClusterInfo, Command, DataLoss, MarkerCommand, NewLease, NodeState, Turn,
+    self, ANY_TIME, AcquireMode, ClusterInfo, DataLoss, MarkerCommand, NewLease, NodeState, Op,
+    Turn, Vote,
 };
-use everlock::{FencingToken, OwnerId, Resource, Vote};
+use everlock::{FencingToken, OwnerId, Resource};
 use everlock_model::node::{
     Acquired, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, Repaired, RoundId,
     TICKET_LIFE, Time,
@@ -236,7 +237,7 @@ impl Both {
 }
 
 /// The library's command of this kind.
-fn command(kind: u64, terms: &Terms) -> Command {
+fn command(kind: u64, terms: &Terms) -> Op {
     let resource = Resource::new("r").unwrap();
     let owner = OwnerId::new(OWNERS[terms.owner]).unwrap();
     let lease = Duration::from_micros(terms.lease);
@@ -246,35 +247,45 @@ fn command(kind: u64, terms: &Terms) -> Command {
     let (ticket, accepted) = terms.turn;
     let turn = Turn { request: ticket.request, ticket: FencingToken::new(ticket.number), accepted };
     match kind {
-        0 | 1 => Command::Acquire {
-            resource,
+        0 | 1 => Op::Acquire {
+            lock: resource,
             owner,
             lease,
-            call: round_id,
+            round_id,
             token,
-            plain: kind == 0,
+            mode: if kind == 0 { AcquireMode::Plain } else { AcquireMode::Adopt },
             turn: None,
+            min_hold: Duration::ZERO,
         },
-        2 => Command::Acquire {
-            resource,
+        2 => Op::Acquire {
+            lock: resource,
             owner,
             lease,
-            call: round_id,
+            round_id,
             token,
-            plain: false,
+            mode: AcquireMode::Adopt,
             turn: Some(turn),
+            min_hold: Duration::ZERO,
         },
-        3 => Command::RenewTicket { resource, turn },
-        4 | 5 => Command::Extend {
-            resource,
+        3 => Op::RenewTicket { lock: resource, turn },
+        4 | 5 => Op::Extend {
+            lock: resource,
             owner,
             number,
             lease: if kind == 4 { NewLease::AtLeast(lease) } else { NewLease::LongerBy(lease) },
+            began_by: ANY_TIME,
         },
-        6 => Command::Repair { resource, owner, number, since: number, lease },
-        7 => Command::Release { resource, owner, up_to: number, publish: false },
-        8 => Command::Undo { resource, owner, call: round_id, publish: false },
-        _ => Command::LeaveQueue { resource, turn },
+        6 => Op::Copy {
+            lock: resource,
+            owner,
+            number,
+            acquired_at: number,
+            lease,
+            min_hold: Duration::ZERO,
+        },
+        7 => Op::Release { lock: resource, owner, up_to: number, publish: false, tombstone: true },
+        8 => Op::Undo { lock: resource, owner, round_id, publish: false },
+        _ => Op::LeaveQueue { lock: resource, turn },
     }
 }
 

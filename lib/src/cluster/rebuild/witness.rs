@@ -11,7 +11,7 @@ use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::tombstone::{HolderId, Tombstone, doubted};
 use crate::core::rebuild::witness::Witness;
 use crate::core::vote::Fault;
-use crate::node::{RecoveryClient, ReplyReceiver, Sealed};
+use crate::node::{RecoveryClient, ReplyReceiver};
 
 /// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
 const MAX_TOMBSTONES: usize = 1_000;
@@ -45,11 +45,7 @@ impl Rebuild<'_> {
         let not_after = self.maintenance.clock.now() + STEP_TIMEOUT;
         for (peer, release) in self.missed.drain(..) {
             let node = self.peers[peer];
-            self.maintenance.nodes[node].submit_op(
-                Sealed(release),
-                not_after,
-                ignored.sender(node),
-            );
+            self.maintenance.nodes[node].submit(release, not_after, ignored.sender(node));
         }
     }
 }

@@ -28,7 +28,7 @@ pub enum LockState {
 }
 
 impl LockState {
-    /// Judges the responses of all nodes to [`Command::Inspect`](crate::protocol::Command::Inspect).
+    /// Judges the responses of all nodes to `Op::Inspect`.
     pub fn of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Self {
         let mut holders: BTreeMap<_, (Vec<Duration>, Option<u64>)> = BTreeMap::new();
         let (mut nodes, mut missing) = (0, 0);

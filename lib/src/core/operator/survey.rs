@@ -36,10 +36,10 @@ pub enum ListedKind {
     Permits,
     /// By a job that has ended. The lock stays for its [`min_hold`](crate::AcquireOptions::min_hold).
     Finished,
-    /// By nobody, but [placeholders](crate::Leftover::is_placeholder) block it. One holder without an acquisition stands
+    /// By nobody, but [placeholders](crate::operator::Leftover::is_placeholder) block it. One holder without an acquisition stands
     /// for them.
     Placeholder,
-    /// By nobody, but nodes have [leftovers](crate::Leftover). Only
+    /// By nobody, but nodes have [leftovers](crate::operator::Leftover). Only
     /// [`list_with_leftovers`](crate::Redlock::list_with_leftovers) shows this kind.
     Leftover,
 }

@@ -187,16 +187,6 @@ impl Redlock {
         acquiring.await.map(Tentative::take)
     }
 
-    /// Makes one attempt to acquire a lock that nothing renews or releases, like [`Redlock::acquire`] without retries.
-    ///
-    /// **Low-level.** Prefer [`Mutex::try_lock`](crate::sync::Mutex::try_lock).
-    pub async fn try_acquire<R>(&self, resource: R, options: AcquireOptions) -> Result<Grant, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        self.acquire(resource, options.retries(0)).await
-    }
-
     /// Acquires several locks that nothing renews or releases, all or none.
     ///
     /// **Low-level.** With the grant, you extend and release all of them.

@@ -65,7 +65,7 @@ impl Redlock {
         self.client.page(prefix, cursor, false).await
     }
 
-    /// Like [`Redlock::list`], with the [leftovers](crate::Leftover) of each lock. Names that have only these are listed, too,
+    /// Like [`Redlock::list`], with the [leftovers](crate::operator::Leftover) of each lock. Names that have only these are listed, too,
     /// without holders. It reads all nodes instead of a quorum.
     pub async fn list_with_leftovers(
         &self,
@@ -148,7 +148,7 @@ impl Redlock {
     }
 
     /// Frees a name at once, whatever is on it: a lock, a minimum hold, readers, permits, placeholders or
-    /// [leftovers](crate::Leftover). Returns what it has ended. The nodes log it.
+    /// [leftovers](crate::operator::Leftover). Returns what it has ended. The nodes log it.
     ///
     /// **A holder that is alive works on until its next renewal, and overlaps with the next one.** Only storage that
     /// checks fencing tokens is safe from it. [`Redlock::revoke`] has no overlap.

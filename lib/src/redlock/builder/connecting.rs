@@ -15,7 +15,6 @@ use crate::clock::RuntimeClock;
 use crate::cluster::{
     Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
 };
-use crate::compat::deprecated::events::with_old_events;
 use crate::config::process_note::ProcessNote;
 use crate::config::{
     DEFAULT_NODE_TIMEOUT, DEFAULT_PATIENCE, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT,
@@ -234,7 +233,7 @@ impl RedlockBuilder {
             process_note: ProcessNote::new(self.process_note, self.has_own_clock),
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),
-            observer: self.observer.clone().map(with_old_events),
+            observer: self.observer.clone(),
             background: Background::new(
                 self.runner(application),
                 self.network.is_none() && self.sources.iter().all(Source::survives),

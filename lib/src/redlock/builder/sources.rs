@@ -198,20 +198,6 @@ impl RedlockBuilder {
         self
     }
 
-    /// Like [`node_pool_with_url`](Self::node_pool_with_url), but without the URL. The name is for reports and logs.
-    ///
-    /// **A pool hides its URL**, so everlock's parameters in it, such as `init` and `prefix`, have no effect. Without the
-    /// prefix, this client does not exclude those that got the same URL by [`node_urls`](Self::node_urls). If the URL has a
-    /// prefix, `node_pool_with_url` changes all locks of the client: stop the clients that use `node_pool` first.
-    #[deprecated(
-        note = "use `node_pool_with_url`; if the URL has a `prefix`, first stop all clients that use `node_pool`"
-    )]
-    pub fn node_pool(mut self, name: impl Into<String>, pool: deadpool_redis::Pool) -> Self {
-        let endpoint = Endpoint::of_pool(NodeId::new(name.into()), pool);
-        self.sources.push(Source::Connections { endpoint, survive: true, needs_peers: false });
-        self
-    }
-
     /// Adds a primary under Sentinel that an application's own pool connects to. The name is for reports and logs. Needs
     /// the feature `sentinel`.
     ///

@@ -141,7 +141,7 @@ impl Inner {
             }
             Outcome::Failed { why, replies } => {
                 report(why);
-                Err(self.hold_error("extend", why, &replies))
+                Err(self.hold_error(why, &replies))
             }
             Outcome::Expired => {
                 report(HoldOutcome::Unavailable);

@@ -271,7 +271,7 @@ impl Inner {
                     return Ok(Ended { held_for: age, ..Ended::default() });
                 }
                 report(why, acquired_at);
-                Err(self.hold_error("release", why, &replies))
+                Err(self.hold_error(why, &replies))
             }
             Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
             Outcome::Unanswered(replies) => {
@@ -319,12 +319,7 @@ impl Inner {
     }
 
     /// The error of an extension or a release with this outcome.
-    pub(crate) fn hold_error(
-        &self,
-        operation: &'static str,
-        outcome: HoldOutcome,
-        replies: &Replies,
-    ) -> Error {
+    pub(crate) fn hold_error(&self, outcome: HoldOutcome, replies: &Replies) -> Error {
         let attempts = 0;
         let report = quorum::report(&self.nodes, replies.counted());
         let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
@@ -339,10 +334,7 @@ impl Inner {
             }
             HoldOutcome::NotHeld if usable < self.quorum() => Error::NotALock { attempts, report },
             HoldOutcome::NotHeld => Error::NotHeld { report },
-            HoldOutcome::Done | HoldOutcome::Unavailable => {
-                self.event(&crate::compat::deprecated::events::unavailable(operation, &report));
-                Error::unavailable(report)
-            }
+            HoldOutcome::Done | HoldOutcome::Unavailable => Error::unavailable(report),
         }
     }
 }

@@ -29,7 +29,7 @@ async fn every_operation_finds_the_same_lock_by_its_name() {
         assert!(matches!(vote, Vote::Holder { .. }), "{vote}");
     }
     let other = with_prefix(&world, "Evermind").await;
-    assert_contended(&other.try_acquire("a:b", once()).await);
+    assert_contended(&other.acquire("a:b", once()).await);
     // The grant has the name without the prefix. A client with another prefix can release the grant, too.
     client.release((grant.resource(), &owner)).await.unwrap();
     assert_eq!(world.left(), 0);

@@ -155,16 +155,15 @@ async fn the_key_is_a_string_that_expires_with_the_lease() {
 }
 
 /// A client with the application's pools, of one connection each.
-#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
 async fn with_pools(cluster: &RedisCluster) -> (Redlock, Vec<Pool>) {
     // A server that syncs every write waits for a busy disk.
     let mut builder = Redlock::builder().node_timeout(5 * SECOND);
     let mut pools = Vec::new();
-    for (number, url) in (1..).zip(cluster.urls()) {
-        let mut config = Config::from_url(url);
+    for url in cluster.urls() {
+        let mut config = Config::from_url(&url);
         config.pool = Some(PoolConfig::new(1));
         let pool = config.create_pool(Some(Runtime::Tokio1)).unwrap();
-        builder = builder.node_pool(format!("pooled-{number}"), pool.clone());
+        builder = builder.node_pool_with_url(url, pool.clone());
         pools.push(pool);
     }
     let client = builder.initialise(Some(MAX_LEASE)).connect().await;
@@ -192,7 +191,8 @@ async fn the_application_can_use_its_pools_at_the_same_time() {
     }
     let names = client.readiness().await.nodes;
     let names: Vec<_> = names.iter().map(|(node, _)| node.to_string()).collect();
-    assert_eq!(names, ["pooled-1", "pooled-2", "pooled-3"]);
+    let addresses: Vec<_> = cluster.servers().iter().map(|it| it.addr().to_string()).collect();
+    assert_eq!(names, addresses);
 }
 
 #[tokio::test]
@@ -228,7 +228,6 @@ async fn the_client_does_not_need_the_connections_of_its_pools() {
 }
 
 #[tokio::test]
-#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
 async fn idle_connections_of_a_pool_do_not_hide_that_its_address_leads_to_another_server() {
     let cluster = RedisCluster::start(3);
     let name = FaultProxy::in_front_of(&cluster[2]).await;
@@ -236,7 +235,7 @@ async fn idle_connections_of_a_pool_do_not_hide_that_its_address_leads_to_anothe
     config.pool = Some(PoolConfig::new(4));
     let pool = config.create_pool(Some(Runtime::Tokio1)).unwrap();
     let builder = bare().node_urls(cluster.urls().into_iter().take(2));
-    let builder = builder.node_pool("pooled", pool.clone()).initialise(Some(MAX_LEASE));
+    let builder = builder.node_pool_with_url(name.url(), pool.clone()).initialise(Some(MAX_LEASE));
     let client = builder.connect().await.unwrap();
     let _grant = client.acquire("r", once().lease(MINUTE)).await.unwrap();
     let used = join_all((0..4).map(|_| pool.get())).await;

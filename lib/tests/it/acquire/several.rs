@@ -50,7 +50,7 @@ async fn a_refused_request_holds_none_of_the_locks() {
     sleep(10 * MINUTE).await;
     assert!(guard.is_valid());
     for name in ["a", "b", "c"] {
-        assert_contended(&one.try_acquire(name, AcquireOptions::new()).await);
+        assert_contended(&one.acquire(name, AcquireOptions::new().retries(0)).await);
     }
     drop(guard);
     sleep(SECOND).await;

@@ -94,8 +94,7 @@ async fn a_lock_is_passed_on_between_sections_with_the_same_note_only() {
 }
 
 #[tokio::test]
-#[allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
-async fn the_error_for_a_pool_leads_to_a_client_that_shares_the_locks_of_its_url() {
+async fn a_pool_shares_the_locks_of_its_url() {
     use everlock::deadpool_redis::{Config, Runtime};
 
     let server = RedisServer::start();
@@ -104,10 +103,6 @@ async fn the_error_for_a_pool_leads_to_a_client_that_shares_the_locks_of_its_url
     let _guard = by_url.mutex("r").lock().await.unwrap();
     let config = Config::from_url(&url);
     let pool = config.create_pool(Some(Runtime::Tokio1)).unwrap();
-    let error = bare().node_pool("pool", pool.clone()).connect().await.unwrap_err();
-    assert_eq!(error, ConfigError::NotInitialised);
-    let error = error.to_string();
-    assert!(error.contains("`node_pool_with_url`"), "{error}");
     // A second deployment without the prefix must not attract the pool.
     bare().node_urls([server.url() + "?init=test"]).connect().await.unwrap();
     let by_pool = bare().node_pool_with_url(url, pool).connect().await.unwrap();

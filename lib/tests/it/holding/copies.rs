@@ -221,8 +221,7 @@ async fn a_copy_that_follows_its_release_is_deleted_if_the_clock_of_the_node_was
 
         world.faulty[2].refuse_once();
         let grant = client.acquire("r", once().lease(10 * SECOND)).await.unwrap();
-        links[2]
-            .plan(only(|it| matches!(it, Command::Repair { .. }), Mishap::RequestDelayed(ms(50))));
+        links[2].plan(only(is_repair, Mishap::RequestDelayed(ms(50))));
         sleep(ms(30)).await;
         clocks[2].skew(-seconds_behind);
         other.release((grant.resource(), grant.owner())).await.unwrap();
@@ -274,7 +273,14 @@ async fn a_copy_is_repeated_if_its_check_finds_a_stale_key_or_no_answer() {
             world.faulty[2].always(AWAY);
         } else {
             let (resource, owner) = (grant.resource().clone(), OwnerId::new("earlier").unwrap());
-            let stale = Command::Repair { resource, owner, number: 1, since: 1, lease: SOON };
+            let stale = Op::Copy {
+                lock: resource,
+                owner,
+                number: 1,
+                acquired_at: 1,
+                lease: SOON,
+                min_hold: Duration::ZERO,
+            };
             assert_eq!(world.memory[2].apply(&stale).vote, Vote::Granted);
         }
         sleep(SOON).await;

@@ -36,7 +36,7 @@ impl Scene {
         let counted = Arc::clone(&rounds);
         links[1].plan(move |command| {
             // To delete stale keys, the client also sends extensions, without a lease.
-            let is_round = matches!(command, Command::Extend { lease: NewLease::AtLeast(it), .. } if !it.is_zero());
+            let is_round = matches!(command, Op::Extend { lease: NewLease::AtLeast(it), .. } | Op::ExtendShare { lease: NewLease::AtLeast(it), .. } if !it.is_zero());
             *counted.lock().unwrap() += usize::from(is_round);
             (!self.latency.is_zero()).then_some(Mishap::ReplyDelayed(self.latency))
         });

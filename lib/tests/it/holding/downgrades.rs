@@ -100,7 +100,7 @@ async fn a_reader_whose_upgrade_got_no_response_is_not_denied_beside_a_failed_no
         let _lost = client.acquire("r", as_owner().upgrade()).await.unwrap();
         sleep(SECOND).await;
         let (other, links) = world.client_with_links(4).await;
-        links[1].plan(only(|command| matches!(command, Command::Inspect { .. }), mishap));
+        links[1].plan(only(is_inspection, mishap));
         links[2].always(CUT);
         let by_name = LockRef::from((&Resource::new("r").unwrap(), &owner())).permits(10_000);
         assert_unavailable(&other.extend(by_name, MINUTE).await);
@@ -194,7 +194,7 @@ async fn a_downgrade_is_not_denied_if_the_node_with_its_later_step_fails() {
     links[2].always(CUT);
     sleep(ms(10)).await;
     assert_unavailable(&client.extend(&writer, MINUTE).await);
-    of_other[0].plan(only(|command| matches!(command, Command::Inspect { .. }), CUT));
+    of_other[0].plan(only(is_inspection, CUT));
     of_other[1].plan(only(is_acquire, Mishap::ReplyDelayed(ms(1))));
     assert_unavailable(&other.acquire("r", as_owner().downgrade().after(&writer.step())).await);
 }

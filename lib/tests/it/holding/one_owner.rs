@@ -175,7 +175,7 @@ async fn stalled_in_its_last_round(
     for link in &links {
         let mut has_both = false;
         link.plan(move |command| {
-            let is_b = command.resource().is_some_and(|lock| lock.as_str() == "b");
+            let is_b = command.lock().is_some_and(|lock| lock.as_str() == "b");
             let late = (has_both && !is_b).then_some(Mishap::ReplyDelayed(ms(200)));
             has_both |= is_b && is_acquire(command);
             late
@@ -304,7 +304,7 @@ async fn a_release_is_not_denied_if_no_node_says_in_time_whether_it_votes() {
     let (world, ..) = pair_of_format(3, 3).await;
     let (grant, releaser, links) = on_one_node_after_a_loss(&world).await;
     for link in &links {
-        link.plan(only(|command| matches!(command, Command::Ping), Mishap::ReplyLost));
+        link.plan(only(|command| matches!(command, Op::Ping), Mishap::ReplyLost));
     }
     releaser.release(by_name("r").after(&grant.step())).await.unwrap();
 }
@@ -323,7 +323,7 @@ async fn a_release_is_not_denied_if_the_node_with_a_later_step_falls_silent() {
     let (world, other, _) = pair_of_format(3, 3).await;
     let (grant, releaser, links) = on_one_node_after_a_loss(&world).await;
     assert_unavailable(&other.extend(by_name("r"), MINUTE).await);
-    links[1].plan(only(|command| matches!(command, Command::Inspect { .. }), CUT));
+    links[1].plan(only(is_inspection, CUT));
     for link in [&links[0], &links[2]] {
         link.plan(only(is_release, Mishap::ReplyDelayed(ms(1))));
     }

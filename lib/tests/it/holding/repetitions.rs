@@ -1,6 +1,6 @@
 //! Hazard: a request that fails has changed the values that its owner had before, so their release leaves them.
 
-use everlock::protocol::Command;
+use everlock::protocol::Op;
 use tokio::time::sleep_until;
 
 use crate::support::prelude::*;
@@ -81,7 +81,6 @@ async fn a_release_succeeds_although_the_next_holder_deletes_its_later_value_fir
     links[2].always(CUT);
     sleep(ms(10)).await;
     assert_unavailable(&client.extend(&grant, MINUTE).await);
-    let is_inspection = |command: &Command| matches!(command, Command::Inspect { .. });
     of_other[0].plan(only(is_inspection, Mishap::RequestDelayed(ms(100))));
     let next = async {
         sleep(ms(10)).await;
@@ -121,7 +120,7 @@ async fn a_release_succeeds_if_a_node_that_lacks_the_lock_is_cut_off_before_it_s
     let grant = client.acquire("r", as_owner()).await.unwrap();
     let (other, links) = world.client_with_links(4).await;
     world.memory[2].restart(Some(everlock::protocol::NodeState::default()));
-    links[2].plan(only(|command| matches!(command, Command::Ping), CUT));
+    links[2].plan(only(|command| matches!(command, Op::Ping), CUT));
     other.release(after("r", &grant)).await.unwrap();
 }
 
@@ -190,7 +189,7 @@ async fn an_extension_after_a_step_needs_one_round_although_its_clock_is_behind(
     let rounds = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&rounds);
     links[0].plan(move |command| {
-        counted.fetch_add(matches!(command, Command::Extend { .. }).into(), Ordering::Relaxed);
+        counted.fetch_add(is_extension(command).into(), Ordering::Relaxed);
         None
     });
     other.extend(after("r", &grant), MINUTE).await.unwrap();

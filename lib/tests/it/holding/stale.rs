@@ -51,14 +51,15 @@ async fn cut_off_twice(server: &RedisServer, name: &str) {
 
 /// Leaves a key that no cutoff covers, so that holders set one with each try.
 fn block_first_node(world: &World) {
-    world.memory[0].apply(&Command::Acquire {
-        resource: Resource::new("r").unwrap(),
+    world.memory[0].apply(&Op::Acquire {
+        lock: Resource::new("r").unwrap(),
         owner: OwnerId::new("ahead").unwrap(),
         lease: MAX_LEASE,
-        call: Call::new(u64::MAX, 1),
+        round_id: Call::new(u64::MAX, 1),
         token: FencingToken::ZERO,
-        plain: true,
+        mode: AcquireMode::Plain,
         turn: None,
+        min_hold: Duration::ZERO,
     });
 }
 
@@ -161,7 +162,7 @@ async fn a_lock_that_is_released_during_its_cutoff_is_not_copied() {
     let copies = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&copies);
     world.faulty[0].plan(move |command| {
-        let is_copy = matches!(command, Command::Repair { .. });
+        let is_copy = is_repair(command);
         seen.fetch_or(is_copy, Ordering::Relaxed);
         None
     });
@@ -215,23 +216,25 @@ async fn a_rebuilt_node_counts_no_round_that_a_lost_cutoff_may_cover() {
     let now = world.clock().wall().as_micros();
     for (number, counts) in [(grant.token().as_u64(), false), (now, true)] {
         let (resource, owner) = (resource.clone(), owner.clone());
-        let extend = Command::Extend {
-            resource: resource.clone(),
+        let extend = Op::Extend {
+            lock: resource.clone(),
             owner: owner.clone(),
             number,
             lease: NewLease::AtLeast(MINUTE),
+            began_by: everlock::protocol::ANY_TIME,
         };
         let vote = world.memory[0].apply(&extend).vote;
         assert_eq!(matches!(vote, Vote::Extended { .. }), counts, "{vote:?}");
         let (round_id, token) = (Call::new(number, 1), FencingToken::new(now + u64::from(counts)));
-        let acquire = Command::Acquire {
-            resource,
+        let acquire = Op::Acquire {
+            lock: resource,
             owner,
             lease: MINUTE,
-            call: round_id,
+            round_id,
             token,
-            plain: false,
+            mode: AcquireMode::Adopt,
             turn: None,
+            min_hold: Duration::ZERO,
         };
         assert_eq!(world.memory[0].apply(&acquire).vote == Vote::Granted, counts);
     }
@@ -357,14 +360,15 @@ async fn a_node_that_fails_at_the_grant_does_not_cost_the_lock_beside_a_dead_att
         let (world, client, _) = pair_of_format(3, 5).await;
         let number = world.clock().wall().as_micros();
         for node in &world.memory[..2] {
-            let attempt = Command::Acquire {
-                resource: Resource::new("r").unwrap(),
+            let attempt = Op::Acquire {
+                lock: Resource::new("r").unwrap(),
                 owner: OwnerId::new("dead").unwrap(),
                 lease: MAX_LEASE,
-                call: Call::new(number, 1),
+                round_id: Call::new(number, 1),
                 token: FencingToken::new(number + lead),
-                plain: false,
+                mode: AcquireMode::Adopt,
                 turn: None,
+                min_hold: Duration::ZERO,
             };
             assert_eq!(node.apply(&attempt).vote, Vote::Granted);
         }

@@ -6,7 +6,7 @@ use everlock::protocol::NodeState;
 use crate::support::prelude::*;
 
 /// Suspends the client for this long while the first such command is executed.
-fn suspend_at(world: &World, clock: &Arc<TokioClock>, time: Duration, at: fn(&Command) -> bool) {
+fn suspend_at(world: &World, clock: &Arc<TokioClock>, time: Duration, at: fn(&Op) -> bool) {
     let clock = Arc::clone(clock);
     let mut is_over = false;
     world.faulty[0].plan(move |command| {

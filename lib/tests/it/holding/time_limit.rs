@@ -156,7 +156,7 @@ async fn a_lease_that_reaches_the_limit_is_renewed_no_more_often_than_another() 
     let extensions = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&extensions);
     world.faulty[0].plan(move |command| {
-        counted.fetch_add(matches!(command, Command::Extend { .. }).into(), Ordering::SeqCst);
+        counted.fetch_add(is_extension(command).into(), Ordering::SeqCst);
         None
     });
     let mutex = client.mutex("r").time_limit(LEASE);

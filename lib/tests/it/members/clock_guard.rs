@@ -1,7 +1,7 @@
 //! Hazard: a clock jump that lets in a second holder, or a guard without a jump.
 
-use everlock::Cause;
 use everlock::cluster::InitOptions;
+use everlock::operator::Cause;
 
 use crate::support::prelude::*;
 
@@ -168,7 +168,7 @@ async fn a_slow_client_does_not_make_a_clock_seem_set_back() {
     let before = marker();
     let raised = async || {
         // An idle client leaves the marker as it is.
-        drop(slow.try_acquire("r", once().lease(MAX_LEASE)).await);
+        drop(slow.acquire("r", once().lease(MAX_LEASE)).await);
         marker() != before
     };
     assert!(eventually(SLOW_STEP, raised).await);

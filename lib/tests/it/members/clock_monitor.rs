@@ -1,6 +1,6 @@
 //! Hazard: a clock jump that is missed, or mistaken for drift or a slow network.
 
-use everlock::Cause;
+use everlock::operator::Cause;
 use everlock::protocol::{ClockStep, MarkerCommand};
 use proptest::prelude::*;
 

@@ -55,7 +55,8 @@ impl Lane {
             takers.spawn(async move {
                 for number in 0.. {
                     let resource = format!("{name}-{number}");
-                    let Ok(grant) = client.try_acquire(resource, options(lease)).await else {
+                    let Ok(grant) = client.acquire(resource, options(lease).retries(0)).await
+                    else {
                         return;
                     };
                     grants.lock().unwrap().push(grant);
@@ -93,7 +94,7 @@ impl Lane {
         assert!(self.votes(SETTLED).await, "the node must vote at once");
         let again = async |grant: &Grant| {
             let resource = grant.resource().clone();
-            self.client.try_acquire(resource, options(LONG)).await
+            self.client.acquire(resource, options(LONG).retries(0)).await
         };
         if let Some(grant) = grants.first() {
             assert_contended(&again(grant).await);
@@ -119,7 +120,7 @@ impl Lane {
         let guarded = AtomicUsize::new(0);
         let name = format!("after-{}", self.losses);
         let granted = eventually(SHORT * 10 + SETTLED, || async {
-            let answer = self.client.try_acquire(name.as_str(), options(SHORT)).await;
+            let answer = self.client.acquire(name.as_str(), options(SHORT).retries(0)).await;
             if let Err(Error::Unavailable { report, .. }) = &answer {
                 let votes = report.nodes.iter().map(|(_, vote)| vote);
                 let of_guards = votes.filter(|vote| matches!(vote, Some(Vote::Guarded { .. })));

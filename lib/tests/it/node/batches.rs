@@ -6,10 +6,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-use everlock::Reply;
 use everlock::node::ReplyReceiver;
 use everlock::node::memory::MemoryNode;
-use everlock::protocol::{Baseline, ClockStep, ClockUpdate, Marker, MarkerCommand};
+use everlock::protocol::{Baseline, ClockStep, ClockUpdate, Marker, MarkerCommand, Reply};
 use everlock_testkit::ManualClock;
 use everlock_testkit::nodes::conformance::{extend, open, redis_node, release, submit};
 
@@ -30,7 +29,7 @@ struct Commands {
     /// The number of resources for each name.
     spread: u64,
     /// The last acquires, so that they can be undone or repeated.
-    sent: RefCell<VecDeque<Command>>,
+    sent: RefCell<VecDeque<Op>>,
 }
 
 impl Commands {
@@ -70,7 +69,7 @@ impl Commands {
         }
     }
 
-    fn command(&self, now: WallTime) -> Command {
+    fn command(&self, now: WallTime) -> Op {
         let resource = self.resource();
         let owner = OwnerId::new(self.pick(&["one", "two words", "a\0b", "*"])).unwrap();
         let (number, token) = (self.number(now), self.token(now));
@@ -81,14 +80,19 @@ impl Commands {
         let publish = self.below(2) == 0;
         let kind = self.below(40);
         let command = match kind {
-            0..=14 => Command::Acquire {
-                resource,
+            0..=14 => Op::Acquire {
+                lock: resource,
                 owner,
                 lease,
-                call: round_id,
+                round_id,
                 token,
-                plain: kind < 10 && self.below(2) == 0,
+                mode: if kind < 10 && self.below(2) == 0 {
+                    AcquireMode::Plain
+                } else {
+                    AcquireMode::Adopt
+                },
                 turn: (kind >= 10).then_some(turn),
+                min_hold: Duration::ZERO,
             },
             15..=21 => return self.about_a_sent_command(now, publish),
             22 | 23 => extend(resource, owner, number, NewLease::AtLeast(lease)),
@@ -96,13 +100,20 @@ impl Commands {
                 let longer = NewLease::LongerBy(self.ticks(40));
                 extend(resource, owner, number, longer)
             }
-            26..=28 => Command::Repair { resource, owner, number, since: self.number(now), lease },
+            26..=28 => Op::Copy {
+                lock: resource,
+                owner,
+                number,
+                acquired_at: self.number(now),
+                lease,
+                min_hold: Duration::ZERO,
+            },
             29..=31 => release(resource, owner, number, publish),
-            32 | 33 => Command::RenewTicket { resource, turn },
-            34 | 35 => Command::LeaveQueue { resource, turn },
-            36 => Command::Queue { resource },
-            37 | 38 => Command::Inspect { resource },
-            _ => Command::Ping,
+            32 | 33 => Op::RenewTicket { lock: resource, turn },
+            34 | 35 => Op::LeaveQueue { lock: resource, turn },
+            36 => Op::CountQueue { lock: resource },
+            37 | 38 => Op::Inspect { lock: resource },
+            _ => Op::Ping,
         };
         if command.can_grant() {
             let mut sent = self.sent.borrow_mut();
@@ -113,20 +124,20 @@ impl Commands {
     }
 
     /// Undoes, repeats, extends or releases one of the last acquires.
-    fn about_a_sent_command(&self, now: WallTime, publish: bool) -> Command {
+    fn about_a_sent_command(&self, now: WallTime, publish: bool) -> Op {
         let sent = self.sent.borrow();
         let of = self.dice.index(sent.len().max(1));
         let Some(again) = sent.get(of).cloned() else {
-            return Command::Ping;
+            return Op::Ping;
         };
-        let Command::Acquire { resource, owner, call: round_id, .. } = again.clone() else {
+        let Op::Acquire { lock: resource, owner, round_id, .. } = again.clone() else {
             return again;
         };
         match self.below(8) {
             0 => again,
             1 => extend(resource, owner, self.number(now), NewLease::AtLeast(PAST_TICK)),
             2 => release(resource, owner, self.number(now), publish),
-            _ => Command::Undo { resource, owner, call: round_id, publish },
+            _ => Op::Undo { lock: resource, owner, round_id, publish },
         }
     }
 }
@@ -180,7 +191,7 @@ impl Pair {
         let set = ["SET", "everlock~marker", &marker.to_string()];
         self.server.command(&set);
         // The client reads it with the next reply.
-        submit(&*self.redis, Command::Ping).await;
+        submit(&*self.redis, Op::Ping).await;
     }
 
     /// Guards both nodes for the maximum lease.
@@ -197,11 +208,11 @@ impl Pair {
 }
 
 /// Submits all commands before the first reply arrives.
-pub(crate) async fn submit_together(node: &dyn Node, commands: &[Command]) -> Vec<Reply> {
+pub(crate) async fn submit_together(node: &dyn Node, commands: &[Op]) -> Vec<Reply> {
     let mut receiver = ReplyReceiver::new();
     let not_after = SystemClock.now() + Duration::from_mins(1);
     for (index, command) in commands.iter().enumerate() {
-        node.submit(command.clone(), not_after, receiver.sender(index));
+        node.submit(command.clone(), not_after, receiver.sender(index).with_own_token());
     }
     let mut replies = vec![None; commands.len()];
     while replies.iter().any(Option::is_none) {

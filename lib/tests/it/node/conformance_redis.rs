@@ -27,12 +27,12 @@ impl Redis {
         state.time.as_micros()
     }
 
-    async fn vote(&self, command: Command) -> Vote {
+    async fn vote(&self, command: Op) -> Vote {
         submit(&*self.node, command).await.vote
     }
 
     /// Sends commands in one write, and returns the votes.
-    async fn votes(&self, commands: &[Command]) -> Vec<Vote> {
+    async fn votes(&self, commands: &[Op]) -> Vec<Vote> {
         let replies = submit_together(&*self.node, commands).await;
         replies.into_iter().map(|reply| reply.vote).collect()
     }
@@ -76,7 +76,7 @@ fn redis(durable: bool) -> Redis {
 everlock_testkit::node_conformance!(redis);
 
 /// A release by the owner `a`.
-fn released_by_a(name: &str, number: u64) -> Command {
+fn released_by_a(name: &str, number: u64) -> Op {
     let owner = OwnerId::new("a").unwrap();
     release(Resource::new(name).unwrap(), owner, number, true)
 }

@@ -1,7 +1,5 @@
 //! Hazard: a node from a pool of deadpool-redis, or from its configuration, lacks what one from a URL has.
 
-#![allow(deprecated, reason = "programs of earlier releases use `node_pool`")]
-
 use deadpool_redis::{Config, ConnectionAddr, ConnectionInfo, Hook, HookError, Pool, Runtime};
 
 use crate::support::prelude::*;
@@ -26,7 +24,7 @@ async fn a_burst_of_releases_wakes_all_waiters_on_pools() {
     let (cluster, holder) = real(3).await;
     let mut builder = bare();
     for (url, end) in cluster.urls().into_iter().zip(["", "?protocol=resp3", "?protocol=resp3"]) {
-        builder = builder.node_pool(&url, hooked(format!("{url}{end}"), &[]));
+        builder = builder.node_pool_with_url(&url, hooked(format!("{url}{end}"), &[]));
     }
     let pooled = builder.connect().await.unwrap();
     let (mut grants, mut waiters) = (Vec::new(), Vec::new());
@@ -48,10 +46,10 @@ async fn a_burst_of_releases_wakes_all_waiters_on_pools() {
 #[tokio::test]
 async fn a_hook_can_log_in_but_not_change_the_database() {
     let cluster = RedisCluster::start_with(1, |_, server| server.password("secret"));
-    let pool =
-        hooked(format!("redis://{}", cluster[0].addr()), &[&["AUTH", "secret"], &["SELECT", "3"]]);
-    works(bare().node_pool("pooled", pool.clone()), &cluster).await;
-    let waiter = bare().node_pool("pooled", pool).connect().await.unwrap();
+    let url = format!("redis://{}", cluster[0].addr());
+    let pool = hooked(url.clone(), &[&["AUTH", "secret"], &["SELECT", "3"]]);
+    works(bare().node_pool_with_url(&url, pool.clone()), &cluster).await;
+    let waiter = bare().node_pool_with_url(url, pool).connect().await.unwrap();
     wakes(&client(&cluster, MAX_LEASE).await, &waiter, &cluster).await;
 }
 
@@ -62,11 +60,12 @@ async fn hooks_run_on_a_new_connection_and_a_full_pool_causes_no_wait() {
     let mut idle = pool.get().await.unwrap();
     redis::cmd("CLIENT").arg(&["SETNAME", "idle"]).exec_async(&mut idle).await.unwrap();
     drop(idle);
-    let first = bare().node_pool("pooled", pool.clone()).connect().await.unwrap();
+    let first = bare().node_pool_with_url(cluster[0].url(), pool.clone()).connect().await.unwrap();
     full_turn(&first, "r").await;
     assert!(cluster[0].command(&["CLIENT", "LIST"]).contains("name=hooked"));
     let _all = (pool.get().await.unwrap(), pool.get().await.unwrap());
-    full_turn(&bare().node_pool("pooled", pool).connect().await.unwrap(), "r").await;
+    full_turn(&bare().node_pool_with_url(cluster[0].url(), pool).connect().await.unwrap(), "r")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +78,8 @@ async fn a_hook_may_block_in_place() {
         Ok(())
     });
     let pool = Config::from_url(cluster[0].url()).builder().unwrap().runtime(Runtime::Tokio1);
-    let builder = bare().node_pool("pooled", pool.post_create(hook).build().unwrap());
+    let builder =
+        bare().node_pool_with_url(cluster[0].url(), pool.post_create(hook).build().unwrap());
     let connecting = timeout(SLOW_STEP, builder.node_timeout(SLOW_STEP).connect());
     full_turn(&connecting.await.unwrap().unwrap(), "r").await;
     assert_ne!(calls.load(Ordering::SeqCst), 0);
@@ -91,7 +91,7 @@ async fn the_timeout_of_a_pool_is_used_and_reported() {
     server.pause();
     let builder = Config::from_url(server.url()).builder().unwrap().runtime(Runtime::Tokio1);
     let pool = builder.create_timeout(Some(ms(20))).build().unwrap();
-    let client = bare().node_pool("pooled", pool).connect().await.unwrap();
+    let client = bare().node_pool_with_url(server.url(), pool).connect().await.unwrap();
     let error = client.acquire("r", once()).await.unwrap_err().to_string();
     assert!(error.contains("its pool: Timeout"), "{error}");
 }

@@ -91,15 +91,15 @@ async fn each_kind_of_lock_works_and_names_spread_over_all_primaries() {
     let names = ["{a}:1", "{b}:2", "c", "{}", "d}{"];
     let together = client.lock_all(names, long()).await.unwrap();
     for name in names {
-        assert_contended(&rival.try_acquire(name, long()).await);
+        assert_contended(&rival.acquire(name, long().retries(0)).await);
     }
     drop(together);
     rival.lock_all(names, long().wait(SETTLED)).await.unwrap().release().await.unwrap();
 
     let permit = || client.acquire("semaphore", long().permits(2).wait(SETTLED));
     let permits = [permit().await.unwrap(), permit().await.unwrap()];
-    assert_contended(&rival.try_acquire("semaphore", long().permits(2)).await);
-    assert_contended(&rival.try_acquire("semaphore", long().exclusive()).await);
+    assert_contended(&rival.acquire("semaphore", long().permits(2).retries(0)).await);
+    assert_contended(&rival.acquire("semaphore", long().exclusive().retries(0)).await);
     for permit in &permits {
         client.release(permit).await.unwrap();
     }

@@ -1,6 +1,6 @@
 //! Hazard: no tool shows or frees a name, a freed value comes back, or a release by force ends the next holder.
 
-use everlock::{ListedKind, ListedLock};
+use everlock::operator::{ListedKind, ListedLock};
 
 use super::listing::listed;
 use crate::rebuild::missed_releases::lose_data;

@@ -1,7 +1,7 @@
 //! Hazard: a list misses a held lock, shows one twice, shows that of another identity, or continues at a wrong place.
 
-use everlock::ListedLock;
 use everlock::cluster::InitOptions;
+use everlock::operator::ListedLock;
 use everlock_testkit::ClusterMode;
 
 use crate::support::prelude::*;

@@ -1,7 +1,7 @@
 //! Hazard: a revoked holder keeps its lock, a revocation hits a later holder, or two holders overlap.
 
-use everlock::ListedKind;
 use everlock::cluster::Limits;
+use everlock::operator::ListedKind;
 
 use super::listing::listed;
 use crate::support::pair_of_format;
@@ -237,7 +237,7 @@ async fn a_conversion_that_overtakes_a_revocation_is_revoked_or_reported() {
             let (operator, links) = world.client_with_links(3).await;
             let _first = client.acquire("r", first.clone()).await.unwrap();
             let listed = operator.list("r", None).await.unwrap().locks[0].holders[0].acquisition;
-            let is_revocation = |command: &Command| matches!(command, Command::Repair { .. });
+            let is_revocation = is_repair;
             for link in &links {
                 link.plan(only(is_revocation, Mishap::RequestDelayed(ms(20))));
             }

@@ -60,8 +60,8 @@ async fn the_undos_of_a_call_keep_the_lock_of_another_call() {
         let (first, links) = world.client_with_links(2).await;
         for link in &links {
             link.plan(|command| match command {
-                Command::Acquire { .. } => Some(Mishap::ReplyLost),
-                Command::Undo { .. } => Some(Mishap::RequestDelayed(ms(700))),
+                Op::Acquire { .. } | Op::AcquireShare { .. } => Some(Mishap::ReplyLost),
+                Op::Undo { .. } | Op::UndoShare { .. } => Some(Mishap::RequestDelayed(ms(700))),
                 _ => None,
             });
         }
@@ -95,10 +95,10 @@ async fn a_late_undo_keeps_the_lock_of_the_next_attempt() {
     for node in &world.faulty[1..] {
         let mut is_first = true;
         node.plan(move |command| match command {
-            Command::Acquire { .. } if std::mem::take(&mut is_first) => {
+            Op::Acquire { .. } | Op::AcquireShare { .. } if std::mem::take(&mut is_first) => {
                 Some(Mishap::Cut(FaultKind::Disconnected))
             }
-            Command::Undo { .. } if started.elapsed() < SECOND => {
+            Op::Undo { .. } | Op::UndoShare { .. } if started.elapsed() < SECOND => {
                 Some(Mishap::Error(FaultKind::Loading))
             }
             _ => None,
@@ -172,7 +172,7 @@ async fn a_refused_undo_does_not_block_other_undos() {
         node.always(REFUSED);
     }
     world.faulty[0].plan(|command| {
-        let bad = matches!(command, Command::Undo { resource, .. } if resource.as_str() == "bad");
+        let bad = matches!(command, Op::Undo { lock, .. } if lock.as_str() == "bad");
         bad.then_some(Mishap::Error(FaultKind::OutOfMemory))
     });
     for name in ["bad", "r"] {

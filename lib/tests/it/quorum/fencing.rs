@@ -45,13 +45,13 @@ async fn a_wrong_clock_causes_no_further_attempts() {
         let (world, honest) = simulated(3).await;
         acquire_and_release(&honest).await;
         let (client, _) = world.client_with_clock(2, skew).await;
-        let grant = client.try_acquire("r", once()).await.unwrap();
+        let grant = client.acquire("r", once()).await.unwrap();
         assert_eq!(grant.attempts(), 1, "skew {skew}");
         assert!(grant.token().as_u64() < 1 << 53, "JSON can represent it");
         // The client now knows the time of the nodes, and needs no second proposal.
         client.release(&grant).await.unwrap();
         let before = world.commands();
-        let _grant = client.try_acquire("another", once()).await.unwrap();
+        let _grant = client.acquire("another", once()).await.unwrap();
         sleep(ms(100)).await;
         assert_eq!(world.commands() - before, 3, "skew {skew}");
     }
@@ -69,8 +69,8 @@ async fn the_undo_of_a_higher_token_keeps_the_lock_of_a_later_attempt() {
     let (client, _) = world.client_with_clock(2, 100).await;
     let started = Instant::now();
     world.faulty[2].plan(move |command| match command {
-        Command::Acquire { plain: true, .. } => Some(Mishap::Cut(FaultKind::Disconnected)),
-        Command::Undo { .. } if started.elapsed() < 3 * SECOND => {
+        Op::Acquire { mode: AcquireMode::Plain, .. } => Some(Mishap::Cut(FaultKind::Disconnected)),
+        Op::Undo { .. } | Op::UndoShare { .. } if started.elapsed() < 3 * SECOND => {
             Some(Mishap::Error(FaultKind::Disconnected))
         }
         _ => None,
@@ -89,14 +89,14 @@ async fn the_undo_of_a_higher_token_keeps_the_lock_of_a_later_attempt() {
     assert_eq!(held, 2, "{:?}", world.holders("r"));
     assert!(grant.is_valid());
     world.heal();
-    assert_contended(&rival.try_acquire("r", AcquireOptions::new()).await);
+    assert_contended(&rival.acquire("r", AcquireOptions::new().retries(0)).await);
 }
 
 #[tokio::test]
 async fn acquires_that_share_a_write_succeed_although_one_token_is_too_low() {
     let (cluster, client) = real(3).await;
     let all_at_once = async || {
-        let acquire = |number| client.try_acquire(format!("r{number}"), once());
+        let acquire = |number| client.acquire(format!("r{number}"), once());
         let grants: Vec<_> = join_all((0..50).map(acquire)).await;
         let grants: Vec<_> = grants.into_iter().map(Result::unwrap).collect();
         for grant in &grants {

@@ -50,7 +50,7 @@ async fn fifty_rivals_that_wait_for_the_node_do_not_keep_the_free_ones() {
             }
         };
         let hold = async {
-            let inspect = Command::Inspect { resource: grant.resource().clone() };
+            let inspect = Op::Inspect { lock: grant.resource().clone() };
             let mut taken = 0;
             for _ in 0..800 {
                 sleep(ms(1)).await;
@@ -118,7 +118,7 @@ async fn the_last_round_of_a_single_try_is_repeated_if_it_was_undone_too_soon() 
         let (memory, rounds) = (world.memory[node].clone(), Arc::new(Mutex::new(0)));
         let counted = Arc::clone(&rounds);
         world.faulty[node].plan(move |command| {
-            let Command::Acquire { token, .. } = command else { return None };
+            let Op::Acquire { token, .. } = command else { return None };
             let mut round = counted.lock().unwrap();
             *round += 1;
             if *round < LAST {
@@ -163,7 +163,7 @@ async fn only_the_first_round_of_a_waiter_keeps_the_free_node() {
     world.memory[0].apply(&acquire_command("r", "holder", number));
     links[1].always(Mishap::Stopped);
     let _waiting = acquiring(&client, once().retries(1_000));
-    let inspect = Command::Inspect { resource: "r".try_into().unwrap() };
+    let inspect = Op::Inspect { lock: "r".try_into().unwrap() };
     let mut taken = Vec::new();
     for time in 1..3_000 {
         sleep(ms(1)).await;
@@ -182,7 +182,7 @@ async fn the_early_undo_of_a_waiter_is_not_published_since_that_could_wake_itsel
     let published = Arc::new(Mutex::new(Vec::new()));
     let undos = Arc::clone(&published);
     links[1].plan(move |command| {
-        if let Command::Undo { publish, .. } = command {
+        if let Op::Undo { publish, .. } = command {
             undos.lock().unwrap().push(*publish);
         }
         None

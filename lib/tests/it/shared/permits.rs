@@ -266,7 +266,7 @@ async fn in_format_2_a_suspended_waiter_for_a_permit_begins_again() {
 #[tokio::test(start_paused = true)]
 async fn in_format_2_an_owner_never_has_two_permits() {
     let (world, client, _) = pair_of_format(2, 3).await;
-    let inspects = |command: &Command| matches!(command, Command::Inspect { .. });
+    let inspects = is_inspection;
     for round in 0..10 {
         let name = Resource::new(format!("s{round}")).unwrap();
         let other = client.lock(&name, permits(2)).await.unwrap();

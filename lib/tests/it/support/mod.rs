@@ -186,7 +186,7 @@ impl World {
     /// The length of the queue of the lock `r` on each node.
     pub(crate) fn queue_lengths(&self) -> Vec<u32> {
         let resource = Resource::new("r").unwrap();
-        let queue = Command::Queue { resource };
+        let queue = Op::CountQueue { lock: resource };
         let length = |node: &Arc<MemoryNode>| match node.apply(&queue).vote {
             Vote::Queue { length } => length,
             other => panic!("{other:?}"),

@@ -7,10 +7,12 @@ pub(crate) use std::time::Duration;
 pub(crate) use everlock::clock::{Clock, Moment, SystemClock, WallTime};
 pub(crate) use everlock::node::Node;
 pub(crate) use everlock::observer::{Event, Observer};
-pub(crate) use everlock::protocol::{Call, Command, NewLease, Turn};
+pub(crate) use everlock::protocol::{
+    AcquireMode, Call, Fault, FaultKind, NewLease, Op, Turn, Vote,
+};
 pub(crate) use everlock::{
-    AcquireOptions, ConfigError, Error, Fault, FaultKind, FencingToken, Grant, Held, LockRef,
-    LossReason, NodeId, Outcome, OwnerId, Redlock, RedlockBuilder, Resource, Vote,
+    AcquireOptions, ConfigError, Error, FencingToken, Grant, Held, LockRef, LossReason, NodeId,
+    Outcome, OwnerId, Redlock, RedlockBuilder, Resource,
 };
 pub(crate) use everlock_testkit::nodes::faulty::{FaultyNode, Mishap};
 pub(crate) use everlock_testkit::{

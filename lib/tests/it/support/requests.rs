@@ -88,49 +88,55 @@ pub(crate) fn assert_refused<T: Debug>(result: &Result<T, Error>) {
     assert!(matches!(result, Err(Error::Config(_))), "{result:?}");
 }
 
-pub(crate) const fn is_acquire(command: &Command) -> bool {
-    matches!(command, Command::Acquire { .. })
+pub(crate) fn is_acquire(op: &Op) -> bool {
+    op.name() == "acquire"
 }
 
-pub(crate) const fn is_extension(command: &Command) -> bool {
-    matches!(command, Command::Extend { .. })
+pub(crate) fn is_extension(op: &Op) -> bool {
+    op.name() == "extend"
 }
 
-pub(crate) const fn is_release(command: &Command) -> bool {
-    matches!(command, Command::Release { .. })
+pub(crate) fn is_release(op: &Op) -> bool {
+    op.name() == "release"
 }
 
-pub(crate) const fn is_undo(command: &Command) -> bool {
-    matches!(command, Command::Undo { .. })
+pub(crate) fn is_undo(op: &Op) -> bool {
+    op.name() == "undo"
+}
+
+pub(crate) fn is_repair(op: &Op) -> bool {
+    op.name() == "repair"
+}
+
+pub(crate) fn is_inspection(op: &Op) -> bool {
+    op.name() == "inspect"
 }
 
 /// A plan for a node: the commands that `which` selects have this fault.
-pub(crate) fn only(
-    which: fn(&Command) -> bool,
-    mishap: Mishap,
-) -> impl FnMut(&Command) -> Option<Mishap> {
+pub(crate) fn only(which: fn(&Op) -> bool, mishap: Mishap) -> impl FnMut(&Op) -> Option<Mishap> {
     move |command| which(command).then_some(mishap)
 }
 
 /// A command that takes a free lock, as a client's first attempt does.
-pub(crate) fn acquire_command(name: &str, owner: &str, number: u64) -> Command {
-    Command::Acquire {
-        resource: Resource::new(name).unwrap(),
+pub(crate) fn acquire_command(name: &str, owner: &str, number: u64) -> Op {
+    Op::Acquire {
+        lock: Resource::new(name).unwrap(),
         owner: OwnerId::new(owner).unwrap(),
         lease: MINUTE,
-        call: Call::new(number, 1),
+        round_id: Call::new(number, 1),
         token: FencingToken::new(number),
-        plain: true,
+        mode: AcquireMode::Plain,
         turn: None,
+        min_hold: Duration::ZERO,
     }
 }
 
 /// The command that undoes [`acquire_command`], without notifying waiters.
-pub(crate) fn undo_command(name: &str, owner: &str, number: u64) -> Command {
-    Command::Undo {
-        resource: Resource::new(name).unwrap(),
+pub(crate) fn undo_command(name: &str, owner: &str, number: u64) -> Op {
+    Op::Undo {
+        lock: Resource::new(name).unwrap(),
         owner: OwnerId::new(owner).unwrap(),
-        call: Call::new(number, 1),
+        round_id: Call::new(number, 1),
         publish: false,
     }
 }
@@ -156,10 +162,10 @@ impl Observer for Counter {
 
 /// The same plan, but the node also refuses copies of locks.
 pub(crate) fn without_copies(
-    mut plan: impl FnMut(&Command) -> Option<Mishap> + Send + 'static,
-) -> impl FnMut(&Command) -> Option<Mishap> + Send + 'static {
+    mut plan: impl FnMut(&Op) -> Option<Mishap> + Send + 'static,
+) -> impl FnMut(&Op) -> Option<Mishap> + Send + 'static {
     move |command| match command {
-        Command::Repair { .. } => Some(Mishap::Refused(FaultKind::Refused)),
+        _ if is_repair(command) => Some(Mishap::Refused(FaultKind::Refused)),
         _ => plan(command),
     }
 }

@@ -193,7 +193,7 @@ async fn the_undo_of_a_single_attempt_wakes_waiters() {
         let (client, links) = world.client_with_links(2).await;
         for link in &links {
             link.plan(move |command| match command {
-                Command::Acquire { .. } => Some(Mishap::ReplyLost),
+                Op::Acquire { .. } | Op::AcquireShare { .. } => Some(Mishap::ReplyLost),
                 _ => is_late.then_some(Mishap::Refused(FaultKind::Refused)),
             });
         }
@@ -213,7 +213,7 @@ async fn a_waiter_without_a_ticket_tries_again_soon_although_another_one_is_queu
     let ticket = FencingToken::new(world.clock().wall().as_micros());
     let turn = Turn { request: 1, ticket, accepted: true };
     for node in &world.memory {
-        node.apply(&Command::RenewTicket { resource: Resource::new("r").unwrap(), turn });
+        node.apply(&Op::RenewTicket { lock: Resource::new("r").unwrap(), turn });
     }
     // Two others have tried at the same time, so the vote is split.
     let others = [("one", 1), ("other", 2)];

@@ -141,7 +141,7 @@ async fn a_full_queue_is_reported_as_an_error() {
     for request in 0..MAX_QUEUE as u64 {
         let turn = Turn { request, ticket: FencingToken::new(now + request), accepted: true };
         let resource = Resource::new("r").unwrap();
-        let renew = Command::RenewTicket { resource, turn };
+        let renew = Op::RenewTicket { lock: resource, turn };
         for node in &world.memory {
             let queued = node.apply(&renew).vote;
             assert!(matches!(queued, Vote::Queued { .. }), "{queued:?}");
@@ -308,7 +308,7 @@ async fn a_request_that_keeps_its_place_does_not_bring_it_back_after_the_next_on
     for wait in [ms(200), ms(1_015)] {
         let (world, holder, near) = pair_of_format(3, 3).await;
         let (far, links) = world.client_with_links(3).await;
-        let is_renewal = |command: &Command| matches!(command, Command::RenewTicket { .. });
+        let is_renewal = |command: &Op| command.name() == "renew_ticket";
         for link in &links {
             link.plan(only(is_renewal, Mishap::RequestDelayed(ms(20))));
         }

@@ -86,7 +86,7 @@ async fn the_queue_is_left_on_a_node_that_missed_the_release() {
     let fail_four_times = || {
         let mut errors = 0;
         world.faulty[1].plan(move |command| {
-            let ends = is_release(command) || matches!(command, Command::LeaveQueue { .. });
+            let ends = is_release(command) || command.name() == "leave_queue";
             errors += u32::from(ends);
             (ends && errors <= 4).then_some(Mishap::Error(FaultKind::Loading))
         });

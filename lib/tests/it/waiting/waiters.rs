@@ -242,8 +242,10 @@ async fn the_time_behind_other_waiters_does_not_prolong_a_plan() {
         let (world, other) = simulated(3).await;
         let (client, links) = world.client_with_links(2).await;
         let held = client.acquire("r", once()).await.unwrap();
-        let has_ticket = |it: &Command| matches!(it, Command::Acquire { turn: Some(_), .. });
-        let is_late: fn(&Command) -> bool = if fifo { has_ticket } else { |_| true };
+        let has_ticket = |it: &Op| {
+            matches!(it, Op::Acquire { turn: Some(_), .. } | Op::AcquireShare { turn: Some(_), .. })
+        };
+        let is_late: fn(&Op) -> bool = if fifo { has_ticket } else { |_| true };
         for link in &links {
             link.plan(only(is_late, Mishap::RequestDelayed(ms(if fifo { 20 } else { 1 }))));
         }

@@ -9,10 +9,11 @@ pub(crate) use std::time::Duration;
 pub(crate) use everlock::clock::{Clock, Moment, WallTime};
 pub(crate) use everlock::node::Node;
 pub(crate) use everlock::node::memory::MemoryNode;
-pub(crate) use everlock::protocol::{Call, Command, Entry, NewLease, NodeState};
+pub(crate) use everlock::protocol::{
+    AcquireMode, Call, Entry, NewLease, NodeState, Op, Reply, Vote,
+};
 pub(crate) use everlock::{
-    AcquireOptions, Error, FencingToken, Grant, Guard, Held, OwnerId, Redlock, Reply, Resource,
-    Vote,
+    AcquireOptions, Error, FencingToken, Grant, Guard, Held, OwnerId, Redlock, Resource,
 };
 pub(crate) use everlock_testkit::Dice;
 pub(crate) use everlock_testkit::history::{History, Hold};

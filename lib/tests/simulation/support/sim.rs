@@ -5,7 +5,7 @@
 
 use std::fmt::Arguments;
 
-use everlock::majority;
+use everlock::protocol::majority;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -29,16 +29,29 @@ pub(crate) fn micros(time: Duration) -> u64 {
 }
 
 /// The lock and the owner of a command.
-pub(crate) fn lock_and_owner(command: &Command) -> Option<(Resource, OwnerId)> {
-    let (Command::Acquire { owner, .. }
-    | Command::Extend { owner, .. }
-    | Command::Repair { owner, .. }
-    | Command::Release { owner, .. }
-    | Command::Undo { owner, .. }) = command
-    else {
-        return None;
+pub(crate) fn lock_and_owner(command: &Op) -> Option<(Resource, OwnerId)> {
+    let owner = match command {
+        Op::Acquire { owner, .. }
+        | Op::AcquireShare { owner, .. }
+        | Op::Extend { owner, .. }
+        | Op::ExtendShare { owner, .. }
+        | Op::Reclaim { owner, .. }
+        | Op::CutOff { owner, .. }
+        | Op::CutOffOwner { owner, .. }
+        | Op::Copy { owner, .. }
+        | Op::CopyShare { owner, .. }
+        | Op::DeleteStale { owner, .. }
+        | Op::DeleteOvertaken { owner, .. }
+        | Op::Release { owner, .. }
+        | Op::ReleaseShare { owner, .. }
+        | Op::Finish { owner, .. }
+        | Op::Undo { owner, .. }
+        | Op::UndoShare { owner, .. } => owner.clone(),
+        // It acts like the release of an owner that has nothing.
+        Op::RecordStep { .. } => OwnerId::new("nobody").unwrap(),
+        _ => return None,
     };
-    Some((command.resource()?.clone(), owner.clone()))
+    Some((command.lock()?.clone(), owner))
 }
 
 /// The kinds of violations.
@@ -127,8 +140,8 @@ impl Notes {
     }
 
     /// Records a command that a client sends to a node.
-    pub(crate) fn sent(&self, client: usize, command: &Command) {
-        let resource = command.resource();
+    pub(crate) fn sent(&self, client: usize, command: &Op) {
+        let resource = command.lock();
         if resource.is_none_or(|resource| !resource.as_str().starts_with('r')) {
             // Only the checker of grants judges locks with permits.
             return;
@@ -140,7 +153,7 @@ impl Notes {
         let mut numbers = self.numbers.lock().unwrap();
         let sent = numbers.entry(of.clone()).or_default();
         match command {
-            Command::Acquire { call: round_id, token, .. } => {
+            Op::Acquire { round_id, token, .. } | Op::AcquireShare { round_id, token, .. } => {
                 if round_id.number() <= sent.released && client != sent.released_by {
                     // Another client of this owner, whose clock is ahead, releases at the same time.
                     self.ended(&of, *token, sent.released_at);
@@ -148,7 +161,10 @@ impl Notes {
                 }
                 sent.rounds.push((round_id.number(), *token));
             }
-            Command::Release { up_to, .. } => {
+            Op::Release { up_to, .. }
+            | Op::ReleaseShare { up_to, .. }
+            | Op::Finish { up_to, .. }
+            | Op::RecordStep { number: up_to, .. } => {
                 // It ends all grants of the owner for rounds up to its number, also future ones.
                 if *up_to > sent.released {
                     (sent.released, sent.released_at) = (*up_to, self.now());
@@ -161,10 +177,9 @@ impl Notes {
                     self.ended(&of, token, self.now());
                 }
             }
-            // A cutoff has no lease.
-            Command::Extend { number, lease, .. }
-                if *lease != NewLease::AtLeast(Duration::ZERO) =>
-            {
+            Op::Extend { number, .. }
+            | Op::ExtendShare { number, .. }
+            | Op::Reclaim { number, .. } => {
                 sent.extended.insert(client, *number);
             }
             _ => {}

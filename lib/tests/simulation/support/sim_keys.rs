@@ -26,7 +26,7 @@ pub(crate) struct Keys {
 
 impl SimNode {
     /// Checks that no repair restores a lock after a release that found no lock here.
-    pub(crate) fn note_command(&self, command: &Command, vote: &Vote) {
+    pub(crate) fn note_command(&self, command: &Op, vote: &Vote) {
         let Some(of) = lock_and_owner(command).filter(|(lock, _)| lock.as_str() != CONVERTED)
         else {
             return;
@@ -34,12 +34,16 @@ impl SimNode {
         let mut keys = self.keys.lock().unwrap();
         let last = keys.last_release.get(&of.0).cloned();
         match (command, vote) {
-            (Command::Release { up_to, .. }, _)
-                if last.as_ref().is_none_or(|last| last.0 < *up_to) =>
-            {
+            (
+                Op::Release { up_to, .. }
+                | Op::ReleaseShare { up_to, .. }
+                | Op::Finish { up_to, .. }
+                | Op::RecordStep { number: up_to, .. },
+                _,
+            ) if last.as_ref().is_none_or(|last| last.0 < *up_to) => {
                 keys.last_release.insert(of.0.clone(), (*up_to, of.1.clone()));
             }
-            (Command::Repair { number, .. }, Vote::Absent) => {
+            (Op::Copy { number, .. } | Op::CopyShare { number, .. }, Vote::Absent) => {
                 let earlier = last.filter(|(up_to, owner)| up_to >= number && *owner != of.1);
                 if earlier.is_some() {
                     self.notes.count("copy refused after another owner's release");
@@ -49,9 +53,13 @@ impl SimNode {
             _ => {}
         }
         match (command, vote) {
-            (Command::Release { up_to, .. }, Vote::Absent | Vote::Held { .. })
-                if !self.is_too_far_behind_for(*up_to) =>
-            {
+            (
+                Op::Release { up_to, .. }
+                | Op::ReleaseShare { up_to, .. }
+                | Op::Finish { up_to, .. }
+                | Op::RecordStep { number: up_to, .. },
+                Vote::Absent | Vote::Held { .. },
+            ) if !self.is_too_far_behind_for(*up_to) => {
                 let last = keys.released.entry(of).or_default();
                 *last = (*up_to).max(*last);
             }
@@ -59,7 +67,7 @@ impl SimNode {
                 keys.copied.remove(&of);
                 keys.deleted.insert(of.0, self.notes.now());
             }
-            (Command::Repair { number, .. }, Vote::Granted)
+            (Op::Copy { number, .. } | Op::CopyShare { number, .. }, Vote::Granted)
                 if keys.released.get(&of) >= Some(number) =>
             {
                 let line = format!("node {} repairs what was released", self.number);

@@ -99,11 +99,12 @@ impl Lines {
     }
 
     /// Records a command that a client sends to a node.
-    pub(crate) fn sent(&self, client: usize, command: &Command) {
+    pub(crate) fn sent(&self, client: usize, command: &Op) {
         let mut state = self.state.lock().unwrap();
         let moment = state.next();
         match command {
-            Command::Acquire { resource, call: round_id, token, turn: Some(turn), .. } => {
+            Op::Acquire { lock: resource, round_id, token, turn: Some(turn), .. }
+            | Op::AcquireShare { lock: resource, round_id, token, turn: Some(turn), .. } => {
                 let asking = state.waiters.entry(turn.request).or_insert_with(|| Asking {
                     waiter: Waiter {
                         client,
@@ -131,7 +132,7 @@ impl Lines {
                     asking.takes(turn.ticket, moment);
                 }
             }
-            Command::LeaveQueue { turn, .. } => {
+            Op::LeaveQueue { turn, .. } | Op::RemoveReservation { turn, .. } => {
                 if let Some(asking) = state.waiters.get_mut(&turn.request) {
                     asking.waiter.ended = asking.waiter.ended.min(moment);
                 }
@@ -145,15 +146,18 @@ impl Lines {
     pub(crate) fn answered(
         &self,
         (node, now): (usize, WallTime),
-        command: &Command,
+        command: &Op,
         reply: &Reply,
         held: bool,
         ticket: impl Fn(&Resource, u64) -> Option<FencingToken>,
     ) {
         let turn: &Turn = match command {
-            Command::Acquire { turn: Some(turn), .. }
-            | Command::RenewTicket { turn, .. }
-            | Command::LeaveQueue { turn, .. } => turn,
+            Op::Acquire { turn: Some(turn), .. }
+            | Op::AcquireShare { turn: Some(turn), .. }
+            | Op::RenewTicket { turn, .. }
+            | Op::SetReservation { turn, .. }
+            | Op::LeaveQueue { turn, .. }
+            | Op::RemoveReservation { turn, .. } => turn,
             _ => return,
         };
         let mut state = self.state.lock().unwrap();
@@ -162,11 +166,12 @@ impl Lines {
         let Some(asking) = state.waiters.get_mut(&turn.request) else {
             return;
         };
-        if matches!(command, Command::LeaveQueue { .. }) {
+        if command.name() == "leave_queue" {
             asking.leaves(node, moment);
             return;
         }
-        if let (Command::Acquire { call: round_id, .. }, Vote::Granted) = (command, &reply.vote)
+        if let (Op::Acquire { round_id, .. } | Op::AcquireShare { round_id, .. }, Vote::Granted) =
+            (command, &reply.vote)
             && let Some(attempt) = asking.attempts.iter_mut().find(|of| of.round_id == *round_id)
         {
             attempt.granted.insert(node);
@@ -174,7 +179,7 @@ impl Lines {
                 attempt.from_queue.insert(node);
             }
         }
-        if ticket(command.resource().unwrap(), turn.request) != Some(asking.ticket) {
+        if ticket(command.lock().unwrap(), turn.request) != Some(asking.ticket) {
             return;
         }
         asking.queued.insert(node, now.plus(TICKET_LIFE));

@@ -17,7 +17,7 @@ pub(crate) enum Server {
 }
 
 /// Shows the lock and the owner of a command, which its `Debug` output hides.
-struct Names<'a>(&'a Command);
+struct Names<'a>(&'a Op);
 
 impl std::fmt::Display for Names<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -175,9 +175,11 @@ impl SimNode {
     }
 
     /// Whether another request of this owner has the lock here.
-    fn is_repeated(&self, command: &Command) -> bool {
-        let (Command::Acquire { call: round_id, .. }, Some((resource, owner))) =
-            (command, lock_and_owner(command))
+    fn is_repeated(&self, command: &Op) -> bool {
+        let (
+            Op::Acquire { round_id, .. } | Op::AcquireShare { round_id, .. },
+            Some((resource, owner)),
+        ) = (command, lock_and_owner(command))
         else {
             return false;
         };
@@ -191,7 +193,7 @@ impl SimNode {
     pub(crate) fn waiters(&self) -> u32 {
         let length = |index: u32| {
             let resource = Resource::new(format!("r{index}")).unwrap();
-            match self.memory.apply(&Command::Queue { resource }).vote {
+            match self.memory.apply(&Op::CountQueue { lock: resource }).vote {
                 Vote::Queue { length } => length,
                 other => panic!("{other:?}"),
             }
@@ -200,7 +202,7 @@ impl SimNode {
     }
 
     /// Executes a command on one of the servers.
-    pub(crate) fn execute(self: &Arc<Self>, server: Server, command: &Command) -> Reply {
+    pub(crate) fn execute(self: &Arc<Self>, server: Server, command: &Op) -> Reply {
         let (notes, number) = (&self.notes, self.number);
         let repeated = self.is_repeated(command);
         let reply = execute(self.memory_of(server), notes.without, command);
@@ -220,7 +222,7 @@ impl SimNode {
         self.note_command(command, vote);
         match (command, vote) {
             (_, Vote::Guarded { remaining, .. }) if remaining.is_none() => self.check_soon(),
-            (Command::Repair { .. }, Vote::Granted) => notes.count("repaired"),
+            (_, Vote::Granted) if command.name() == "repair" => notes.count("repaired"),
             (_, vote) if repeated && vote.may_be_taken() => notes.count("requests met"),
             (_, Vote::Unfenced { .. }) => notes.count("unfenced"),
             (_, Vote::Exists) => notes.count("exists"),

@@ -81,14 +81,15 @@ async fn leave_stale_keys(world: &World, node: &SimNode) {
     times.sort_unstable();
     let number = times[times.len() / 2].as_micros();
     for name in ["r0", "r1"] {
-        node.memory.apply(&Command::Acquire {
-            resource: Resource::new(name).unwrap(),
+        node.memory.apply(&Op::Acquire {
+            lock: Resource::new(name).unwrap(),
             owner: OwnerId::new(DEAD).unwrap(),
             lease: ms(1_900),
-            call: Call::new(number, 0),
+            round_id: Call::new(number, 0),
             token: FencingToken::new(number),
-            plain: true,
+            mode: AcquireMode::Plain,
             turn: None,
+            min_hold: Duration::ZERO,
         });
     }
     while has_released_lock(world, node) {

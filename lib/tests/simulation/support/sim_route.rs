@@ -1,10 +1,10 @@
 //! One process's connection to a node. It ends at the present server, or at the one that was replaced.
 
+use everlock::NodeId;
 use everlock::node::{
     Admission, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
 };
-use everlock::protocol::{MarkerCommand, MarkerState, ServerFacts};
-use everlock::{Fault, FaultKind, NodeId};
+use everlock::protocol::{Fault, FaultKind, MarkerCommand, MarkerState, ServerFacts};
 
 use super::prelude::*;
 use super::sim_nodes::Server;
@@ -69,7 +69,7 @@ impl Node for Route {
         self.node.memory.id()
     }
 
-    fn submit(&self, command: Command, _not_after: Moment, sender: ReplySender) {
+    fn submit(&self, command: Op, _not_after: Moment, sender: ReplySender) {
         if let Err(fault) = self.reach() {
             return sender.fail(fault);
         }

@@ -79,44 +79,56 @@ impl Rule {
 }
 
 /// Executes a command on the node, without the rule.
-pub(crate) fn execute(memory: &MemoryNode, without: Option<Rule>, command: &Command) -> Reply {
+pub(crate) fn execute(memory: &MemoryNode, without: Option<Rule>, command: &Op) -> Reply {
     let Some(rule) = without else {
         return memory.apply(command);
     };
-    let nothing_but = |vote| Reply { vote, ..memory.apply(&Command::Ping) };
+    let nothing_but = |vote| Reply { vote, ..memory.apply(&Op::Ping) };
     match (rule, command, lock_and_owner(command)) {
-        (Rule::Undo, Command::Undo { .. }, _) => nothing_but(Vote::Undone { deleted: false }),
-        (Rule::Copies, Command::Repair { .. }, _) => nothing_but(Vote::Granted),
-        (Rule::UndoOfOneRound, Command::Undo { publish, .. }, Some((resource, owner))) => {
+        (Rule::Undo, Op::Undo { .. } | Op::UndoShare { .. }, _) => {
+            nothing_but(Vote::Undone { deleted: false })
+        }
+        (Rule::Copies, ..) if command.name() == "repair" => nothing_but(Vote::Granted),
+        (
+            Rule::UndoOfOneRound,
+            Op::Undo { publish, .. } | Op::UndoShare { publish, .. },
+            Some((resource, owner)),
+        ) => {
             let entry = memory.read(|data, now| data.entry(&resource, now));
             memory.apply(&release(resource, owner, entry.map_or(0, Entry::number), *publish))
         }
-        (Rule::ReleaseRaisesFloor, Command::Release { .. }, Some((resource, owner)))
-            if memory.read(|data, now| data.holder(&resource, now) != Some(&owner)) =>
-        {
+        (
+            Rule::ReleaseRaisesFloor,
+            Op::Release { .. }
+            | Op::ReleaseShare { .. }
+            | Op::Finish { .. }
+            | Op::RecordStep { .. },
+            Some((resource, owner)),
+        ) if memory.read(|data, now| data.holder(&resource, now) != Some(&owner)) => {
             nothing_but(Vote::Absent)
         }
         (
             Rule::RepairBelowFloor,
-            Command::Repair { number, lease, .. },
+            Op::Copy { number, lease, .. } | Op::CopyShare { number, lease, .. },
             Some((resource, owner)),
         ) => {
-            let reply = memory.apply(&Command::Acquire {
-                resource,
+            let reply = memory.apply(&Op::Acquire {
+                lock: resource,
                 owner,
                 lease: *lease,
-                call: Call::new(*number, 0),
+                round_id: Call::new(*number, 0),
                 token: FencingToken::ZERO,
-                plain: true,
+                mode: AcquireMode::Plain,
                 turn: None,
+                min_hold: Duration::ZERO,
             });
             let votes = [Vote::Absent, Vote::Granted];
             let vote = votes[usize::from(reply.vote.may_be_taken())].clone();
             Reply { vote, ..reply }
         }
-        (Rule::DriftMargin, Command::Acquire { .. }, _) => {
+        (Rule::DriftMargin, Op::Acquire { .. } | Op::AcquireShare { .. }, _) => {
             let mut shorter = command.clone();
-            if let Command::Acquire { lease, .. } = &mut shorter {
+            if let Op::Acquire { lease, .. } | Op::AcquireShare { lease, .. } = &mut shorter {
                 *lease = lease.mul_f64(0.98).saturating_sub(ms(4));
             }
             memory.apply(&shorter)
@@ -126,7 +138,7 @@ pub(crate) fn execute(memory: &MemoryNode, without: Option<Rule>, command: &Comm
 }
 
 /// The reply of a node without the rule.
-fn rewritten(rule: Rule, command: &Command, mut reply: Reply) -> Reply {
+fn rewritten(rule: Rule, command: &Op, mut reply: Reply) -> Reply {
     match (rule, &reply.vote) {
         (Rule::Fencing, Vote::Unfenced { .. })
         | (Rule::Guard, Vote::Guarded { taken: true, .. }) => {
@@ -143,16 +155,12 @@ fn rewritten(rule: Rule, command: &Command, mut reply: Reply) -> Reply {
 }
 
 /// Called after a command was executed and recorded.
-pub(crate) fn afterwards(
-    memory: &MemoryNode,
-    without: Option<Rule>,
-    command: &Command,
-    reply: &Reply,
-) {
-    if let Command::Acquire { resource, turn: Some(turn), .. } = command
+pub(crate) fn afterwards(memory: &MemoryNode, without: Option<Rule>, command: &Op, reply: &Reply) {
+    if let Op::Acquire { lock: resource, turn: Some(turn), .. }
+    | Op::AcquireShare { lock: resource, turn: Some(turn), .. } = command
         && without == Some(Rule::TicketStays)
         && reply.vote == Vote::Granted
     {
-        memory.apply(&Command::LeaveQueue { resource: resource.clone(), turn: *turn });
+        memory.apply(&Op::LeaveQueue { lock: resource.clone(), turn: *turn });
     }
 }

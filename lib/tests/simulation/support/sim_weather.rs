@@ -1,6 +1,6 @@
 //! The simulation's faults of messages and of servers.
 
-use everlock::FaultKind;
+use everlock::protocol::FaultKind;
 use everlock_testkit::nodes::faulty::draw;
 
 use super::prelude::*;

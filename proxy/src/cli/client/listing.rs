@@ -1,6 +1,7 @@
 //! Lists locks, revokes them and releases them by force, on the nodes or through a proxy.
 
-use everlock::{Acquisition, Error};
+use everlock::Error;
+use everlock::operator::Acquisition;
 use serde_json::json;
 
 use super::{Failure, LockClient, Result, Server, nodes};

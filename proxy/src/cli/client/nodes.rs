@@ -7,7 +7,8 @@ use std::time::Duration;
 use everlock::clock::Moment;
 use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::observer::{Event, Observer};
-use everlock::{Error, Extension, LockRef, Receipt, Redlock, Report, Resource, Step};
+use everlock::protocol::Report;
+use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource, Step};
 use serde_json::Map;
 
 use super::releasing::follow_steps;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 use everlock::cluster::{Cluster, InitOptions, Initialised, Limits, Overview, Recovery};
-use everlock::{ConfigError, FaultKind, NodeId};
+use everlock::protocol::FaultKind;
+use everlock::{ConfigError, NodeId};
 use serde_json::json;
 use tokio::time::Instant;
 

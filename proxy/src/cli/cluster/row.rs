@@ -1,8 +1,7 @@
 //! One row in the state of the nodes: a node, or a primary of a Redis Cluster with all its nodes.
 
-use everlock::FaultKind;
 use everlock::cluster::{NodeOverview, NodeStatus, Overview, Primary, Recovery};
-use everlock::protocol::{NotVoting, ServerFacts};
+use everlock::protocol::{FaultKind, NotVoting, ServerFacts};
 use serde::Serialize;
 
 use super::assessment::Assessment;

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::Pause;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::cluster::{Cluster, NodeStatus, Overview, Placement, is_ready};
-use everlock::protocol::DEFAULT_MAX_LEASE;
-use everlock::{Pause, majority};
+use everlock::protocol::{DEFAULT_MAX_LEASE, majority};
 
 use super::assessment::{Deployment, HashSlots, Move, Server};
 use super::known_locks::KnownLocks;

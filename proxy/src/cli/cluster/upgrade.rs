@@ -5,8 +5,9 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use everlock::NodeId;
 use everlock::cluster::{FORMAT, NodeUpgrade, Upgrade};
-use everlock::{Fault, FaultKind, NodeId};
+use everlock::protocol::{Fault, FaultKind};
 use serde::Serialize;
 use serde_json::json;
 

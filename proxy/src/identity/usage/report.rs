@@ -59,7 +59,7 @@ pub(crate) async fn report_all(
         let lease = redlock.max_lease().map_or(LEASE, |most| most.min(LEASE));
         let options = AcquireOptions::new().lease(lease);
         // If another proxy holds the lock, that one reports.
-        if let Ok(grant) = redlock.try_acquire(&resource, options).await {
+        if let Ok(grant) = redlock.acquire(&resource, options.retries(0)).await {
             let reporting = report(&counters.store, &licences);
             let _ = tokio::time::timeout(grant.remaining(), reporting).await;
             let _ = redlock.release(&grant).await;

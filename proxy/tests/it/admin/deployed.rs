@@ -97,7 +97,6 @@ async fn the_dashboard_the_alerts_and_the_documentation_match_the_metrics() {
     };
     let hidden: Vec<_> = families
         .into_iter()
-        .filter(|(name, _)| !text.contains(&format!("# HELP {name} Deprecated")))
         .filter(|(name, kind)| {
             // The standard metrics of the process need no panel.
             !name.starts_with("process_") && !is_shown(name, kind)

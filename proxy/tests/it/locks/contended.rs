@@ -42,7 +42,7 @@ async fn commands_and_the_library_share_locks() {
         program.release(&grant).await.unwrap();
         let (code, ..) = bench.run(&acquire).await;
         assert_eq!(code, Some(0), "{mode:?}");
-        let taken = program.try_acquire("a:b", AcquireOptions::new()).await;
+        let taken = program.acquire("a:b", AcquireOptions::new().retries(0)).await;
         assert_eq!(taken.unwrap_err().code(), "contended", "{mode:?}");
     }
 }

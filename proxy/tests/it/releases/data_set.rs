@@ -201,14 +201,14 @@ impl Facts {
     /// Asserts that a rival gets no held lock, and no token that is too low. Returns whether it got a lock.
     pub(super) async fn try_as_rival(&self, client: &Redlock) -> bool {
         for lock in self.own(&self.held) {
-            let acquired = client.try_acquire(lock.name(), AcquireOptions::new()).await;
+            let acquired = client.acquire(lock.name(), AcquireOptions::new().retries(0)).await;
             let is_refused =
                 matches!(acquired, Err(Error::Contended { .. } | Error::Unavailable { .. }));
             assert!(is_refused, "{}: {acquired:?}", lock.body);
         }
         let mut has_acquired = false;
         for lock in self.own(&self.released) {
-            if let Ok(grant) = client.try_acquire(lock.name(), AcquireOptions::new()).await {
+            if let Ok(grant) = client.acquire(lock.name(), AcquireOptions::new().retries(0)).await {
                 assert!(grant.token().as_u64() > lock.token, "{}", lock.body);
                 client.release(&grant).await.unwrap();
                 has_acquired = true;

@@ -7,7 +7,6 @@ use everlock::Redlock;
 use everlock::clock::SystemClock;
 use everlock::node::Node;
 use everlock::node::memory::MemoryNode;
-use everlock::protocol::Command;
 use everlock_proxy::admin::{self, AdminState};
 use everlock_proxy::{App, Authenticator, Metrics, Recorders, server};
 use everlock_testkit::nodes::faulty::FaultyNode;
@@ -21,7 +20,7 @@ fn fragile_node() -> Arc<dyn Node> {
     let node = FaultyNode::new(Arc::new(MemoryNode::new("fragile", Arc::new(SystemClock))));
     let mut has_panicked = false;
     node.plan(move |command| {
-        let is_release = matches!(command, Command::Release { .. });
+        let is_release = command.name() == "release";
         assert!(!is_release || std::mem::replace(&mut has_panicked, true), "a release");
         None
     });

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use everlock::Vote;
 use everlock::observer::{Event, Observer};
-use everlock::protocol::TICKET_LIFE;
+use everlock::protocol::{TICKET_LIFE, Vote};
 
 use crate::record::Stay;
 use crate::servers::slot_of_node;

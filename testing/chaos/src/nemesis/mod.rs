@@ -17,8 +17,8 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use everlock::Vote;
 use everlock::cluster::{NodeOverview, Recovery};
+use everlock::protocol::Vote;
 use everlock_testkit::{RedisServer, Signal};
 use futures_util::future::{join, join_all, join3};
 use tokio::sync::OnceCell;

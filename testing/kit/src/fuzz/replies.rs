@@ -6,9 +6,10 @@ use std::time::Duration;
 use everlock::clock::{Moment, WallTime};
 use everlock::node::redis::read_answer;
 use everlock::protocol::{
-    Call, Command, DEFAULT_MAX_LEASE, Drift, HEADROOM, NewLease, Terms, Turn, VoteCount,
+    AcquireMode, Call, DEFAULT_MAX_LEASE, Drift, HEADROOM, NewLease, Op, Reply, Terms, Turn, Vote,
+    VoteCount,
 };
-use everlock::{FencingToken, OwnerId, Reply, Resource, Vote};
+use everlock::{FencingToken, OwnerId, Resource};
 
 use crate::nodes::conformance::{extend, release};
 
@@ -31,7 +32,7 @@ pub fn replies(data: &[u8]) {
     }
 }
 
-fn read(command: &Command, resp: &[u8]) -> Reply {
+fn read(command: &Op, resp: &[u8]) -> Reply {
     let known = WallTime::from_micros(NUMBER).plus(HEADROOM);
     read_answer(command, resp, RUN, known)
 }
@@ -97,47 +98,50 @@ fn encode(item: &Item, into: &mut Vec<u8>) {
 }
 
 /// One command of each kind.
-fn commands() -> [Command; 12] {
+fn commands() -> [Op; 12] {
     let resource = || Resource::new("r").expect("a short name");
     let owner = || OwnerId::new("o").expect("a short name");
     let (lease, round_id, token) = (Duration::from_secs(10), Call::new(NUMBER, 7), TOKEN);
     let turn = Turn { request: 7, ticket: TOKEN, accepted: false };
-    let acquire = |plain| Command::Acquire {
-        resource: resource(),
+    let acquire = |mode| Op::Acquire {
+        lock: resource(),
         owner: owner(),
         lease,
-        call: round_id,
+        round_id,
         token,
-        plain,
+        mode,
         turn: None,
+        min_hold: Duration::ZERO,
     };
     [
-        acquire(true),
-        acquire(false),
-        Command::Acquire {
-            resource: resource(),
+        acquire(AcquireMode::Plain),
+        acquire(AcquireMode::Adopt),
+        Op::Acquire {
+            lock: resource(),
             owner: owner(),
             lease,
-            call: round_id,
+            round_id,
             token,
-            plain: false,
+            mode: AcquireMode::Adopt,
             turn: Some(turn),
+            min_hold: Duration::ZERO,
         },
         extend(resource(), owner(), NUMBER, NewLease::AtLeast(lease)),
-        Command::Repair {
-            resource: resource(),
+        Op::Copy {
+            lock: resource(),
             owner: owner(),
             number: NUMBER,
-            since: NUMBER,
+            acquired_at: NUMBER,
             lease,
+            min_hold: Duration::ZERO,
         },
         release(resource(), owner(), NUMBER, true),
-        Command::Undo { resource: resource(), owner: owner(), call: round_id, publish: true },
-        Command::RenewTicket { resource: resource(), turn },
-        Command::LeaveQueue { resource: resource(), turn },
-        Command::Queue { resource: resource() },
-        Command::Inspect { resource: resource() },
-        Command::Ping,
+        Op::Undo { lock: resource(), owner: owner(), round_id, publish: true },
+        Op::RenewTicket { lock: resource(), turn },
+        Op::LeaveQueue { lock: resource(), turn },
+        Op::CountQueue { lock: resource() },
+        Op::Inspect { lock: resource() },
+        Op::Ping,
     ]
 }
 
@@ -179,7 +183,7 @@ fn lets_vote(time: &Item, marker: &Item, fence: bool) -> bool {
     number(from) <= time && (fences || !fence)
 }
 
-fn check(command: &Command, answer: &Item, reply: &Reply) {
+fn check(command: &Op, answer: &Item, reply: &Reply) {
     let vote = &reply.vote;
     let what = || format!("{vote:?} to {} from {answer:?}", command.name());
     // Printing a vote must not panic.
@@ -194,15 +198,15 @@ fn check(command: &Command, answer: &Item, reply: &Reply) {
     let word = replies.first().and_then(Item::word);
     let set = replies.first() == Some(&Item::Simple("OK".to_owned()));
     let (is_acquire, grants, is_taken) = match command {
-        Command::Acquire { plain: true, .. } => {
+        Op::Acquire { mode: AcquireMode::Plain, .. } => {
             let is_greater = replies.get(1) == Some(&Item::Number(1));
             (true, set && is_greater && replies.len() == 2, set)
         }
-        Command::Acquire { .. } => {
+        Op::Acquire { .. } => {
             let is_taken = matches!(word, Some("granted" | "unfenced"));
             (true, word == Some("granted"), is_taken)
         }
-        Command::Repair { .. } => (false, replies == [Item::Number(1)], false),
+        Op::Copy { .. } => (false, replies == [Item::Number(1)], false),
         _ => (false, false, false),
     };
     match vote {
@@ -212,7 +216,7 @@ fn check(command: &Command, answer: &Item, reply: &Reply) {
         }
         Vote::Extended { .. } => {
             // The short path answers with the owner's pinned value.
-            let is_short = matches!((command, replies), (Command::Extend { owner, .. }, [value])
+            let is_short = matches!((command, replies), (Op::Extend { owner, .. }, [value])
                 if value.text().is_some_and(|it| it.get(16..17) == Some("+") && it.get(34..) == Some(owner.as_str())));
             let counts = (word == Some("extended") || is_short) && lets_vote(time, marker, false);
             assert!(counts, "{}", what());

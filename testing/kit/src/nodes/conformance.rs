@@ -23,11 +23,10 @@ use std::time::Duration;
 use everlock::clock::{Clock, SystemClock, WallTime};
 use everlock::node::{Node, ReplyReceiver, Subscription};
 use everlock::protocol::{
-    Call, ClusterInfo, Command, DataLoss, Marker, MarkerCommand, MarkerState, NewLease,
+    ANY_TIME, AcquireMode, Call, ClusterInfo, DataLoss, Fault, FaultKind, Marker, MarkerCommand,
+    MarkerState, NewLease, Op, Reply, Vote,
 };
-use everlock::{
-    ConfigError, Fault, FaultKind, FencingToken, OwnerId, Redlock, Reply, Resource, Vote,
-};
+use everlock::{ConfigError, FencingToken, OwnerId, Redlock, Resource};
 use tokio::sync::mpsc;
 
 /// The maximum lease in most rules.
@@ -65,21 +64,21 @@ pub fn redis_node(url: &str) -> Result<Arc<dyn Node>, ConfigError> {
 }
 
 /// Sends a node one command and waits for the reply.
-pub async fn submit(node: &dyn Node, command: Command) -> Reply {
+pub async fn submit(node: &dyn Node, command: Op) -> Reply {
     let mut receiver = ReplyReceiver::new();
-    node.submit(command, SystemClock.now() + PATIENCE, receiver.sender(0));
+    node.submit(command, SystemClock.now() + PATIENCE, receiver.sender(0).with_own_token());
     let answer = tokio::time::timeout(PATIENCE * 2, receiver.next()).await;
     answer.expect("every command gets a reply").1
 }
 
 /// The command that releases a lock, unless its owner acquired or extended it after `up_to`.
-pub const fn release(resource: Resource, owner: OwnerId, up_to: u64, publish: bool) -> Command {
-    Command::Release { resource, owner, up_to, publish }
+pub const fn release(resource: Resource, owner: OwnerId, up_to: u64, publish: bool) -> Op {
+    Op::Release { lock: resource, owner, up_to, publish, tombstone: true }
 }
 
 /// The command that extends a lock.
-pub const fn extend(resource: Resource, owner: OwnerId, number: u64, lease: NewLease) -> Command {
-    Command::Extend { resource, owner, number, lease }
+pub const fn extend(resource: Resource, owner: OwnerId, number: u64, lease: NewLease) -> Op {
+    Op::Extend { lock: resource, owner, number, lease, began_by: ANY_TIME }
 }
 
 /// Initializes a node without a marker, as the only node of its cluster.
@@ -95,8 +94,8 @@ pub async fn open(node: &dyn Node, max_lease: Duration, durable: bool) {
         MarkerCommand::Guard(DataLoss { cluster, started: None, durable, nodes_time: None });
     node.mark(check).await.expect("the node accepts the check");
     // A client counts no reply of a node before it has read the marker.
-    submit(node, Command::Ping).await;
-    assert_eq!(submit(node, Command::Ping).await.vote, Vote::Pong);
+    submit(node, Op::Ping).await;
+    assert_eq!(submit(node, Op::Ping).await.vote, Vote::Pong);
 }
 
 /// The cluster of one node that all rules use.
@@ -137,7 +136,7 @@ impl Bench {
         }
     }
 
-    async fn reply(&self, command: Command) -> Reply {
+    async fn reply(&self, command: Op) -> Reply {
         // A restarted server may not accept connections yet.
         for _ in 0..400 {
             let reply = submit(&*self.node, command.clone()).await;
@@ -153,7 +152,7 @@ impl Bench {
         panic!("the node is still unreachable")
     }
 
-    async fn ask(&self, command: Command) -> Vote {
+    async fn ask(&self, command: Op) -> Vote {
         self.reply(command).await.vote
     }
 
@@ -161,7 +160,7 @@ impl Bench {
         for _ in 0..400 {
             if let Ok(state) = self.node.mark(command.clone()).await {
                 // The client also reads the marker.
-                self.ask(Command::Ping).await;
+                self.ask(Op::Ping).await;
                 return state;
             }
             tokio::time::sleep(Duration::from_millis(25)).await;
@@ -205,15 +204,16 @@ impl Bench {
     }
 
     /// An attempt of a request, with a script.
-    fn attempt(&self, by: &str, request: u64, step: u64) -> Command {
-        Command::Acquire {
-            resource: self.resource.clone(),
+    fn attempt(&self, by: &str, request: u64, step: u64) -> Op {
+        Op::Acquire {
+            lock: self.resource.clone(),
             owner: owner(by),
             lease: LEASE,
-            call: Call::new(self.number(step), request),
+            round_id: Call::new(self.number(step), request),
             token: self.token(step),
-            plain: false,
+            mode: AcquireMode::Adopt,
             turn: None,
+            min_hold: Duration::ZERO,
         }
     }
 
@@ -228,10 +228,10 @@ impl Bench {
     }
 
     async fn undo(&self, by: &str, request: u64, step: u64) -> bool {
-        let undo = Command::Undo {
-            resource: self.resource.clone(),
+        let undo = Op::Undo {
+            lock: self.resource.clone(),
             owner: owner(by),
-            call: Call::new(self.number(step), request),
+            round_id: Call::new(self.number(step), request),
             publish: false,
         };
         match self.ask(undo).await {
@@ -252,7 +252,7 @@ impl Bench {
 
     async fn holder(&self) -> Option<String> {
         let resource = self.resource.clone();
-        match self.ask(Command::Inspect { resource }).await {
+        match self.ask(Op::Inspect { lock: resource }).await {
             Vote::Holder { owner, .. } => Some((*owner).to_owned()),
             Vote::Absent => None,
             other => panic!("not a holder: {other:?}"),
@@ -291,24 +291,24 @@ fn owner(id: &str) -> OwnerId {
 }
 
 /// The same attempt with plain commands.
-fn plain(mut attempt: Command) -> Command {
-    if let Command::Acquire { plain, .. } = &mut attempt {
-        *plain = true;
+fn plain(mut attempt: Op) -> Op {
+    if let Op::Acquire { mode, .. } = &mut attempt {
+        *mode = AcquireMode::Plain;
     }
     attempt
 }
 
 /// The same attempt with another lease.
-fn leased(mut attempt: Command, time: Duration) -> Command {
-    if let Command::Acquire { lease, .. } = &mut attempt {
+fn leased(mut attempt: Op, time: Duration) -> Op {
+    if let Op::Acquire { lease, .. } = &mut attempt {
         *lease = time;
     }
     attempt
 }
 
 /// The same attempt with another token.
-fn fenced(mut attempt: Command, by: FencingToken) -> Command {
-    if let Command::Acquire { token, .. } = &mut attempt {
+fn fenced(mut attempt: Op, by: FencingToken) -> Op {
+    if let Op::Acquire { token, .. } = &mut attempt {
         *token = by;
     }
     attempt

@@ -18,8 +18,8 @@ use everlock::node::{
     Admission, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplyReceiver,
     ReplySender, Subscription,
 };
-use everlock::protocol::{Command, MarkerCommand, MarkerState, ServerFacts};
-use everlock::{Fault, FaultKind, NodeId, Reply, Resource};
+use everlock::protocol::{Fault, FaultKind, MarkerCommand, MarkerState, Op, Reply, ServerFacts};
+use everlock::{NodeId, Resource};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -53,7 +53,7 @@ pub enum Mishap {
 }
 
 /// Returns the fault of each command.
-pub type Plan = Box<dyn FnMut(&Command) -> Option<Mishap> + Send>;
+pub type Plan = Box<dyn FnMut(&Op) -> Option<Mishap> + Send>;
 
 /// A kind of fault: its name, and the fault with a given delay.
 pub type Kind = (&'static str, fn(Duration) -> Mishap);
@@ -115,7 +115,7 @@ struct Connection {
 }
 
 struct Waiting {
-    command: Command,
+    command: Op,
     mishap: Option<Mishap>,
     /// When it arrives. `None`: when the node continues.
     at: Option<Instant>,
@@ -170,14 +170,14 @@ impl FaultyNode {
     }
 
     /// From now on, this function determines the fault of each command.
-    pub fn plan(&self, plan: impl FnMut(&Command) -> Option<Mishap> + Send + 'static) {
+    pub fn plan(&self, plan: impl FnMut(&Op) -> Option<Mishap> + Send + 'static) {
         self.switch(|state| {
             state.always = None;
             state.plan = Some(Box::new(plan));
         });
     }
 
-    /// From now on, this function determines the fault of each request that is not a [`Command`].
+    /// From now on, this function determines the fault of each request that is not a [`Op`].
     pub fn plan_marks(&self, plan: impl FnMut() -> Mishap + Send + 'static) {
         self.switch(|state| state.marks = Some(Box::new(plan)));
     }
@@ -222,14 +222,14 @@ impl FaultyNode {
         }
     }
 
-    fn draw(&self, command: &Command) -> Option<Mishap> {
+    fn draw(&self, command: &Op) -> Option<Mishap> {
         let mut state = self.lock();
         state.commands += 1;
         let always = state.always;
         always.or_else(|| state.plan.as_mut()?(command))
     }
 
-    /// Applies faults to a request that is not a [`Command`]. Only the faults of [`FaultyNode::always`] and
+    /// Applies faults to a request that is not a [`Op`]. Only the faults of [`FaultyNode::always`] and
     /// [`FaultyNode::plan_marks`] apply.
     async fn meddle<T>(&self, question: NodeFuture<'_, T>) -> Result<T, Fault> {
         let mishap = {
@@ -375,7 +375,7 @@ impl Node for FaultyNode {
         self.inner.id()
     }
 
-    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
+    fn submit(&self, command: Op, not_after: Moment, sender: ReplySender) {
         let mishap = self.draw(&command);
         let mut connection = lock(&self.connection);
         if mishap.is_none() && connection.waiting.is_empty() {

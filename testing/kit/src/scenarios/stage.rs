@@ -5,7 +5,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use everlock::config::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
-use everlock::{Error, Grant, Holder, Redlock, RedlockBuilder};
+use everlock::operator::Holder;
+use everlock::{Error, Grant, Redlock, RedlockBuilder};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -238,7 +239,7 @@ impl Stage {
         }
         let kind = &TABLE.kinds[kind];
         for key in scenario.keys() {
-            let refused = self.rival.try_acquire(&key, kind.refuses.options()).await;
+            let refused = self.rival.acquire(&key, kind.refuses.options().retries(0)).await;
             assert!(matches!(refused, Err(Error::Contended { .. })), "a rival gets {refused:?}");
             if let Some(request) = kind.admits {
                 let beside = self.take(&key, request).await;

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use everlock::Vote;
-use everlock::explored::current::{self as explored, Kind, Node, Order, Value};
+use everlock::explored::{self as explored, Kind, Node, Order, Value};
+use everlock::protocol::Vote;
 use parking_lot::RwLock;
 
 /// The number of a node's state, or of a reply.

@@ -8,8 +8,6 @@ use redis::Value;
 
 use super::shares;
 #[cfg(feature = "test-util")]
-use crate::compat::command::Command;
-#[cfg(feature = "test-util")]
 use crate::core::members::marker::stored::{ServerRun, StoredMarker};
 use crate::core::node_state::Reading;
 use crate::core::op::{AcquireMode, NewLease, Op};
@@ -50,13 +48,7 @@ pub(crate) fn reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) ->
 /// Reads a server's answer to a write with one command: the time, the replies and the marker, as a list in
 /// RESP. `highest_time` is the marker's highest time as it was known before.
 #[cfg(feature = "test-util")]
-pub fn read_answer(
-    command: &Command,
-    answer: &[u8],
-    run_id: &str,
-    highest_time: WallTime,
-) -> Reply {
-    let op = &Op::from(command.clone());
+pub fn read_answer(op: &Op, answer: &[u8], run_id: &str, highest_time: WallTime) -> Reply {
     let values = match redis::parse_redis_value(answer) {
         Ok(Value::Array(values)) => values,
         _ => Vec::new(),

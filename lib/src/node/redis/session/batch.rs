@@ -2,7 +2,7 @@
 //! plain acquires, and one script call for the renewals.
 //!
 //! That `ZADD` only tells how many tokens were the highest of their locks. Unless all were, none counts as such, and the
-//! requests ask again. Only the client knows that, so commands of the public `Node::submit` share no `ZADD`.
+//! requests ask again.
 //!
 //! Invariants: the commands for each lock keep their order, and no shared command has a lock twice.
 

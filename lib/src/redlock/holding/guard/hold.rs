@@ -32,7 +32,6 @@ use crate::background::callbacks::{call_handlers, call_observer, let_go};
 use crate::background::scope::Scope;
 use crate::background::thread::is_own_thread;
 use crate::clock::Moment;
-use crate::compat::deprecated::events::guard_released;
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::shared::Access;
 use crate::core::validity::LossReason;
@@ -213,7 +212,6 @@ impl Hold {
         *state = State::Converting(Arc::clone(term));
         term.over.notify_one();
         drop(state);
-        self.report_guard_released(term);
         self.report_released(term, None);
         Ok(())
     }
@@ -367,9 +365,6 @@ impl Hold {
             self.signal.end(None);
             self.signal.notify();
         }
-        if let State::Held(term) = &last {
-            self.report_guard_released(term);
-        }
         last
     }
 
@@ -433,12 +428,6 @@ impl Hold {
     fn report_released(&self, term: &Term, outcome: Option<HoldOutcome>) {
         let held = Some(self.age(term.since));
         self.event(&Event::Released { outcome, held, took: Duration::ZERO });
-    }
-
-    fn report_guard_released(&self, term: &Term) {
-        if let Some(observer) = &self.client.inner.observer {
-            observer.event(&guard_released(self.age(term.since)));
-        }
     }
 
     fn event(&self, event: &Event<'_>) {

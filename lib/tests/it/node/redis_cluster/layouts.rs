@@ -65,7 +65,8 @@ async fn a_client_restores_its_layout_and_stops_if_another_one_is_stored() {
             server.command(&["SET", key, "1 1,2,3"]);
         }
     }
-    let refusal = async || old.try_acquire("r", AcquireOptions::new().lease(SECOND / 10)).await;
+    let refusal =
+        async || old.acquire("r", AcquireOptions::new().lease(SECOND / 10).retries(0)).await;
     let has_stopped = async || refusal().await.is_err_and(|it| it.to_string().contains("restart"));
     assert!(eventually(RECOVERED, has_stopped).await, "{:?}", refusal().await);
 }

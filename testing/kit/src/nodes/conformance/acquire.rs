@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::Vote;
-use everlock::protocol::Command;
+use everlock::protocol::{Op, Vote};
 
 use super::{Bench, LEASE, MAX_LEASE, Make, assert_about, held, leased, plain};
 
@@ -19,7 +18,7 @@ pub async fn a_free_lock_is_granted(make: Make<'_>) {
         assert_about(remaining, LEASE);
         assert_eq!(since, Some(bench.number(number)));
         let resource = bench.resource.clone();
-        let found = bench.ask(Command::Inspect { resource }).await;
+        let found = bench.ask(Op::Inspect { lock: resource }).await;
         assert!(
             matches!(&found, Vote::Holder { owner, since: of, remaining: Some(_) }
                 if &**owner == "a" && *of == since),

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use everlock::operator::Cause;
 use everlock::protocol::{
-    Baseline, ClockRecord, ClockStep, ClockUpdate, Command, Marker, MarkerCommand,
+    Baseline, ClockRecord, ClockStep, ClockUpdate, Marker, MarkerCommand, Op, Vote,
 };
-use everlock::{Cause, Vote};
 
 use super::{Bench, Make, SHORT_MAX_LEASE, SLACK, cluster};
 
@@ -55,7 +55,7 @@ pub async fn a_baseline_follows_drift_without_a_guard(make: Make<'_>) {
     assert_eq!(noted.clock.first, Some(first));
     assert_eq!(noted.clock.baseline, Some(second));
     assert_eq!(bench.marker().await, noted);
-    assert_eq!(bench.ask(Command::Ping).await, Vote::Pong);
+    assert_eq!(bench.ask(Op::Ping).await, Vote::Pong);
 }
 
 pub async fn a_clock_jump_starts_one_guard(make: Make<'_>) {
@@ -67,7 +67,7 @@ pub async fn a_clock_jump_starts_one_guard(make: Make<'_>) {
     assert_eq!(noted.clock.baseline, Some(baseline));
     assert_eq!(noted.clock.first, Some(baseline));
     assert_eq!(noted.floor_base, before.floor_base, "no token was lost");
-    let vote = bench.ask(Command::Ping).await;
+    let vote = bench.ask(Op::Ping).await;
     assert!(matches!(vote, Vote::Guarded { .. }), "{vote:?}");
     let (jumped, first) = (ClockStep::Jumped { by }, ClockStep::First);
     for step in [jumped, ClockStep::Refresh, first] {
@@ -77,7 +77,7 @@ pub async fn a_clock_jump_starts_one_guard(make: Make<'_>) {
     let left = noted.voting_from.saturating_since(bench.now().await);
     assert!(left <= SHORT_MAX_LEASE + SLACK);
     bench.pass(left + Duration::from_millis(5)).await;
-    assert_eq!(bench.ask(Command::Ping).await, Vote::Pong);
+    assert_eq!(bench.ask(Op::Ping).await, Vote::Pong);
     // The clock jumps again, and this client has seen the first jump.
     let (from, by) = (noted.clock.baseline, -by);
     let second = bench.note(from, baseline, ClockStep::Jumped { by }).await;

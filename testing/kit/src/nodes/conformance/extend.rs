@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::Vote;
-use everlock::protocol::{Command, NewLease};
+use everlock::protocol::{NewLease, Op, Vote};
 
 use super::{Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, assert_about, held, leased, owner};
 
@@ -19,12 +18,13 @@ fn extended(vote: &Vote) -> (Duration, Option<u64>) {
 
 impl Bench {
     async fn repair(&self, by: &str, step: u64, since: u64) -> Vote {
-        self.ask(Command::Repair {
-            resource: self.resource.clone(),
+        self.ask(Op::Copy {
+            lock: self.resource.clone(),
             owner: owner(by),
             number: self.number(step),
-            since: self.number(since),
+            acquired_at: self.number(since),
             lease: SHORT_MAX_LEASE,
+            min_hold: Duration::ZERO,
         })
         .await
     }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::Vote;
-use everlock::protocol::{Command, DataLoss, MarkerCommand, NewLease};
+use everlock::protocol::{DataLoss, MarkerCommand, NewLease, Op, Vote};
 
 use super::{
     Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, SLACK, cluster, fenced, leased, plain,
@@ -32,7 +31,7 @@ impl Bench {
     async fn until_it_votes(&self) {
         let started = self.now().await;
         loop {
-            let vote = self.ask(Command::Ping).await;
+            let vote = self.ask(Op::Ping).await;
             if vote == Vote::Pong {
                 return;
             }
@@ -57,7 +56,7 @@ pub async fn an_inactive_node_does_not_vote(make: Make<'_>) {
             bench.acquire("b", 2, 3).await,
             bench.extend("a", 3, lease).await,
             bench.extend("b", 3, lease).await,
-            bench.ask(Command::Ping).await,
+            bench.ask(Op::Ping).await,
         ] {
             assert_eq!(guarded(&vote), (None, false), "{phase}");
         }
@@ -77,7 +76,7 @@ pub async fn a_guarded_node_still_releases_and_undoes(make: Make<'_>) {
     bench.subject.restart();
     bench.guard(long, false).await;
     let longer = NewLease::AtLeast(LEASE);
-    assert!(guarded(&bench.ask(Command::Ping).await).0.is_some());
+    assert!(guarded(&bench.ask(Op::Ping).await).0.is_some());
     assert!(guarded(&bench.extend("a", 11, longer).await).0.is_some());
     assert!(!guarded(&bench.acquire("b", 2, 11).await).1);
     assert_eq!(bench.holder().await.as_deref(), Some("a"));
@@ -115,7 +114,7 @@ pub async fn a_durable_node_votes_after_a_restart(make: Make<'_>) {
     let before = bench.now().await;
     let marker = bench.guard(SHORT_MAX_LEASE, true).await;
     assert!(marker.voting_from <= before, "no wait");
-    assert_eq!(bench.ask(Command::Ping).await, Vote::Pong);
+    assert_eq!(bench.ask(Op::Ping).await, Vote::Pong);
     // The node still has the lock, or at least its token.
     let low = fenced(bench.attempt("b", 2, 2), bench.token(1));
     let vote = bench.ask(low).await;
@@ -159,10 +158,10 @@ pub async fn a_later_client_does_not_change_a_guard(make: Make<'_>) {
 
 pub async fn small_steps_back_of_a_clock_add_up(make: Make<'_>) {
     let bench = Bench::open(make).await;
-    let mut votes = vec![bench.ask(Command::Ping).await];
+    let mut votes = vec![bench.ask(Op::Ping).await];
     while votes.last() == Some(&Vote::Pong) && votes.len() < 20 {
         bench.subject.step_back(Duration::from_millis(1_900));
-        votes.push(bench.ask(Command::Ping).await);
+        votes.push(bench.ask(Op::Ping).await);
     }
     assert!(votes.len() > 2, "a small step is tolerated: {votes:?}");
     assert!(matches!(votes.last(), Some(Vote::Guarded { .. })), "{votes:?}");

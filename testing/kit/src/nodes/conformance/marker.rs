@@ -1,7 +1,6 @@
 //! Rules for initializing a new cluster, and for never initializing a node twice.
 
-use everlock::Vote;
-use everlock::protocol::{ClusterInfo, Command, DataLoss, Marker, MarkerCommand};
+use everlock::protocol::{ClusterInfo, DataLoss, Marker, MarkerCommand, Op, Vote};
 
 use super::{Bench, MAX_LEASE, Make, cluster};
 
@@ -66,10 +65,10 @@ pub async fn only_the_present_nonce_activates_a_node(make: Make<'_>) {
     bench.prepare("a", "2").await;
     let prepared = bench.activate("1").await.expect("it was prepared");
     assert_eq!(nonce(&prepared), "2");
-    assert!(matches!(bench.ask(Command::Ping).await, Vote::Guarded { .. }));
+    assert!(matches!(bench.ask(Op::Ping).await, Vote::Guarded { .. }));
     let open = bench.activate("2").await.expect("it was prepared");
     assert_eq!(open.nonce, None, "the node is active");
-    assert_eq!(bench.ask(Command::Ping).await, Vote::Pong);
+    assert_eq!(bench.ask(Op::Ping).await, Vote::Pong);
     assert_eq!(bench.set("a", 1, 1).await, Vote::Granted);
 }
 

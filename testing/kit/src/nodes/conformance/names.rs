@@ -1,6 +1,7 @@
 //! Rules for names: resources and owners can be any text within the length limits.
 
-use everlock::{MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, Resource, Vote};
+use everlock::protocol::Vote;
+use everlock::{MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, Resource};
 
 use super::{Bench, Make};
 

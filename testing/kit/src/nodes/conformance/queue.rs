@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use everlock::protocol::{Call, Command, HEADROOM, MAX_QUEUE, TICKET_LIFE, Turn};
-use everlock::{FencingToken, Vote};
+use everlock::FencingToken;
+use everlock::protocol::{AcquireMode, Call, HEADROOM, MAX_QUEUE, Op, TICKET_LIFE, Turn, Vote};
 
 use super::{Bench, LEASE, MAX_LEASE, Make, Releases, SLACK, owner};
 
@@ -31,7 +31,7 @@ impl Bench {
 
     async fn stand(&self, turn: Turn) -> (Vote, bool) {
         let resource = self.resource.clone();
-        let reply = self.reply(Command::RenewTicket { resource, turn }).await;
+        let reply = self.reply(Op::RenewTicket { lock: resource, turn }).await;
         (reply.vote, reply.accepted)
     }
 
@@ -42,26 +42,27 @@ impl Bench {
     }
 
     async fn acquire_in_turn_as(&self, by: &str, turn: Turn, step: u64) -> Vote {
-        self.ask(Command::Acquire {
-            resource: self.resource.clone(),
+        self.ask(Op::Acquire {
+            lock: self.resource.clone(),
             owner: owner(by),
             lease: LEASE,
-            call: Call::new(self.number(step), turn.request),
+            round_id: Call::new(self.number(step), turn.request),
             token: self.token(step),
-            plain: false,
+            mode: AcquireMode::Adopt,
             turn: Some(turn),
+            min_hold: Duration::ZERO,
         })
         .await
     }
 
     async fn leave(&self, request: u64, ticket: u64) -> Vote {
         let (resource, turn) = (self.resource.clone(), self.turn(request, ticket, true));
-        self.ask(Command::LeaveQueue { resource, turn }).await
+        self.ask(Op::LeaveQueue { lock: resource, turn }).await
     }
 
     async fn length(&self) -> u32 {
         let resource = self.resource.clone();
-        match self.ask(Command::Queue { resource }).await {
+        match self.ask(Op::CountQueue { lock: resource }).await {
             Vote::Queue { length } => length,
             other => panic!("not a queue length: {other:?}"),
         }

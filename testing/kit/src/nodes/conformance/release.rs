@@ -1,7 +1,6 @@
 //! Rules for releasing a lock and for publishing the release to waiters.
 
-use everlock::Vote;
-use everlock::protocol::{Call, Command, NewLease};
+use everlock::protocol::{Call, NewLease, Op, Vote};
 
 use super::{Bench, LEASE, Make, PATIENCE, Releases, assert_about, held, owner};
 
@@ -49,13 +48,14 @@ pub async fn releases_are_published_on_request(make: Make<'_>) {
     let mut releases = Releases::subscribe(&bench).await;
     let release = async |by: &str, step, publish| {
         let (resource, up_to) = (bench.resource.clone(), bench.number(step));
-        let release = Command::Release { resource, owner: owner(by), up_to, publish };
+        let release =
+            Op::Release { lock: resource, owner: owner(by), up_to, publish, tombstone: true };
         bench.ask(release).await
     };
     let undo = async |request, step, publish| {
         let round_id = Call::new(bench.number(step), request);
         let resource = bench.resource.clone();
-        let undo = Command::Undo { resource, owner: owner("a"), call: round_id, publish };
+        let undo = Op::Undo { lock: resource, owner: owner("a"), round_id, publish };
         bench.ask(undo).await
     };
     bench.set("a", 1, 1).await;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use everlock::protocol::HEADROOM;
-use everlock::{FencingToken, Vote};
+use everlock::FencingToken;
+use everlock::protocol::{HEADROOM, Vote};
 
 use super::{Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, SLACK, fenced, leased, plain};
 

@@ -1,4 +1,4 @@
-//! The first release used names as keys, so its programs put the proxy's prefix into the name.
+//! Hazard: a program puts the prefix into the name of a lock, and so locks another key than the proxy.
 
 use crate::support::prelude::*;
 
@@ -30,7 +30,7 @@ async fn only_names_that_look_like_keys_cause_the_warning() {
 #[test]
 fn the_warning_is_written_to_standard_error_once() {
     let mut test = std::process::Command::new(std::env::current_exe().unwrap());
-    test.args(["--exact", "compat::prefix::a_doubled_prefix_is_a_warning"]);
+    test.args(["--exact", "acquire::doubled_prefix::a_doubled_prefix_is_a_warning"]);
     let written = String::from_utf8(test.output().unwrap().stderr).unwrap();
     assert_eq!(
         written.matches("everlock: the name of a lock has a prefix").count(),

@@ -1,4 +1,4 @@
-//! The metrics of earlier releases, on a recorder of the application.
+//! Hazard: a metric does not reach the application's recorder.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ impl Recorder for Values {
 }
 
 #[tokio::test]
-async fn a_recorder_gets_all_names_and_the_old_gauge_follows_the_new_one() {
+async fn a_recorder_gets_all_names_and_their_values() {
     let values = Arc::new(Values::default());
     let observer = Arc::new(MetricsObserver::with_recorder(values.clone()));
     let client = bare().memory_nodes(3).observer(observer.clone()).connect().await.unwrap();
@@ -49,9 +49,8 @@ async fn a_recorder_gets_all_names_and_the_old_gauge_follows_the_new_one() {
 
     for disagree in [true, false] {
         observer.event(&Event::ClocksSeen { offsets: &[], disagree });
-        for name in ["everlock_clocks_astray", "everlock_clocks_disagree"] {
-            assert_eq!(values.of(name).load(Ordering::Relaxed), f64::from(disagree).to_bits());
-        }
+        let gauge = values.of("everlock_clocks_disagree").load(Ordering::Relaxed);
+        assert_eq!(gauge, f64::from(disagree).to_bits());
     }
 }
 
