@@ -10,22 +10,25 @@ from __future__ import annotations
 
 import asyncio
 import math
-import threading
+import sys
 import time
 from collections.abc import Coroutine
 from contextvars import ContextVar
 from decimal import Decimal
 from numbers import Real
-from types import SimpleNamespace
+from types import FrameType
 from typing import Any, Generic, Literal, NoReturn, TypeVar, cast
 
 from . import _arguments, _lock, _native, _process
 from ._arguments import Seconds
+from ._callers import Caller, caller
 from ._client import Client
-from ._ending import AsyncMethod, ending
+from ._ending import AsyncMethod, ending, exiting
 from ._errors import Contended, LockLost, Unavailable
 from ._held import Held
-from ._origins import caller
+from ._origins import Choices, Origin
+from ._ownership import Ownership
+from ._plain_keys import check_plain_keys
 from ._reports import Status
 from ._waiting import block, suspend
 
@@ -54,7 +57,7 @@ _UNDO = 1.0
 
 _M = TypeVar("_M")
 # The task that has called a method of an `AsyncLock`. With `wait_for` or `gather`, another task runs the coroutine.
-_calling_task: ContextVar[object] = ContextVar("everlock.redis_py", default=None)
+_calling_task: ContextVar[Caller | None] = ContextVar("everlock.redis_py", default=None)
 
 
 class _NotingCaller(AsyncMethod):
@@ -122,16 +125,14 @@ class _BaseLock:
         self.raise_on_release_error = raise_on_release_error
         self._client = client
         self._min_hold = min_hold
-        # Its attribute `last` has the last acquisition, and the thread or task that has made it.
-        self._local = threading.local() if thread_local else SimpleNamespace()
-        # The expired acquisitions of those who shared that attribute with a later holder.
-        self._overtaken: dict[object, Held] = {}
+        self._ownership = Ownership(self.thread_local)
+        self._open = self._ownership.sections
         self._made = self._make()
 
     @property
     def fencing_token(self) -> int | None:
         """Higher for each later holder: send it with each write. It is `None` before `acquire` and after `release`."""
-        return held.token if (held := self._held()) else None
+        return held.token if (held := self._ownership.held()) else None
 
     @property
     def local(self) -> NoReturn:
@@ -163,38 +164,13 @@ class _BaseLock:
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         return math.inf if wait is None else max(_number("blocking_timeout", wait), 0.0)
 
-    def _keep(self, held: Held, who: object) -> None:
-        if last := getattr(self._local, "last", None):
-            self._overtake(last[0], last[1], who)
-        if self._overtaken:
-            self._overtaken.pop(who, None)
-        self._local.last = held, who
-
-    def _overtake(self, expired: Held, holder: object, successor: object) -> None:
-        """Keeps the earlier holder from releasing or extending the lock of its successor."""
-        expired._forget()
-        if holder != successor:
-            self._overtaken[holder] = expired
-        for task in self._overtaken.copy():
-            if not isinstance(task, int) and task.done():  # type: ignore[attr-defined]
-                self._overtaken.pop(task, None)
-
-    def _held(self) -> Held | None:
-        if self._overtaken and (held := self._overtaken.get(caller())):
-            return held
-        last: tuple[Held, object] | None = getattr(self._local, "last", None)
-        return last[0] if last else None
-
-    def _take_for_release(self, who: object) -> Held:
-        if self._overtaken and (held := self._overtaken.pop(who, None)):
-            return held
-        last: tuple[Held, object] | None = vars(self._local).pop("last", None)
-        if last is None:
+    def _take_for_release(self, who: Caller, choices: Choices) -> Held:
+        if not (held := self._ownership.end(who, choices)):
             raise self._error(exceptions.LockError, "Cannot release a lock that was not acquired, or is released")
-        return last[0]
+        return held
 
     def _held_for(self, action: str) -> Held:
-        if not (held := self._held()):
+        if not (held := self._ownership.held()):
             raise self._error(exceptions.LockError, f"Cannot {action} an unlocked lock")
         if self.timeout is None:
             raise self._error(exceptions.LockError, f"Cannot {action} a lock with no timeout")
@@ -228,15 +204,28 @@ class _BaseLock:
         return f"<everlock.redis_py.{type(self).__name__} {self.name!r}>"
 
 
-class Lock(_BaseLock):
+class Lock(_native.LockBase, _BaseLock):
     """Behaves like `redis.lock.Lock`. `Locks.lock` makes one."""
 
-    def __enter__(self) -> Lock:
-        if not self.acquire():
-            raise self._not_acquired()
-        return self
+    # For src/exits.rs, which has `__exit__`.
+    _present_frame = staticmethod(sys._getframe)
 
-    def __exit__(self, *_: object) -> None:
+    def __enter__(self) -> Lock:
+        origin = Origin(sys._getframe(1), who := caller())
+        earlier = self._ownership.acquired_by(who)
+        try:
+            if self.acquire():
+                if held := self._ownership.acquired_by(who):
+                    self._open[held] = origin
+                return self
+        except BaseException:
+            if (held := self._ownership.acquired_by(who)) is not earlier:
+                self._ownership.abandon(who, [held])
+            raise
+        raise self._not_acquired()
+
+    def _exit(self, frame: FrameType, _: object) -> None:
+        self._ownership.end_section(frame, caller())
         try:
             self.release()
         except exceptions.LockError as error:
@@ -255,7 +244,7 @@ class Lock(_BaseLock):
         while True:
             attempt = _lock._Attempt(lock, tries.wait, who)
             try:
-                self._keep(attempt.take(block(attempt.call, attempt.waits)), who)
+                self._ownership.keep(attempt.take(block(attempt.call, attempt.waits)), who)
                 return True
             except BaseException as error:
                 attempt.call.cancel()
@@ -266,10 +255,14 @@ class Lock(_BaseLock):
 
     def release(self) -> None:
         """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
+        choices: Choices = []
         try:
-            self._take_for_release(caller()).release()
+            self._take_for_release(caller(), choices).release()
         except LockLost as error:
             raise self._translate(error, "release") from None
+        except BaseException:
+            self._ownership.abandon(caller(), choices)
+            raise
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
         """Puts off the end of the lock by this time, or with `replace_ttl`, to this time from now."""
@@ -281,7 +274,7 @@ class Lock(_BaseLock):
 
     def owned(self) -> bool:
         """Whether this object holds the lock. It asks no server."""
-        held = self._held()
+        held = self._ownership.held()
         return held is not None and held.valid
 
     def locked(self) -> bool:
@@ -309,16 +302,27 @@ class Lock(_BaseLock):
             # The limit has moved, and only its confirmation is missing.
             seconds, adds = 0, True
 
+    # `copy.copy` can't copy the native base.
+    def __copy__(self) -> Lock:
+        other = type(self).__new__(type(self))
+        vars(other).update(vars(self))
+        return other
+
 
 class AsyncLock(_BaseLock):
     """Behaves like `redis.asyncio.lock.Lock`. `AsyncLocks.lock` makes one."""
 
     async def __aenter__(self) -> AsyncLock:
-        if not await self.acquire():
-            raise self._not_acquired()
-        return self
+        # Python 3.10 runs signal handlers at a jump, so there is none before the `return`.
+        if await self.acquire():
+            return self
+        raise self._not_acquired()
 
-    @ending
+    def _release_early(self) -> None:
+        if held := self._ownership.held():
+            held._release_early()
+
+    @exiting
     async def __aexit__(self, *_: object) -> None:
         try:
             await self.release()
@@ -339,7 +343,7 @@ class AsyncLock(_BaseLock):
         who, tries = _calling_task.get() or caller(), _Tries(wait)
         while True:
             try:
-                self._keep(await _lock._Attempt(lock, tries.wait, who).take_async(), who)
+                await lock._take_async(tries.wait, who, keep=self._ownership.keep)
                 return True
             except (Contended, Unavailable) as error:
                 if not tries.go_on(error):
@@ -350,10 +354,14 @@ class AsyncLock(_BaseLock):
     @_noting_caller
     async def release(self) -> None:
         """Raises `LockError` if the lock was not acquired, and `LockNotOwnedError` if it has ended before."""
+        choices: Choices = []
         try:
-            await self._take_for_release(_calling_task.get() or caller()).release_async()
+            await self._take_for_release(_calling_task.get() or caller(), choices).release_async()
         except LockLost as error:
             raise self._translate(error, "release") from None
+        except BaseException:
+            self._ownership.abandon(_calling_task.get() or caller(), choices)
+            raise
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Coroutine[Any, Any, Literal[True]]:
         """Puts off the end of the lock by this time, or with `replace_ttl`, to this time from now."""
@@ -365,7 +373,7 @@ class AsyncLock(_BaseLock):
 
     async def owned(self) -> bool:
         """Whether this object holds the lock. It asks no server."""
-        held = self._held()
+        held = self._ownership.held()
         return held is not None and held.valid
 
     async def locked(self) -> bool:
@@ -396,17 +404,18 @@ class AsyncLock(_BaseLock):
 class _Factory(Generic[_L]):
     _kind: type[_L]
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, *, allow_prefix: bool = False) -> None:
+        """Raises `ValueError` if a prefix would keep these locks and those of redis-py from excluding each other.
+
+        A client passes if it has named a global prefix that is not empty. With `allow_prefix`, any client does.
+        """
         if not isinstance(client, Client):
             raise TypeError(
                 f"client must be an everlock.Client, not {type(client).__name__}:"
                 ' make one with everlock.Client(url, global_prefix="")'
             )
-        if client._connection.has_default_prefix():
-            _process.log.warning(
-                "this client's keys begin with everlock's default prefix, so its locks and those of redis-py don't"
-                ' exclude each other. Give it global_prefix="" if both run at once, or else global_prefix="Evermind"'
-            )
+        if not _arguments.flag("allow_prefix", allow_prefix):
+            check_plain_keys(client, type(self).__name__)
         self._client = client
 
     def lock(
