@@ -22,6 +22,17 @@ check_lints() {
         "${lint[@]}" --test simulation --test deployment --test rules -- -D warnings
 }
 
+# The library has no warnings without features, or with any single one, and its documentation has no broken link.
+check_features() {
+    local feature
+    for feature in "" cluster internal kubernetes metrics sentinel test-util tracing; do
+        cargo clippy --quiet -p everlock --features "$feature" -- -D warnings || return
+    done
+    for feature in "" cluster,kubernetes,metrics,sentinel,tracing; do
+        RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps -p everlock --features "$feature" || return
+    done
+}
+
 check_scripts() {
     local file scripts=()
     for file in scripts/* .ci/* testing/*/* testing/{releases/*,scenarios/drivers}/* sdk/*/scripts/*; do

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use everlock::testing::prelude::*;
 use everlock::{AcquireOptions, Held, Redlock, RedlockBuilder};
 use rslock::LockManager;
 use serde::{Deserialize, Serialize};

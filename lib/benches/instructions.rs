@@ -24,9 +24,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use everlock::clock::{Clock, Moment, WallTime};
-use everlock::protocol::{
-    self, Baseline, Call, ClusterInfo, Counts, Drift, MarkerCommand, NodeClock, NodeState, Reply,
-    Terms, Vote, VoteCount,
+use everlock::protocol::{ClusterInfo, Vote};
+use everlock::testing::prelude::*;
+use everlock::testing::{
+    Baseline, Call, Counts, Drift, MarkerCommand, NodeClock, NodeState, Reply, Terms, VoteCount,
 };
 use everlock::{AcquireOptions, FencingToken, LockRef, OwnerId, Redlock, RedlockBuilder, Resource};
 use everlock_testkit::{RedisCluster, RedisServer, TempDir};
@@ -260,18 +261,18 @@ fn rules(times: u64) {
     let owner = OwnerId::new("owner").unwrap();
     for time in 1..=times {
         let number = now.as_micros() + time;
-        let acquire = protocol::Op::Acquire {
+        let acquire = everlock::testing::Op::Acquire {
             lock: resource.clone(),
             owner: owner.clone(),
             lease: LEASE,
             round_id: Call::new(number, time),
             token: FencingToken::new(number),
-            mode: protocol::AcquireMode::Plain,
+            mode: everlock::testing::AcquireMode::Plain,
             min_hold: Duration::ZERO,
             turn: None,
         };
         assert_eq!(node.apply(now, "run", &acquire).vote, Vote::Granted);
-        let release = protocol::Op::Release {
+        let release = everlock::testing::Op::Release {
             lock: resource.clone(),
             owner: owner.clone(),
             up_to: number,

@@ -10,10 +10,11 @@ use std::time::Duration;
 use everlock::Redlock;
 use everlock::clock::SystemClock;
 use everlock::cluster::Cluster;
-use everlock::entropy::SystemEntropy;
-use everlock::lease::{Lease, LeaseOptions, redlock::RedlockLease};
-use everlock::node::Node;
-use everlock::node::memory::MemoryNode;
+use everlock::internal::SystemEntropy;
+use everlock::lease::redlock::RedlockLease;
+use everlock::lease::{Lease, LeaseOptions};
+use everlock::testing::prelude::*;
+use everlock::testing::{MemoryNode, Node};
 use everlock_testkit::nodes::faulty::{FaultyNode, Mishap};
 
 const TTL: Duration = Duration::from_secs(2);

@@ -4,8 +4,9 @@
 //! `CLOCK_BOOTTIME` on Linux, `CLOCK_MONOTONIC` on macOS, the performance counter on Windows. The wall
 //! clock is only used to propose tokens.
 
+use std::any::Any;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::runtime::{Handle, Id};
@@ -13,17 +14,17 @@ use tokio::runtime::{Handle, Id};
 pub use crate::core::time::{Moment, WallTime};
 
 /// A source of time.
-pub trait Clock: Send + Sync + fmt::Debug {
+pub trait Clock: Any + Send + Sync + fmt::Debug {
     /// The present moment on a monotonic clock that counts suspended time.
     fn now(&self) -> Moment;
     /// The time of the wall clock, which may be wrong and may jump.
     fn wall(&self) -> WallTime;
+}
 
-    /// Whether this is [`SystemClock`]. Other clocks may be paused, or wrong on another thread. This is not part of the
-    /// stable interface.
-    #[doc(hidden)]
-    fn is_system_clock(&self) -> bool {
-        false
+impl dyn Clock {
+    /// Whether this is [`SystemClock`]. Other clocks may be paused, or wrong on another thread.
+    pub(crate) fn is_system_clock(&self) -> bool {
+        (self as &dyn Any).is::<SystemClock>()
     }
 }
 
@@ -45,46 +46,6 @@ impl Clock for SystemClock {
         let since_epoch = std::time::SystemTime::now().duration_since(UNIX_EPOCH);
         let micros = since_epoch.map_or(0, |elapsed| elapsed.as_micros());
         WallTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
-    }
-
-    fn is_system_clock(&self) -> bool {
-        true
-    }
-}
-
-/// A clock that only moves when a test moves it.
-#[derive(Debug)]
-pub struct ManualClock(Mutex<(Moment, WallTime)>);
-
-impl ManualClock {
-    /// A clock whose wall clock shows this time.
-    pub fn at(wall: WallTime) -> Self {
-        Self(Mutex::new((Moment::from_origin(Duration::from_secs(1_000)), wall)))
-    }
-
-    /// Lets this time pass on both clocks.
-    pub fn advance(&self, by: Duration) {
-        let (now, wall) = &mut *self.lock();
-        (*now, *wall) = (*now + by, wall.plus(by));
-    }
-
-    /// Sets the wall clock, like an operator or a time server. No time passes.
-    pub fn step_wall(&self, to: WallTime) {
-        self.lock().1 = to;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (Moment, WallTime)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Clock for ManualClock {
-    fn now(&self) -> Moment {
-        self.lock().0
-    }
-
-    fn wall(&self) -> WallTime {
-        self.lock().1
     }
 }
 

@@ -12,11 +12,11 @@ mod opening;
 mod operations;
 mod options;
 mod overview;
-mod placement;
+pub(crate) mod placement;
 mod rebuild;
 mod slot_groups;
-mod status;
-mod upgrade;
+pub(crate) mod status;
+pub(crate) mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,16 +29,15 @@ pub use moving::{Move, MovePlan, MoveStep, Moved};
 pub(crate) use opening::{Group, Opener};
 pub use options::{InitOptions, Limits};
 pub use overview::{NodeOverview, Overview, Recovery};
-pub use placement::{Placement, Primary, SlotMove, SlotNode};
+pub(crate) use placement::Placement;
 pub(crate) use rebuild::witness::Peers;
 pub(crate) use slot_groups::SlotGroups;
-pub use status::{NodeStatus, is_ready};
-pub use upgrade::{FORMAT, NEWEST_FORMAT, NodeUpgrade, Upgrade};
+pub(crate) use status::NodeStatus;
+pub use upgrade::{NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::members::marker::stored::Marked;
-pub use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::vote::{Fault, FaultKind};
 use crate::entropy::Entropy;
 use crate::environment::Environment;
@@ -49,7 +48,7 @@ use crate::observer::Observer;
 /// The time for each answer of a node.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The nodes of a cluster, for its operator. In a Redis Cluster, each command covers all [groups](Self::groups).
+/// The nodes of a cluster, for its operator. In a Redis Cluster, each command covers all groups.
 #[derive(Clone, derive_more::Debug)]
 #[debug("Cluster({:?})", self.nodes())]
 pub struct Cluster {
@@ -69,7 +68,11 @@ pub struct Cluster {
 
 impl Cluster {
     /// The cluster of these nodes. By default, it initialises them with format 2.
-    pub fn of(nodes: Vec<Arc<dyn Node>>, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self {
+    pub(crate) fn of(
+        nodes: Vec<Arc<dyn Node>>,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Self {
         Self::new(nodes, clock, entropy, None, 2)
     }
 
@@ -100,7 +103,7 @@ impl Cluster {
 
     /// The groups of nodes, each of which is a quorum of its own. A Redis Cluster has several, which are known once
     /// it is initialised. All other deployments have one.
-    pub async fn groups(&self) -> Result<Vec<Self>, ConfigError> {
+    pub(crate) async fn groups(&self) -> Result<Vec<Self>, ConfigError> {
         Ok(self.own_groups().await?.to_vec())
     }
 
@@ -112,7 +115,7 @@ impl Cluster {
     }
 
     /// The nodes. A Redis Cluster has none but those of its [groups](Self::groups).
-    pub fn nodes(&self) -> &[Arc<dyn Node>] {
+    pub(crate) fn nodes(&self) -> &[Arc<dyn Node>] {
         &self.maintenance.nodes
     }
 

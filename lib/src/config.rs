@@ -5,14 +5,11 @@
 mod credentials;
 mod hidden;
 mod kinds;
-#[doc(hidden)]
 pub mod mistakes;
 mod namespace;
 mod place;
 pub(crate) mod process_note;
-#[doc(hidden)]
 pub mod scope;
-#[doc(hidden)]
 pub mod text;
 mod tls;
 
@@ -27,7 +24,6 @@ pub(crate) use self::credentials::Provider;
 pub(crate) use self::kinds::Conversion;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub(crate) use self::namespace::{Namespace, identity};
-#[doc(hidden)]
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::files as tls_files;
@@ -44,14 +40,14 @@ pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 /// The shortest lease. Clock drift and a round trip would use up a shorter one.
 pub const MIN_LEASE: Duration = Duration::from_millis(10);
 /// The default number of retries: two to three seconds of waiting with the default delay.
-pub const DEFAULT_RETRIES: u32 = 10;
+pub(crate) const DEFAULT_RETRIES: u32 = 10;
 /// The highest number of retries.
 pub const MAX_RETRIES: u32 = 100_000;
 /// The default time between attempts: a compromise between the load on the nodes and the delay after a
 /// release.
-pub const DEFAULT_DELAY: Duration = Duration::from_millis(200);
+pub(crate) const DEFAULT_DELAY: Duration = Duration::from_millis(200);
 /// The default jitter. It spreads the attempts of waiters that started at the same time.
-pub const DEFAULT_JITTER: Duration = Duration::from_millis(100);
+pub(crate) const DEFAULT_JITTER: Duration = Duration::from_millis(100);
 /// The highest number of permits of a lock, and of its readers. Nodes of format 2 have at most 100.
 pub const MAX_PERMITS: u32 = MOST_PERMITS as u32;
 /// The highest number of locks that one request acquires together.
@@ -79,8 +75,8 @@ pub const DEFAULT_PATIENCE: Duration = Duration::from_secs(1);
 #[setters(strip_option)]
 #[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct AcquireOptions {
-    /// How long the lock is held unless it is extended or released: [`MIN_LEASE`] to the cluster's
-    /// maximum lease. By default [`DEFAULT_LEASE`], or the maximum if that is shorter.
+    /// How long the lock is held unless it is extended or released: 10 ms to the cluster's
+    /// maximum lease. By default 10 s, or the maximum if that is shorter.
     pub(crate) lease: Option<Duration>,
     /// How long to wait for the lock. The last attempt is made at the end of this time. With zero,
     /// there is one attempt.
@@ -88,12 +84,12 @@ pub struct AcquireOptions {
     /// If [`retries`](Self::retries) are given too, the request ends at the earlier of both limits.
     /// Otherwise the number of retries is unlimited.
     pub(crate) wait: Option<Duration>,
-    /// The number of retries after the first attempt, at most [`MAX_RETRIES`]. By default
-    /// [`DEFAULT_RETRIES`], unless [`wait`](Self::wait) is given.
+    /// The number of retries after the first attempt, at most 100,000. By default
+    /// 10, unless [`wait`](Self::wait) is given.
     pub(crate) retries: Option<u32>,
-    /// The time between attempts, at least one millisecond and at most [`MAX_DELAY`].
+    /// The time between attempts: 1 ms to one hour, by default 200 ms.
     pub(crate) delay: Duration,
-    /// The longest random time that is added to each delay, at most [`MAX_DELAY`].
+    /// The longest random time that is added to each delay: up to one hour, by default 100 ms.
     pub(crate) jitter: Duration,
     /// An attempt only succeeds if more than this validity is left at its end. Otherwise it is undone and
     /// retried, and the last one fails with [`Error::Unavailable`](crate::Error::Unavailable). It must be
@@ -113,7 +109,7 @@ pub struct AcquireOptions {
     pub(crate) max_hold: Option<Duration>,
     #[setters(skip)]
     pub(crate) time_limit: Option<Duration>,
-    /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to [`MAX_MIN_HOLD`]. The lock is
+    /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to 31 days. The lock is
     /// free when this time is over and the guard is released or dropped. If the process dies, it is free when this
     /// time and the lease are over. By default zero. Locks without a guard ignore this.
     ///
@@ -129,10 +125,10 @@ pub struct AcquireOptions {
     ///
     /// Each waiter has a ticket on the nodes, which it renews once a second. If a waiter dies, those
     /// behind it wait for three to four seconds more. At most
-    /// [`MAX_QUEUE`](crate::protocol::MAX_QUEUE) wait for one lock. Acquires without this option may
+    /// 1,000 wait for one lock. Acquires without this option may
     /// take the lock first.
     pub(crate) fifo: bool,
-    /// Lets up to this many owners hold the lock at the same time, 1 to [`MAX_PERMITS`], like a semaphore.
+    /// Lets up to this many owners hold the lock at the same time, 1 to 10,000, like a semaphore.
     ///
     /// There are never more holders than any of them has asked for. So the number can change while the lock is in
     /// use: a request with a higher one gets no more than the lowest number of the present holders.
@@ -179,7 +175,7 @@ pub struct AcquireOptions {
     #[setters(skip)]
     pub(crate) follows: Option<u64>,
     /// Counts the attempts while they are made, for callers that may drop the future.
-    #[setters(rename = "count_attempts")]
+    #[setters(skip)]
     pub(crate) counter: Option<AttemptCounter>,
     #[setters(skip)]
     pub(crate) caller: Caller,

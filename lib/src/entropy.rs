@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng};
@@ -64,23 +63,6 @@ impl Generator {
             *self = Self::new();
         }
         self.numbers.next_u64()
-    }
-}
-
-/// The same numbers for the same seed, for tests.
-#[derive(Debug)]
-pub struct SeededEntropy(Mutex<StdRng>);
-
-impl SeededEntropy {
-    /// The numbers of this seed.
-    pub fn new(seed: u64) -> Self {
-        Self(Mutex::new(StdRng::seed_from_u64(seed)))
-    }
-}
-
-impl Entropy for SeededEntropy {
-    fn bits(&self) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).next_u64()
     }
 }
 

@@ -86,9 +86,8 @@ pub enum Error {
     /// The lock was held, and its validity has ended.
     #[error("the lock was lost: its validity ended{}", cause_of_loss())]
     Lost,
-    /// The owner has the lock with a later step than the request has named. This is for the proxy, and not part of the
-    /// stable interface.
-    #[doc(hidden)]
+    /// The owner has the lock with a later step than the request has named. Only requests to the proxy name
+    /// steps.
     #[error("the lock was extended or acquired again after this step")]
     StepOutdated {
         /// The present step.
@@ -384,9 +383,8 @@ impl ConfigError {
     }
 
     /// The end of the error for a time above the maximum lease. It does not advise a higher maximum, which would shut out
-    /// the clients whose URL has the present one. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub fn remedy_for_too_long(field: &str) -> &'static str {
+    /// the clients whose URL has the present one. This is for the proxy.
+    pub(crate) fn remedy_for_too_long(field: &str) -> &'static str {
         if field.starts_with("min") {
             "; only a plain lock, on nodes of format 3 or later, can have a longer minimum hold"
         } else {

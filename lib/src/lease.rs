@@ -34,7 +34,7 @@ mod error;
 pub mod kubernetes;
 mod managed;
 pub mod memory;
-mod options;
+pub(crate) mod options;
 pub mod redlock;
 mod token;
 
@@ -45,9 +45,7 @@ use std::time::Duration;
 pub use backend::{AcquireResult, Backend, Defaults, Won};
 pub use error::LeaseError;
 pub use managed::ManagedLease;
-pub use options::{
-    DEFAULT_TTL, LeaseOptions, LeaseOptionsBuilder, MAX_ATTEMPTS, MAX_RETRY_DELAY, MAX_TTL, MIN_TTL,
-};
+pub use options::{LeaseOptions, LeaseOptionsBuilder};
 pub use token::LeaseToken;
 
 pub use crate::subscription::Subscription;

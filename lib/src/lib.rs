@@ -1,23 +1,40 @@
 #![doc = include_str!("../README.md")]
+#![cfg_attr(
+    not(feature = "test-util"),
+    allow(
+        dead_code,
+        unreachable_pub,
+        unused_imports,
+        reason = "only `internal` and `testing` export some items; the build with both finds those without a use"
+    )
+)]
+// A signature for users has only types that they can name.
+#![cfg_attr(not(feature = "internal"), warn(unnameable_types))]
 
 mod background;
 pub mod clock;
 pub mod cluster;
-pub mod config;
+mod config;
 mod core;
-pub mod entropy;
+mod entropy;
 mod environment;
 mod error;
+#[cfg(feature = "internal")]
+#[doc(hidden)]
+pub mod internal;
 pub mod lease;
 #[cfg(feature = "metrics")]
 pub mod metrics;
-pub mod node;
+mod node;
 pub mod observer;
 mod parsing;
 mod redlock;
-pub mod renewing;
+mod renewing;
 mod subscription;
 pub mod sync;
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub mod testing;
 #[cfg(feature = "tracing")]
 pub mod tracing;
 
@@ -29,16 +46,9 @@ pub use deadpool_redis;
 /// The version of the redis crate that this crate's interface has.
 pub use redis;
 
-pub use crate::config::{AcquireOptions, AttemptCounter, Credentials, NodeTls};
+pub use crate::config::{AcquireOptions, Credentials, NodeTls};
 pub use crate::core::holding::receipt::Receipt;
-#[doc(hidden)]
-pub use crate::core::holding::step::Step;
-pub use crate::core::names::{
-    InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
-};
-#[cfg(feature = "test-util")]
-#[doc(hidden)]
-pub use crate::core::node_state::explored;
+pub use crate::core::names::{InvalidName, NodeId, OwnerId, Resource};
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
 pub use crate::error::{ConfigError, Error};
@@ -46,8 +56,6 @@ pub use crate::redlock::{
     Extension, Grant, Guard, Held, LockRef, Outcome, Redlock, RedlockBuilder, Released,
     UpgradeError,
 };
-#[doc(hidden)]
-pub use crate::redlock::{Pause, Presence, Tentative};
 #[doc(inline)]
 pub use crate::sync::{Mutex, RwLock, Semaphore};
 
@@ -64,36 +72,14 @@ pub mod operator {
     };
 }
 
-/// The commands, the votes and the rules of the protocol.
+/// What the nodes have answered, as errors and events report it.
 ///
-/// They are for other implementations of [`Node`](node::Node), simulations and models. Applications meet only the
-/// [`Report`] in an error, which has the vote of each node.
+/// The [`Report`](protocol::Report) of an error has the vote of each node.
 pub mod protocol {
-    pub use crate::core::clocks::{
-        Agreement, Baseline, ClockRecord, ClockStep, ClockUpdate, NodeClock, SHIFT_ALLOWANCE, Span,
-    };
-    pub use crate::core::members::admission::{ServerFacts, admit};
-    pub use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
-    pub use crate::core::members::marker::{
-        ClusterInfo, DEFAULT_MAX_LEASE, DataLoss, HEADROOM, MAX_MAX_LEASE, MIN_MAX_LEASE, Marker,
-        MarkerCommand, MarkerState, NotVoting,
-    };
-    pub use crate::core::node_state::NodeState;
-    pub use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
-    pub use crate::core::op::{ANY_TIME, AcquireMode, NewLease, Op, Turn};
-    pub use crate::core::operator::lock_state::LockState;
-    pub use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
-    pub use crate::core::quorum::replies::Replies;
-    pub use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
-    pub use crate::core::shared::{PermitNumbers, Take};
-    pub use crate::core::stored::entry::{Call, Entry};
-    pub use crate::core::time::{median, millis_ceil};
-    pub use crate::core::token::TokenClock;
-    pub use crate::core::validity::{
-        DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR,
-    };
-    pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
-    pub use crate::core::waiting::schedule::{Plan, SHORTEST_DELAY, Schedule};
+    pub use crate::core::holding::step::Step;
+    pub use crate::core::members::marker::ClusterInfo;
+    pub use crate::core::quorum::hold_outcome::HoldOutcome;
+    pub use crate::core::vote::{Fault, FaultKind, Report, Vote};
 }
 
 /// Compiles the example of the repository's README.

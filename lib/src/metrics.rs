@@ -21,7 +21,7 @@
 //! Invariant: labels are names of nodes, numbers of their groups, or constants of this crate; never names of locks or owners.
 //! Metrics are registered in advance, so that an event only updates them.
 
-mod names;
+pub(crate) mod names;
 mod nodes;
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use ::metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder, SharedString};
 use strum::VariantArray;
 
-pub use self::names::{Kind, NAMES};
+pub(crate) use self::names::{Kind, NAMES};
 use self::nodes::Nodes;
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::vote::Vote;

@@ -4,15 +4,15 @@
 //! can't be sent. Late replies are still handled.
 
 mod client_node;
-pub mod memory;
+pub(crate) mod memory;
 mod receiver;
 mod recovery;
-pub mod redis;
+pub(crate) mod redis;
 mod subscribers;
 mod unanswered;
 
 pub use crate::core::members::admission::Admission;
-pub use crate::subscription::Subscription;
+pub(crate) use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
 pub(crate) use receiver::Purpose;
 pub use receiver::{ReplyReceiver, ReplySender};
@@ -98,51 +98,43 @@ pub trait Node: Send + Sync + fmt::Debug {
     }
 
     /// The result of the last check, which spares a new client one round trip. Only Redis nodes have it.
-    #[doc(hidden)]
     fn take_checked(&self) -> Option<Checked> {
         None
     }
 
     /// The look-up that an acquire would have to wait for now, or a renewal for this lease. It begins when the future is
     /// polled. The future fails if the server is silent.
-    #[doc(hidden)]
     fn due_look_up(&self, now: Moment, renews_for: Option<Duration>) -> Option<NodeFuture<'_, ()>> {
         let _ = (now, renews_for);
         None
     }
 
     /// Whether submitted commands wait for a connection, or for its first check.
-    #[doc(hidden)]
     fn is_connecting(&self) -> bool {
         false
     }
 
     /// Whether holders must not reclaim their locks now, since an old primary may still grant them.
-    #[doc(hidden)]
     fn forbids_reclaims(&self) -> bool {
         false
     }
 
     /// Whether its server keeps the waiting lists of locks, and can call this client.
-    #[doc(hidden)]
     fn has_waiting_lists(&self) -> bool {
         false
     }
 
     /// The cause and the remedy, if the caller's own set-up makes its requests time out.
-    #[doc(hidden)]
     fn timeout_advice(&self) -> Option<&'static str> {
         None
     }
 
     /// Direct access to the server, for upgrades and waiting lists. Only Redis nodes have it. Other nodes keep their format.
-    #[doc(hidden)]
     fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
         Box::pin(async { Ok(None) })
     }
 
     /// Access to the server for the proxy's own data. Only Redis nodes have it.
-    #[doc(hidden)]
     fn data(&self) -> Option<crate::node::redis::DataNode> {
         None
     }

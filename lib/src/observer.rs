@@ -2,7 +2,7 @@
 //!
 //! The library logs nothing by itself. Observers are called on the hot path and must not block.
 
-mod health;
+pub(crate) mod health;
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::validity::LossReason;
 use crate::core::vote::{Fault, Vote};
 
-pub use self::health::{ClusterMonitor, NodeHealth};
+pub(crate) use self::health::{ClusterMonitor, NodeHealth};
 
 /// An event of a client or of one of its nodes.
 #[derive(Debug)]

@@ -18,9 +18,10 @@ pub(crate) use self::locks::{AcquireRequest, Config};
 
 use std::ops::RangeInclusive;
 
-use everlock::Step;
-use everlock::config::{MAX_PERMITS, MAX_TOGETHER};
+use everlock::internal::prelude::*;
+use everlock::internal::{MAX_PERMITS, MAX_TOGETHER};
 use everlock::operator::LockStatus;
+use everlock::protocol::Step;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock::cluster::LONGEST_MAX_LEASE;
+use everlock::internal::LONGEST_MAX_LEASE;
+use everlock::internal::prelude::*;
 use everlock::observer::{Event, Observer, Trace};
 use everlock::operator::Readiness;
 use everlock::{ConfigError, Redlock, Resource};

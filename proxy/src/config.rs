@@ -39,6 +39,7 @@ pub(crate) use self::sources::{
 };
 pub use self::sources::{ReadFile, ShownSetting, Sources};
 pub(crate) use self::time::{any_duration, duration, months_warning, shown};
+use everlock::internal::prelude::*;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -9,8 +9,9 @@ mod outage;
 pub(crate) mod pause;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::config::QueuePlace;
-use everlock::{AcquireOptions, AttemptCounter, ConfigError, Error};
+use everlock::internal::prelude::*;
+use everlock::internal::{AttemptCounter, QueuePlace};
+use everlock::{AcquireOptions, ConfigError, Error};
 use hyper::StatusCode;
 
 use crate::api::{

@@ -12,8 +12,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::config::mistakes::{QUOTED_URL, certificate_remedy, has_quotes};
-use everlock::config::text::strict_pem;
+use everlock::internal::mistakes::{QUOTED_URL, certificate_remedy, has_quotes};
+use everlock::internal::text::strict_pem;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT, RETRY_AFTER};

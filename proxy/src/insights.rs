@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::AttemptCounter;
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::internal::AttemptCounter;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

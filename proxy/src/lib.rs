@@ -1,5 +1,7 @@
 //! The everlock HTTP proxy and command line: quorum locks behind the Evermind HTTP API.
 //!
+//! **This crate has no public interface for Rust.** Any release may change each of its items.
+//!
 //! The binary `everlock` only calls [`cli::run`]. Tests and benchmarks run the server in their own
 //! process: [`server::run`] takes an [`App`], a listener, and a future that completes to stop it.
 //!
@@ -60,7 +62,6 @@ use serde_json::json;
 /// Checks the body of a request to `/lock/acquire`, `extend` or `release`, for the fuzz target `requests`.
 /// Leases and waits take up to five minutes. Returns the options, or the message of the error.
 #[cfg(feature = "test-util")]
-#[doc(hidden)]
 pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, String> {
     use everlock::clock::{Clock as _, SystemClock};
 
@@ -81,7 +82,6 @@ pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, Str
 /// Serves a request to a lock route without a connection, for the simulation. Returns the status and the body.
 /// Dropping the future is a disconnect.
 #[cfg(feature = "test-util")]
-#[doc(hidden)]
 pub async fn serve_body(app: &App, path: &str, bytes: &[u8]) -> (u16, Vec<u8>) {
     use routes::Operation;
 
@@ -90,7 +90,7 @@ pub async fn serve_body(app: &App, path: &str, bytes: &[u8]) -> (u16, Vec<u8>) {
         let caller = &app.authenticator.authenticate(None).await?;
         match operation {
             Some(Operation::Acquire) => {
-                let attempts = everlock::AttemptCounter::default();
+                let attempts = everlock::internal::AttemptCounter::default();
                 handlers::acquire(app, caller, body::parse(bytes)?, &attempts).await
             }
             Some(Operation::Extend) => handlers::extend(app, caller, body::parse(bytes)?).await,

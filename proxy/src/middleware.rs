@@ -17,8 +17,8 @@ mod unknown_fields;
 use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
 
-use everlock::AttemptCounter;
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::internal::AttemptCounter;
 use futures_util::FutureExt as _;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};

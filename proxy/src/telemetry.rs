@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use everlock::NodeId;
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::internal::{ClusterMonitor, NodeHealth};
 use everlock::metrics::MetricsObserver;
-use everlock::observer::{ClusterMonitor, Event, NodeHealth, Observer, Trace};
+use everlock::observer::{Event, Observer, Trace};
 use everlock::operator::Cause;
 use everlock::protocol::{FaultKind, Report, Vote};
 use opentelemetry::trace::TracerProvider as _;

@@ -1,4 +1,4 @@
-//! The methods of a cluster for the proxy and its commands. They are hidden, and not part of the stable interface.
+//! The methods of a cluster for the proxy and its commands. The modules `internal` and `testing` export them.
 
 use futures_util::future::join_all;
 
@@ -10,24 +10,21 @@ use crate::error::ConfigError;
 use crate::node::redis::DataNode;
 
 impl Cluster {
-    /// The nodes that the proxy keeps its own data on. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn data_nodes(&self) -> Result<Vec<DataNode>, ConfigError> {
+    /// The nodes that the proxy keeps its own data on.
+    pub(crate) async fn data_nodes(&self) -> Result<Vec<DataNode>, ConfigError> {
         Ok(self.own_groups().await?[0].nodes().iter().filter_map(|node| node.data()).collect())
     }
 
-    /// Why a new client would refuse the server, by the `init` in its URL. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn url_problem(&self) -> Option<String> {
+    /// Why a new client would refuse the server, by the `init` in its URL.
+    pub(crate) async fn url_problem(&self) -> Option<String> {
         let init = self.url_init?;
         let stored = self.maintenance.client(0).mark(Change::READ).await.ok()?.stored;
         init.mismatch(&stored.filter(|it| it.marker.nonce.is_none())?)
     }
 
     /// The servers whose failover may go unnoticed, each with its name and the warning. It relies on an earlier request
-    /// to the nodes. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn failover_warnings(&self) -> Vec<(String, &'static str)> {
+    /// to the nodes.
+    pub(crate) async fn failover_warnings(&self) -> Vec<(String, &'static str)> {
         if let Some(groups) = &self.slot_groups {
             let map = groups.slots.map();
             let facts = tokio::time::timeout(STEP_TIMEOUT, groups.slots.facts(&map)).await;
@@ -44,10 +41,8 @@ impl Cluster {
         join_all(all).await.into_iter().flatten().collect()
     }
 
-    /// The error for nodes that are not initialised, if an eviction is the likely cause. This is not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub async fn eviction_problem(&self) -> Option<String> {
+    /// The error for nodes that are not initialised, if an eviction is the likely cause.
+    pub(crate) async fn eviction_problem(&self) -> Option<String> {
         let all = self.own_groups().await.ok()?.iter().flat_map(Self::nodes);
         let policies = all.map(async |node| {
             let asked = async { node.server().await.ok()??.evicting_policy().await };
@@ -56,9 +51,8 @@ impl Cluster {
         join_all(policies).await.into_iter().flatten().next().map(|policy| evicted(&policy))
     }
 
-    /// Fails if a node that answers would refuse extensions. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn try_extensions(&self) -> Result<(), ConfigError> {
+    /// Fails if a node that answers would refuse extensions.
+    pub(crate) async fn try_extensions(&self) -> Result<(), ConfigError> {
         let all = self.own_groups().await?.iter().flat_map(Self::nodes);
         let used = all.filter(|node| node.admission().is_some_and(|it| it.cluster().is_some()));
         let tried =

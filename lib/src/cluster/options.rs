@@ -15,7 +15,7 @@ use crate::error::ConfigError;
 #[setters(strip_option)]
 #[must_use]
 pub struct Limits {
-    /// The longest lease that clients may ask for: up to [`LONGEST_MAX_LEASE`], by default five minutes.
+    /// The longest lease that clients may ask for: up to seven days, by default five minutes.
     pub(super) max_lease: Option<Duration>,
     /// How long a node waits after a loss of data if it can't be rebuilt from the others. By default it is the
     /// maximum lease. A shorter one protects only leases up to its length from such a loss.
@@ -51,8 +51,7 @@ pub struct InitOptions {
     /// The limits of the cluster.
     pub(crate) limits: Limits,
     /// The format of the nodes, 2 to 4. Format 2 has no rebuilds, but older clients can use it. Format 4 is for a single
-    /// node, whose holders then keep their locks if it loses its data; release 0.3.0 can't use it. The default is 3,
-    /// unless the application has given its own [`Node`](crate::node::Node)s.
+    /// node, whose holders then keep their locks if it loses its data; release 0.3.0 can't use it. The default is 3.
     pub(super) format: Option<u32>,
     /// Whether the new cluster begins with the recovery wait. Nodes that have all lost their data look like new
     /// ones, so programs and deployment files that initialise them at each start need this.

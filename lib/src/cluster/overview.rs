@@ -35,7 +35,7 @@ pub struct Overview {
 pub struct NodeOverview {
     /// The node.
     pub id: NodeId,
-    /// The index of its [group](Cluster::groups).
+    /// The index of its group in a Redis Cluster.
     pub group: usize,
     /// The format of its data; `None` if it is not used.
     pub format: Option<u32>,

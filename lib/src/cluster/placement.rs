@@ -63,7 +63,7 @@ pub struct SlotMove {
 impl Cluster {
     /// Where the nodes are in a Redis Cluster; `None` for other deployments. It changes nothing, and also works
     /// before the nodes are initialised.
-    pub async fn placement(&self) -> Result<Option<Placement>, ConfigError> {
+    pub(crate) async fn placement(&self) -> Result<Option<Placement>, ConfigError> {
         let Some(groups) = &self.slot_groups else { return Ok(None) };
         let stored = groups.find_layout().await?;
         let is_initialised = stored.is_some();

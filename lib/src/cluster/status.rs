@@ -61,7 +61,7 @@ pub(super) async fn extension_problem(node: &dyn Node) -> Option<String> {
 
 impl Cluster {
     /// The present status of each node. Like each client, this guards nodes that may have lost data.
-    pub async fn status(&self) -> Vec<NodeStatus> {
+    pub(crate) async fn status(&self) -> Vec<NodeStatus> {
         match self.own_groups().await {
             Ok(groups) => join_all(groups.iter().map(Self::status_group)).await.concat(),
             Err(error) => self.unknown_nodes(&error),
@@ -81,7 +81,7 @@ impl Cluster {
 
     /// Like [`Cluster::status`], with this timeout for each response, but it does not compare the nodes'
     /// generations. Without a quorum, it also waits a few seconds for connections.
-    pub async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
+    pub(crate) async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
         match self.own_groups().await {
             Ok(groups) => {
                 join_all(groups.iter().map(|group| group.status_within_group(time))).await.concat()

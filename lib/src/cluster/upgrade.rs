@@ -25,8 +25,7 @@ use crate::node::{Node, RecoveryClient};
 /// The newest format that any number of nodes can have. It rises with later versions. A single node can also have
 /// format 4.
 pub const FORMAT: u32 = 3;
-/// The newest format that this version reads. This is for the proxy, and not part of the stable interface.
-#[doc(hidden)]
+/// The newest format that this version reads. This is for the proxy.
 pub const NEWEST_FORMAT: u32 = format::FORMAT;
 
 /// The result of [`Cluster::upgrade`].
@@ -81,7 +80,7 @@ struct Found {
 }
 
 impl Cluster {
-    /// Brings all nodes to the current [`FORMAT`], with their settings, held locks, tokens and guards.
+    /// Brings all nodes to the current format, with their settings, held locks, tokens and guards.
     /// It is safe to call this while clients of any version run, by several processes at once, and again
     /// after a crash. If the future is dropped, the next call continues.
     /// Clients of the earlier format can't use upgraded nodes.

@@ -8,8 +8,7 @@ use parking_lot::Mutex;
 use crate::core::op::Turn;
 use crate::core::token::FencingToken;
 
-/// The ticket or the priority of a waiter, from one request to the next. Clones share it. This is not part of the stable
-/// interface.
+/// The ticket or the priority of a waiter, from one request to the next. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct QueuePlace(Arc<Mutex<State>>);
 

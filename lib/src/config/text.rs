@@ -1,4 +1,4 @@
-//! Reads files as editors save them. The proxy uses this, too. It is not part of the stable interface.
+//! Reads files as editors save them. The proxy uses this, too.
 
 /// The byte order mark. It is invisible, and is not white space.
 pub const MARK: char = '\u{feff}';

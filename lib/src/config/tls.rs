@@ -69,17 +69,20 @@ impl NodeTls {
     }
 
     /// Like [`ca`](Self::ca) for the content of a file, which is read again for each new connection. This is for the
-    /// proxy and Python, and not part of the stable interface.
-    #[doc(hidden)]
+    /// proxy and Python.
     #[must_use]
-    pub fn ca_of_file(self, path: &Path, pem: &[u8]) -> Self {
+    pub(crate) fn ca_of_file(self, path: &Path, pem: &[u8]) -> Self {
         Self { ca_path: Some(absolute(path)), ..self.ca(pem) }
     }
 
-    /// The same for [`identity`](Self::identity). This is not part of the stable interface either.
-    #[doc(hidden)]
+    /// The same for [`identity`](Self::identity).
     #[must_use]
-    pub fn identity_of_files(self, paths: [&Path; 2], certificate: &[u8], key: &[u8]) -> Self {
+    pub(crate) fn identity_of_files(
+        self,
+        paths: [&Path; 2],
+        certificate: &[u8],
+        key: &[u8],
+    ) -> Self {
         Self { identity_paths: Some(paths.map(absolute)), ..self.identity(certificate, key) }
     }
 

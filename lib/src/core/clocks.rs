@@ -18,7 +18,7 @@ use super::time::{Moment, WallTime, micros};
 
 /// Smaller steps can't be told from noise. No lease of two seconds or more depends on them, since more is
 /// reserved for clock drift.
-pub const SHIFT_ALLOWANCE: Duration = Duration::from_millis(20);
+pub(crate) const SHIFT_ALLOWANCE: Duration = Duration::from_millis(20);
 /// Drift up to this many percent is no jump. Validity allows for the same.
 const DRIFT_PERCENT: u64 = 1;
 /// The largest error of a shift that can show a jump.
@@ -33,13 +33,13 @@ pub struct Span {
 
 impl Span {
     /// Agrees with every other span but [`Span::UNKNOWN`].
-    pub const ANY: Self = Self { lowest: i64::MIN, highest: i64::MAX };
+    pub(crate) const ANY: Self = Self { lowest: i64::MIN, highest: i64::MAX };
 
     /// The empty span. It agrees with no span.
-    pub const UNKNOWN: Self = Self { lowest: i64::MAX, highest: i64::MIN };
+    pub(crate) const UNKNOWN: Self = Self { lowest: i64::MAX, highest: i64::MIN };
 
     /// How far a clock is ahead of the local one, if it showed `time` between these two moments.
-    pub fn measured(time: WallTime, sent: Moment, received: Moment) -> Self {
+    pub(crate) fn measured(time: WallTime, sent: Moment, received: Moment) -> Self {
         let time = signed(time.as_micros());
         let ahead = |of: Moment| time.saturating_sub(signed(micros(of.since_origin())));
         let highest = ahead(sent);
@@ -47,12 +47,12 @@ impl Span {
     }
 
     /// The middle of the interval.
-    pub const fn middle(self) -> i64 {
+    pub(crate) const fn middle(self) -> i64 {
         i64::midpoint(self.lowest, self.highest)
     }
 
     /// Half of the interval's width, rounded up.
-    pub const fn half_width(self) -> u64 {
+    pub(crate) const fn half_width(self) -> u64 {
         self.highest.abs_diff(self.lowest).div_ceil(2)
     }
 
@@ -88,7 +88,7 @@ pub struct Baseline {
 
 impl Baseline {
     /// By how many microseconds the offset may be wrong at `time` without a jump.
-    pub fn uncertainty(&self, time: WallTime) -> u64 {
+    pub(crate) fn uncertainty(&self, time: WallTime) -> u64 {
         let age = time.as_micros().abs_diff(self.at.as_micros());
         self.width.saturating_add(age / 100 * DRIFT_PERCENT)
     }
@@ -159,7 +159,7 @@ impl NodeClock {
     }
 
     /// The time on the other nodes' clocks.
-    pub fn common_time(&self) -> WallTime {
+    pub(crate) fn common_time(&self) -> WallTime {
         let ahead = self.baseline.map_or(0, |baseline| baseline.offset);
         WallTime::from_micros(self.time.as_micros().saturating_add_signed(ahead.saturating_neg()))
     }
@@ -198,7 +198,7 @@ impl Agreement {
         clippy::needless_pass_by_value,
         reason = "callers pass temporary iterators, which are cloned for each walk"
     )]
-    pub fn among(shifts: impl Iterator<Item = Span> + Clone) -> Self {
+    pub(crate) fn among(shifts: impl Iterator<Item = Span> + Clone) -> Self {
         // Spans that share a point share the lower end of one of them.
         let points = shifts.clone().map(|span| span.lowest);
         let count = |point: i64| shifts.clone().filter(|span| span.has(point)).count();
@@ -212,7 +212,7 @@ impl Agreement {
     }
 
     /// Whether a node with this shift belongs to the group.
-    pub fn includes(&self, shift: Span) -> bool {
+    pub(crate) fn includes(&self, shift: Span) -> bool {
         shift.has(self.point) && (!self.needs_accuracy || shift.is_accurate())
     }
 }

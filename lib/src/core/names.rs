@@ -61,10 +61,9 @@ pub(crate) fn bounded(field: &'static str, text: &str, max: usize) -> Result<(),
     }
 }
 
-/// The name of a lock: UTF-8 text of 1 to [`MAX_RESOURCE_BYTES`] bytes.
+/// The name of a lock: UTF-8 text of 1 to 1,024 bytes.
 ///
-/// A [`Redlock`](crate::Redlock) puts its global prefix and identity before it. For a
-/// [`Node`](crate::node::Node), it is the whole key.
+/// A [`Redlock`](crate::Redlock) puts its global prefix and identity before it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
 #[debug("Resource({} bytes)", _0.len())]
 pub struct Resource(Arc<str>);
@@ -112,12 +111,12 @@ impl Resource {
     }
 
     /// The key of the lock's queue: a sorted set of its waiters by their tickets.
-    pub fn queue_key(&self) -> String {
+    pub(crate) fn queue_key(&self) -> String {
         self.companion("~queue")
     }
 
     /// The key of the sorted set of the same waiters by the expiry of their tickets.
-    pub fn expiry_key(&self) -> String {
+    pub(crate) fn expiry_key(&self) -> String {
         self.companion("~beats")
     }
 
@@ -146,7 +145,7 @@ impl Borrow<str> for Resource {
     }
 }
 
-/// The id of a lock's owner: UTF-8 text of 1 to [`MAX_OWNER_BYTES`] bytes.
+/// The id of a lock's owner: UTF-8 text of 1 to 128 bytes.
 ///
 /// It is enough to extend and release the lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]

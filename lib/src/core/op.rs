@@ -357,7 +357,7 @@ pub enum NewLease {
 impl NewLease {
     /// The new lease, if this much `remains` of the present one. It is never shorter than that, and never
     /// extended beyond `max_lease`.
-    pub fn apply_to(self, remains: Duration, max_lease: Duration) -> Duration {
+    pub(crate) fn apply_to(self, remains: Duration, max_lease: Duration) -> Duration {
         let asked = match self {
             Self::AtLeast(lease) => lease,
             Self::LongerBy(by) => remains.saturating_add(by),

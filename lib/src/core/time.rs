@@ -84,7 +84,7 @@ pub(crate) fn micros(duration: Duration) -> u64 {
 }
 
 /// A duration in whole milliseconds, rounded up, so that a node keeps a lease no shorter than asked.
-pub fn millis_ceil(duration: Duration) -> u64 {
+pub(crate) fn millis_ceil(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 

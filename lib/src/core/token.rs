@@ -45,7 +45,7 @@ impl FencingToken {
 
     /// The next higher token.
     #[must_use]
-    pub const fn next(self) -> Self {
+    pub(crate) const fn next(self) -> Self {
         self.plus(1)
     }
 
@@ -56,7 +56,7 @@ impl FencingToken {
 
     /// This token plus `count`.
     #[must_use]
-    pub const fn plus(self, count: u32) -> Self {
+    pub(crate) const fn plus(self, count: u32) -> Self {
         // u64::from is not const yet.
         Self::new(self.0.saturating_add(count as u64))
     }
@@ -82,7 +82,7 @@ const SHORT_ROUND: Duration = Duration::from_millis(250);
 ///
 /// It runs on the local monotonic clock, so the wall clock may step.
 #[derive(Clone, Copy, Debug)]
-pub struct TokenClock {
+pub(crate) struct TokenClock {
     last: u64,
     floor: FencingToken,
     /// The nodes' median time minus the local clock, in microseconds.
@@ -92,7 +92,7 @@ pub struct TokenClock {
 
 impl TokenClock {
     /// A clock that follows the local wall clock until it is aligned.
-    pub fn new(now: Moment, wall: WallTime) -> Self {
+    pub(crate) fn new(now: Moment, wall: WallTime) -> Self {
         Self {
             last: 0,
             floor: FencingToken::ZERO,
@@ -106,7 +106,7 @@ impl TokenClock {
     }
 
     /// The next sequence number.
-    pub fn number(&mut self, now: Moment) -> u64 {
+    pub(crate) fn number(&mut self, now: Moment) -> u64 {
         self.last = self.time(now).max(self.last.saturating_add(1));
         self.last
     }
@@ -132,14 +132,14 @@ impl TokenClock {
     }
 
     /// Makes the next sequence numbers higher than that of another client, unless it is far ahead.
-    pub fn pass(&mut self, now: Moment, number: u64) {
+    pub(crate) fn pass(&mut self, now: Moment, number: u64) {
         if number <= self.time(now).saturating_add(FAR_AHEAD) {
             self.last = self.last.max(number);
         }
     }
 
     /// The token for this sequence number. It is above `floor`.
-    pub fn token(number: u64, floor: Option<FencingToken>) -> FencingToken {
+    pub(crate) fn token(number: u64, floor: Option<FencingToken>) -> FencingToken {
         let step = u64::from(TOKENS_PER_GRANT);
         let own = number / step * step;
         let above = |floor: FencingToken| (floor.0 / step + 1) * step;
@@ -147,12 +147,12 @@ impl TokenClock {
     }
 
     /// The nodes' median time, if it is known.
-    pub fn nodes_time(&self, now: Moment) -> Option<WallTime> {
+    pub(crate) fn nodes_time(&self, now: Moment) -> Option<WallTime> {
         self.is_aligned.then(|| WallTime::from_micros(self.time(now)))
     }
 
     /// Sets the clock to the median of the nodes' clocks, which was `median` at `now`.
-    pub fn align(&mut self, now: Moment, median: WallTime) {
+    pub(crate) fn align(&mut self, now: Moment, median: WallTime) {
         self.align_after(Duration::ZERO, now, median);
     }
 

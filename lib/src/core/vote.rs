@@ -138,7 +138,7 @@ impl Vote {
     }
 
     /// Whether the round may hold the lock on the node, now or later.
-    pub const fn may_be_taken(&self) -> bool {
+    pub(crate) const fn may_be_taken(&self) -> bool {
         match self {
             Self::Granted | Self::Unfenced { .. } => true,
             Self::Guarded { taken, .. } => *taken,
@@ -216,12 +216,12 @@ impl Fault {
     }
 
     /// A failure after which the command may take effect.
-    pub fn maybe_executed(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self {
+    pub(crate) fn maybe_executed(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self {
         Self { kind, maybe_done: true, detail: detail.into() }
     }
 
     /// A failure before the command was sent, so that it never takes effect.
-    pub fn unsent(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self {
+    pub(crate) fn unsent(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self {
         Self { kind, maybe_done: false, detail: detail.into() }
     }
 }
@@ -261,7 +261,7 @@ impl Reply {
     }
 
     /// An answer whose time does not matter.
-    pub const fn without_clock(vote: Vote) -> Self {
+    pub(crate) const fn without_clock(vote: Vote) -> Self {
         Self { clock: None, vote, accepted: false, subscribers: None }
     }
 
@@ -287,7 +287,7 @@ pub struct Report {
 
 impl Report {
     /// How many waiters were ahead in the queue: the highest number of all nodes. `None` if there is none.
-    pub fn position(&self) -> Option<u32> {
+    pub(crate) fn position(&self) -> Option<u32> {
         let position = |(_, vote): &(NodeId, Option<Vote>)| match vote {
             Some(Vote::Queued { position, .. }) => Some(*position),
             _ => None,
@@ -297,7 +297,7 @@ impl Report {
 
     /// The time until enough guarded nodes vote again to complete a quorum. `None` if the quorum does not depend
     /// on them, or needs nodes that have failed.
-    pub fn votes_in(&self) -> Option<Duration> {
+    pub(crate) fn votes_in(&self) -> Option<Duration> {
         let wait = |(_, vote): &(NodeId, Option<Vote>)| match vote {
             Some(Vote::Guarded { remaining, .. }) => *remaining,
             Some(Vote::Failed(_)) => None,

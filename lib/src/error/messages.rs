@@ -12,10 +12,8 @@ use crate::core::vote::{Fault, FaultKind, Report, Vote, majority};
 pub(crate) const FOR_LOCKS: &str = "no quorum of the nodes can be used";
 
 impl Fault {
-    /// What the server has done, such as `refused the login`, without any address. This is for the proxy, and not part of
-    /// the stable interface.
-    #[doc(hidden)]
-    pub fn cause(&self) -> &'static str {
+    /// What the server has done, such as `refused the login`, without any address. This is for the proxy.
+    pub(crate) fn cause(&self) -> &'static str {
         match self.kind {
             FaultKind::Unreachable if self.is_of_tls() => "failed the TLS handshake",
             FaultKind::Timeout if is_slow_dns(self) => "can't be reached in time",
@@ -39,8 +37,7 @@ impl Fault {
     }
 
     /// The same with the details and the remedy.
-    #[doc(hidden)]
-    pub fn explained(&self) -> String {
+    pub(crate) fn explained(&self) -> String {
         use FaultKind::{FailedOver, OutOfMemory, Unconfirmed, UnknownCluster, Unsuitable};
         let (cause, detail) = (self.cause(), &*self.detail);
         let is_sentence = self.look_up_advice().is_some()
@@ -63,8 +60,7 @@ impl Fault {
     }
 
     /// Whether waiting is no remedy, since a setting must change.
-    #[doc(hidden)]
-    pub fn is_of_settings(&self) -> bool {
+    pub(crate) fn is_of_settings(&self) -> bool {
         self.needs_operator() || self.is_of_tls() || self.kind == FaultKind::Unexpected
     }
 

@@ -29,7 +29,7 @@ pub type KubernetesLease = ManagedLease<KubernetesBackend>;
 
 /// The timeout of a request to the API server, or a quarter of the ttl if that is less: a lost
 /// request must not cost the lease.
-pub const REQUEST_TIME: Duration = Duration::from_secs(5);
+const REQUEST_TIME: Duration = Duration::from_secs(5);
 /// How often a renewal or a release is repeated if others change the object, for example its
 /// annotations.
 const MAX_ROUNDS: u32 = 5;

@@ -13,15 +13,15 @@ use crate::core::names::{MAX_RESOURCE_BYTES, bounded};
 use crate::error::ConfigError;
 
 /// The default ttl: long enough for two failed renewals, short enough to recover from a crash.
-pub const DEFAULT_TTL: Duration = Duration::from_secs(15);
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(15);
 /// The shortest ttl of any backend.
-pub const MIN_TTL: Duration = Duration::from_millis(1);
+pub(crate) const MIN_TTL: Duration = Duration::from_millis(1);
 /// The longest ttl of any backend.
-pub const MAX_TTL: Duration = Duration::from_hours(24);
+pub(crate) const MAX_TTL: Duration = Duration::from_hours(24);
 /// The highest number of attempts.
 pub const MAX_ATTEMPTS: u32 = 100_000;
 /// The longest delay between attempts.
-pub const MAX_RETRY_DELAY: Duration = MAX_DELAY;
+pub(crate) const MAX_RETRY_DELAY: Duration = MAX_DELAY;
 
 /// The options of a lease; made by [`LeaseOptions::builder`].
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
@@ -38,18 +38,18 @@ pub struct LeaseOptionsBuilder {
     name: Arc<str>,
     #[setters(skip)]
     owner: Arc<str>,
-    /// How long the lease lasts unless it is renewed: [`MIN_TTL`] to [`MAX_TTL`]. Backends have
-    /// limits of their own. By default [`DEFAULT_TTL`], or the cluster's maximum lease if that is
+    /// How long the lease lasts unless it is renewed: 1 ms to 24 hours. Backends have
+    /// limits of their own. By default 15 s, or the cluster's maximum lease if that is
     /// shorter.
     pub(super) ttl: Option<Duration>,
     /// The time between renewals, at most half of the ttl. By default a third of the ttl, but at
     /// least 100 ms (Kubernetes: 500 ms), and never more than half of the ttl.
     renewal_interval: Option<Duration>,
-    /// The total number of attempts of an acquire, 1 to [`MAX_ATTEMPTS`]. By default 1 (Kubernetes:
+    /// The total number of attempts of an acquire, 1 to 100,000. By default 1 (Kubernetes:
     /// 3). An attempt is repeated while another owner has the lease (memory, Redis), or after a
     /// conflict with another request (Kubernetes).
     pub(super) acquire_retries: Option<u32>,
-    /// The time between attempts, at most [`MAX_RETRY_DELAY`]. By default 50 ms (Kubernetes:
+    /// The time between attempts, at most one hour. By default 50 ms (Kubernetes:
     /// 100 ms).
     pub(super) acquire_retry_delay: Option<Duration>,
 }

@@ -28,7 +28,7 @@ use crate::redlock::{Grant, LockRef, Redlock};
 pub type RedlockLease = ManagedLease<RedlockBackend>;
 
 /// The longest owner of a lease over a quorum, in bytes. The separator and the UUID need the rest.
-pub const MAX_LEASE_OWNER_BYTES: usize = MAX_OWNER_BYTES - 37;
+const MAX_LEASE_OWNER_BYTES: usize = MAX_OWNER_BYTES - 37;
 /// How often an attempt is repeated at once, if contenders split the votes or the owner's earlier
 /// term held the lock.
 const MAX_ROUNDS: u32 = 12;

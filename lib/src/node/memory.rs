@@ -120,7 +120,6 @@ impl MemoryNode {
 
     /// Delivers a reply of [`MemoryNode::apply`] together with the node's generations, as `submit` does.
     #[cfg(feature = "test-util")]
-    #[doc(hidden)]
     pub fn deliver(&self, op: &Op, reply: Reply, sender: ReplySender) {
         let details = self.state.lock().details(op, &reply.vote);
         sender.reply_with(reply, details);

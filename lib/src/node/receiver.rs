@@ -219,7 +219,6 @@ impl ReplySender {
     /// A sender for a node that this one wraps. `then` gets that node's reply, and a function that passes a
     /// reply on to a sender, together with the parts that [`Reply`] has no fields for.
     #[cfg(feature = "test-util")]
-    #[doc(hidden)]
     pub fn relay(then: impl FnOnce(Reply, PassOn) + Send + 'static) -> Self {
         let then = Mutex::new(Some(then));
         let receiver = ReplyReceiver::with_late_details(move |(_, reply, details)| {

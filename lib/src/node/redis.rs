@@ -40,7 +40,6 @@ pub(crate) use self::connect::dns_delay::{LONGEST_DNS_DELAY, timeout_beside_dns}
 pub(crate) use self::connect::link::{Connect, from_function};
 #[cfg(feature = "test-util")]
 pub(crate) use self::connect::listener::Listener;
-#[doc(hidden)]
 pub use self::data::DataNode;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};
 pub(crate) use self::locate::sentinel::Asker;
@@ -74,7 +73,7 @@ const RESERVED: usize = 4_096;
 /// A node on a Redis server.
 #[derive(derive_more::Debug)]
 #[debug("RedisNode({id})")]
-pub struct RedisNode {
+pub(crate) struct RedisNode {
     id: NodeId,
     requests: mpsc::Sender<QueuedOp>,
     /// The number of checks that were asked for.

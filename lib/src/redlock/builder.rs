@@ -29,8 +29,6 @@ use crate::observer::Observer;
 
 /// Configures a [`Redlock`](crate::Redlock). Most programs need only [`node_urls`](Self::node_urls) and
 /// [`connect`](Self::connect).
-///
-/// Every default is a named constant of [`crate::config`].
 #[derive(derive_more::Debug)]
 #[debug("RedlockBuilder")]
 #[must_use]

@@ -145,8 +145,8 @@ macro_rules! setters {
     () => {
         /// How long the lock outlives a holder that dies. The guard renews it after a third of this time.
         ///
-        /// From [`MIN_LEASE`](crate::config::MIN_LEASE) to the cluster's maximum lease; by default
-        /// [`DEFAULT_LEASE`](crate::config::DEFAULT_LEASE), or the maximum if that is shorter.
+        /// From 10 ms to the cluster's maximum lease; by default
+        /// 10 s, or the maximum if that is shorter.
         pub const fn lease(mut self, lease: std::time::Duration) -> Self {
             self.handle.settings.lease = Some(lease);
             self
@@ -165,7 +165,7 @@ macro_rules! setters {
         ///
         /// The time counts from the request that wins the lock, and may be longer than the maximum lease. The lock of a
         /// process that dies ends with its lease, if that is sooner. The limit must be at least
-        /// [`MIN_LEASE`](crate::config::MIN_LEASE) and [`min_hold`](Self::min_hold), and can't be combined with
+        /// 10 ms and [`min_hold`](Self::min_hold), and can't be combined with
         /// [`max_hold`](Self::max_hold).
         pub const fn time_limit(mut self, time_limit: std::time::Duration) -> Self {
             self.handle.settings.time_limit = Some(time_limit);
@@ -208,7 +208,7 @@ macro_rules! setters {
         /// Adds another lock. Requests then acquire all locks or none, and the loss of one is the loss of all.
         /// [`tokens`](crate::Grant::tokens) has the fencing token of each.
         ///
-        /// The order of the names does not matter. A handle takes up to [`MAX_TOGETHER`](crate::config::MAX_TOGETHER),
+        /// The order of the names does not matter. A handle takes up to 100,
         /// and only one with [`fifo`](Self::fifo).
         pub fn also<R>(mut self, name: R) -> Self
         where

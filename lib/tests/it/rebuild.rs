@@ -7,8 +7,7 @@ mod short_jobs;
 pub(crate) mod tombstones;
 
 use everlock::cluster::Recovery;
-use everlock::node::memory::MemoryNode;
-use everlock::protocol::NodeState;
+use everlock::testing::{MemoryNode, NodeState};
 
 use crate::support::prelude::*;
 

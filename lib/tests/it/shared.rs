@@ -9,7 +9,7 @@ mod waiters;
 
 use std::collections::BTreeSet;
 
-use everlock::config::MAX_PERMITS;
+use everlock::internal::MAX_PERMITS;
 
 use crate::support::prelude::*;
 

@@ -79,7 +79,7 @@ fn the_core_has_no_dependencies() {
 #[test]
 fn each_dependency_is_used_only_where_it_belongs() {
     let redis = "redis:: deadpool_redis";
-    absent("src", redis, "src/node/redis src/redlock/builder src/lib.rs");
+    absent("src", redis, "src/node/redis src/redlock/builder src/internal/prelude.rs src/lib.rs");
     absent("src/node", "crate::redlock", "");
     let clocks = "Instant::now SystemTime clock_gettime elapsed()";
     absent("src", clocks, "src/clock.rs");
@@ -94,7 +94,7 @@ fn each_dependency_is_used_only_where_it_belongs() {
 #[test]
 fn only_one_file_below_the_public_methods_reads_the_options() {
     let defined = "src/config.rs src/config/kinds.rs src/config/hidden.rs src/lib.rs";
-    let passed_on = "src/redlock/api/ src/lease/redlock.rs";
+    let passed_on = "src/internal/ src/testing/ src/redlock/api/ src/lease/redlock.rs";
     absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/redlock/spec/options.rs"));
     absent("src", "Spec::of(", "src/redlock/api/");
 }
@@ -103,7 +103,7 @@ fn only_one_file_below_the_public_methods_reads_the_options() {
 #[test]
 fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
     let bounds = "src/config.rs src/config/kinds.rs src/redlock/spec.rs src/redlock/api/health.rs";
-    absent("src", "MAX_PERMITS", bounds);
+    absent("src", "MAX_PERMITS", &format!("{bounds} src/internal.rs"));
     for folder in ["src/redlock", "src/sync", "src/blocking"] {
         absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/redlock/shared/pace.rs");
     }
@@ -139,16 +139,22 @@ fn all_methods_of_redlock_are_in_one_folder() {
     assert_eq!(found.iter().map(|it| &it.0).collect::<Vec<_>>(), [Path::new("src/blocking.rs")]);
 }
 
+/// An item is public and documented, or private, or in `internal` or `testing`.
 #[test]
-fn the_hidden_methods_of_the_main_types_are_together() {
-    let hidden = "doc(hidden)";
-    absent("src/redlock/api", hidden, "src/redlock/api/hidden.rs");
-    // The method for the simulation needs a feature.
-    let builder = "src/redlock/builder/hidden.rs src/redlock/builder/simulated.rs";
-    absent("src/redlock/builder", hidden, builder);
-    // The other two files hide methods of `NodeTls`, and a constant.
-    absent("src/config", hidden, "src/config/hidden.rs src/config/tls.rs");
-    absent("src/cluster", hidden, "src/cluster/hidden.rs src/cluster/upgrade.rs");
+fn nothing_is_hidden_or_deprecated() {
+    for folder in ["src", "../proxy/src", "../sdk/python/src"] {
+        absent(folder, "doc(hidden) #[deprecated", "src/lib.rs");
+    }
+    let root = include_str!("../../src/lib.rs");
+    let hidden = root
+        .split(
+            "doc(hidden)]
+",
+        )
+        .skip(1)
+        .filter_map(|rest| rest.lines().next());
+    assert_eq!(hidden.collect::<Vec<_>>(), ["pub mod internal;", "pub mod testing;"]);
+    assert!(!root.contains("#[deprecated"));
 }
 
 /// They keep a `Client` instead. Only the builder makes a `Redlock`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::protocol::DEFAULT_DRIFT_MARGIN;
+use everlock::internal::DEFAULT_DRIFT_MARGIN;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -90,7 +90,7 @@ fn size(value: &impl Serialize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use everlock::AttemptCounter;
+    use everlock::internal::AttemptCounter;
 
     use super::*;
     use crate::advisor::Setting;

@@ -6,6 +6,7 @@
 //! Invariant: only the holder that the operator has inspected is released. The log records each attempt before
 //! it is sent, without key and uuid.
 
+use everlock::internal::prelude::*;
 use everlock::{Error, FencingToken, LockRef, OwnerId};
 use hyper::StatusCode;
 use serde::Deserialize;

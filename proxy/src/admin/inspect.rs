@@ -6,7 +6,9 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use everlock::protocol::{Vote, majority};
+use everlock::internal::majority;
+use everlock::internal::prelude::*;
+use everlock::protocol::Vote;
 use everlock::{NodeId, Resource};
 use serde::{Deserialize, Serialize};
 

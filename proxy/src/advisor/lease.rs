@@ -2,8 +2,7 @@
 //!
 //! Invariant: the lease without renewal is never below the 99.9th percentile of the holds.
 
-use everlock::config::MIN_LEASE;
-use everlock::protocol::MAX_DRIFT_FACTOR;
+use everlock::internal::{MAX_DRIFT_FACTOR, MIN_LEASE};
 
 use super::advice::{LeaseAdvice, Renewal};
 use super::histogram::{LONGEST, float, integer};

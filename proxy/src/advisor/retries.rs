@@ -3,7 +3,7 @@
 //! If an acquire gave up, only a lower bound of its wait is known. So the waits above the median are modelled
 //! as exponential, with the maximum likelihood estimate of the rate.
 
-use everlock::config::MAX_RETRIES;
+use everlock::internal::MAX_RETRIES;
 
 use super::histogram::{Histogram, float, integer};
 use super::samples::Samples;

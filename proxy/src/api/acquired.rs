@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use everlock::internal::prelude::*;
 use everlock::{Grant, Receipt, Redlock, Resource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock::config::{MAX_MIN_HOLD, MIN_LEASE};
-use everlock::protocol::NewLease;
-use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Receipt, Resource, Step};
+use everlock::internal::prelude::*;
+use everlock::internal::{MAX_MIN_HOLD, MAX_OWNER_BYTES, MIN_LEASE, NewLease};
+use everlock::protocol::Step;
+use everlock::{LockRef, OwnerId, Receipt, Resource};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;

@@ -4,11 +4,13 @@
 
 use std::time::Duration;
 
-use everlock::config::{
-    DEFAULT_LEASE, MAX_DELAY, MAX_MIN_HOLD, MAX_PERMITS, MAX_RETRIES, MIN_LEASE, QueuePlace,
+use everlock::internal::prelude::*;
+use everlock::internal::{
+    DEFAULT_LEASE, MAX_DELAY, MAX_MIN_HOLD, MAX_OWNER_BYTES, MAX_PERMITS, MAX_RETRIES, MIN_LEASE,
+    QueuePlace, SHORTEST_DELAY,
 };
-use everlock::protocol::SHORTEST_DELAY;
-use everlock::{AcquireOptions, MAX_OWNER_BYTES, OwnerId, Redlock, Step};
+use everlock::protocol::Step;
+use everlock::{AcquireOptions, OwnerId, Redlock};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;

@@ -21,7 +21,8 @@ use std::time::Duration;
 use clap::Args;
 use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::config::{MAX_DELAY, MAX_PERMITS, MIN_LEASE};
+use everlock::internal::prelude::*;
+use everlock::internal::{MAX_DELAY, MAX_PERMITS, MIN_LEASE};
 use serde_json::{Value, json};
 
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};

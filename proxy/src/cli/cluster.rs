@@ -70,7 +70,7 @@ fn notes(max_lease: Duration, recovery_wait: Duration) -> Vec<String> {
              a lock with a longer one, of up to {lease}, may get a second holder"
         ));
     }
-    if recovery_wait > everlock::protocol::DEFAULT_MAX_LEASE {
+    if recovery_wait > everlock::internal::DEFAULT_MAX_LEASE {
         notes.push(format!(
             "if so many nodes lose their data that they can't be rebuilt, there may be no locks for {wait}, \
              or until `everlock cluster resume`; a shorter --recovery-wait takes effect only after \

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::internal::prelude::*;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 

@@ -19,8 +19,7 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args, ValueEnum};
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::cluster::LONGEST_MAX_LEASE;
-use everlock::config::MAX_MIN_HOLD;
+use everlock::internal::{LONGEST_MAX_LEASE, MAX_MIN_HOLD};
 use everlock::{Error, OwnerId};
 
 use self::held::HeldLock;

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use everlock::ConfigError;
-use everlock::config::mistakes::{NEEDS_CLUSTER_INIT, NO_CLIENT_CERTIFICATE, UNKNOWN_AUTHORITY};
+use everlock::internal::mistakes::{NEEDS_CLUSTER_INIT, NO_CLIENT_CERTIFICATE, UNKNOWN_AUTHORITY};
 use serde_json::{Value, json};
 
 use crate::printable;

@@ -8,8 +8,7 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgGroup, ArgMatches, Args};
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::cluster::LONGEST_MAX_LEASE;
-use everlock::config::MIN_LEASE;
+use everlock::internal::{LONGEST_MAX_LEASE, MIN_LEASE};
 use everlock::{Error, OwnerId};
 use serde_json::json;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::config::mistakes::certificate_remedy;
-use everlock::config::text::{CUT_OFF, is_cut_off, strict_pem};
+use everlock::internal::mistakes::certificate_remedy;
+use everlock::internal::text::{CUT_OFF, is_cut_off, strict_pem};
 use rustls::Error::InvalidCertificate;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject as _;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use everlock::cluster::LONGEST_MAX_LEASE;
-use everlock::config::MIN_LEASE;
+use everlock::internal::{LONGEST_MAX_LEASE, MIN_LEASE};
 
 use super::parse::{Parser, number, origin, size};
 use super::time::duration;

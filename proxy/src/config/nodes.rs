@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::config::mistakes::{QUOTES, not_initialised};
-use everlock::config::{MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
+use everlock::internal::mistakes::{QUOTES, not_initialised};
+use everlock::internal::prelude::*;
+use everlock::internal::{MAX_DRIFT_FACTOR, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::observer::{Event, Observer};
-use everlock::protocol::MAX_DRIFT_FACTOR;
 use everlock::{ConfigError, NodeTls, Redlock, RedlockBuilder};
 
 use super::sources::{ReadFile, Wrong, read_file};

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the quotes stay, since a secret may have them. No warning contains a value.
 
-use everlock::config::mistakes::QUOTES;
+use everlock::internal::mistakes::QUOTES;
 
 use super::text::trim;
 

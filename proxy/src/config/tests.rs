@@ -17,7 +17,7 @@ fn every_default_is_valid() {
     let settings = read(&[("dev", "true")], &[]).unwrap_or_else(|problems| panic!("{problems:?}"));
     assert!(settings.warnings.is_empty());
     assert_eq!(settings.limits.max_body, 16 * 1024);
-    assert_eq!(settings.client.node_timeout, everlock::config::DEFAULT_NODE_TIMEOUT);
+    assert_eq!(settings.client.node_timeout, everlock::internal::DEFAULT_NODE_TIMEOUT);
     assert!(settings.limits.drain_timeout < Duration::from_secs(10), "supervisors kill after ten");
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no error contains a part of the text, since it may be a secret.
 
-pub(super) use everlock::config::text::MARK;
+pub(super) use everlock::internal::text::MARK;
 
 /// The text of a file, without the byte order mark at its beginning. Line ends are not changed, unless all are CR.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
@@ -16,7 +16,7 @@ pub(super) fn with_line_feeds(text: &str) -> String {
 
 /// Like [`decode`], but keeps the marks of UTF-8.
 pub(super) fn decode_with_marks(bytes: &[u8]) -> Result<String, String> {
-    let text = everlock::config::text::decode(bytes);
+    let text = everlock::internal::text::decode(bytes);
     text.ok_or_else(|| "it is not UTF-8 text: save the file as UTF-8".to_owned())
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::config::mistakes::with_units;
+use everlock::internal::mistakes::with_units;
 
 use super::parse::Parser;
 use super::text::trim;

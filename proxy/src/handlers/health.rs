@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use everlock::NodeId;
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::protocol::{Fault, FaultKind, Vote, majority};
+use everlock::internal::majority;
+use everlock::internal::prelude::*;
+use everlock::protocol::{Fault, FaultKind, Vote};
 use hyper::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
+use everlock::internal::Presence;
+use everlock::internal::prelude::*;
 use everlock::protocol::Report;
-use everlock::{Error, LockRef, Presence, Redlock};
+use everlock::{Error, LockRef, Redlock};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -15,12 +15,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::config::MIN_LEASE;
+use everlock::internal::prelude::*;
+use everlock::internal::{MIN_LEASE, NewLease, Presence, Tentative};
 use everlock::operator::LockStatus;
-use everlock::protocol::NewLease;
-use everlock::{
-    AcquireOptions, Error, Extension, Grant, LockRef, Presence, Receipt, Released, Step, Tentative,
-};
+use everlock::protocol::Step;
+use everlock::{AcquireOptions, Error, Extension, Grant, LockRef, Receipt, Released};
 use futures_util::future::{Either, TryFutureExt as _, join_all};
 
 use crate::api::{Config, Held, receipt};

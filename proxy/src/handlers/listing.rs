@@ -3,6 +3,7 @@
 //! Invariant: the log records each revocation before it is sent, without key and uuid.
 
 use everlock::Error;
+use everlock::internal::prelude::*;
 use everlock::operator::{Acquisition, Revocation};
 use hyper::StatusCode;
 use ring::digest::{SHA256, digest};

@@ -2,7 +2,8 @@
 //!
 //! Invariant: it contains no address of a node.
 
-use everlock::config::mistakes::unknown_authority;
+use everlock::internal::mistakes::unknown_authority;
+use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind, Report, Vote};
 use hyper::header::RETRY_AFTER;
 

@@ -5,8 +5,10 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use everlock::clock::WallTime;
+use everlock::internal::Pause;
+use everlock::internal::prelude::*;
 use everlock::operator::Readiness;
-use everlock::{Error, Pause, Redlock};
+use everlock::{Error, Redlock};
 use serde::Serialize;
 
 use super::health::check_nodes;

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use data_encoding::{Encoding, Specification};
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::entropy::{Entropy as _, SystemEntropy};
+use everlock::internal::{Entropy as _, SystemEntropy};
 use ring::hmac;
 use subtle::ConstantTimeEq as _;
 use uuid::Uuid;

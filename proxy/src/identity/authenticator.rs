@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
-use everlock::{AttemptCounter, Redlock};
+use everlock::Redlock;
+use everlock::internal::AttemptCounter;
+use everlock::internal::prelude::*;
 
 use super::Identity;
 use super::api_key::{Secrets, Verified};

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::protocol::MAX_MAX_LEASE;
+use everlock::internal::MAX_MAX_LEASE;
 use parking_lot::Mutex;
 
 use super::Identity;

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use everlock::protocol::majority;
+use everlock::internal::majority;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 

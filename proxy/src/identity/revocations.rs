@@ -20,9 +20,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::config::scope::sign_of_api_keys;
-use everlock::entropy::{Entropy as _, SystemEntropy};
-use everlock::protocol::majority;
+use everlock::internal::scope::sign_of_api_keys;
+use everlock::internal::{Entropy as _, SystemEntropy, majority};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::sync::watch;

@@ -2,8 +2,7 @@
 //!
 //! Invariant: a script declares all keys that it uses, so it runs in one hash slot. The last one is the marker.
 
-use everlock::cluster::NEWEST_FORMAT;
-use everlock::node::redis::DataNode;
+use everlock::internal::{DataNode, NEWEST_FORMAT};
 use redis::{ScriptInvocation, ToRedisArgs};
 
 const MARKER: &str = "everlock~marker";

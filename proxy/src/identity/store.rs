@@ -14,9 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use everlock::config::mistakes::unknown_authority;
-use everlock::node::redis::DataNode;
-use everlock::protocol::majority;
+use everlock::internal::mistakes::unknown_authority;
+use everlock::internal::{DataNode, majority};
 use redis::aio::MultiplexedConnection;
 use redis::{FromRedisValue, InfoDict, RedisError, RedisResult};
 use tokio::sync::{Mutex, Notify, OnceCell, mpsc, watch};
@@ -273,6 +272,8 @@ fn history(server: &InfoDict, replication: &InfoDict) -> Option<String> {
 #[cfg(test)]
 impl Store {
     pub(super) async fn at(urls: &[String]) -> Self {
+        use everlock::internal::prelude::*;
+
         let cluster = everlock::Redlock::builder().node_urls(urls).cluster().unwrap();
         Self::new(cluster.data_nodes().await.unwrap())
     }

@@ -15,9 +15,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::AttemptCounter;
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::entropy::{Entropy as _, SystemEntropy};
+use everlock::internal::{AttemptCounter, Entropy as _, SystemEntropy};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 

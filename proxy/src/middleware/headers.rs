@@ -3,7 +3,7 @@
 //! hyper checks the length of the body. It refuses requests with contradictory lengths, and closes the
 //! connection after a chunked body that also has a `Content-Length`.
 
-use everlock::entropy::{Entropy as _, SystemEntropy};
+use everlock::internal::{Entropy as _, SystemEntropy};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode, Version};

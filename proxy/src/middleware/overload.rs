@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use everlock::internal::prelude::*;
 use tokio::sync::Semaphore;
 
 use crate::app::App;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use everlock::testing::prelude::*;
 use everlock::{AcquireOptions, Error, Guard, LossReason};
 use everlock_testkit::Dice;
 use everlock_testkit::history::{Event, Held, Kind};

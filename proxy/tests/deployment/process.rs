@@ -9,7 +9,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use everlock::clock::{Clock, Moment, WallTime};
-use everlock::entropy::Entropy;
+use everlock::internal::Entropy;
+use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::{Event, Stopped};
 use parking_lot::Mutex;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::cluster::Cluster;
+use everlock::testing::prelude::*;
 use everlock::{Redlock, RedlockBuilder};
 use everlock_testkit::simulated::{Data, Server, Setup};
 use parking_lot::Mutex;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use everlock::config::MAX_PERMITS;
+use everlock::internal::MAX_PERMITS;
+use everlock::testing::prelude::*;
 use everlock::{AcquireOptions, Error, LockRef};
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,8 @@
 //!
 //! Times are in milliseconds, and delays in microseconds.
 
-use everlock::entropy::Entropy as _;
+use everlock::internal::Entropy as _;
+use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Kind;
 use everlock_testkit::workload::single::Incident;

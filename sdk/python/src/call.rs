@@ -3,6 +3,7 @@
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
+use everlock::internal::prelude::*;
 use everlock::protocol::{FaultKind, Vote};
 use everlock::{ConfigError, Error};
 use pyo3::IntoPyObjectExt as _;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use everlock::config::mistakes::{NEEDS_CLUSTER_INIT, not_initialised};
+use everlock::internal::mistakes::{NEEDS_CLUSTER_INIT, not_initialised};
+use everlock::internal::prelude::*;
 use everlock::tracing::TracingObserver;
 use everlock::{ConfigError, Error, NodeTls, Redlock, RedlockBuilder};
 use pyo3::exceptions::PyValueError;

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use everlock::config::{DEFAULT_LEASE, MIN_LEASE};
+use everlock::internal::prelude::*;
+use everlock::internal::{DEFAULT_LEASE, MIN_LEASE};
 use everlock::{AcquireOptions, Error, Grant, Guard, Held, LossReason, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use everlock::internal::prelude::*;
 use everlock::{Grant, OwnerId, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;

@@ -36,7 +36,7 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
         until,
         majority: options.majority,
         schedule: options.schedule(),
-        quorum: everlock::protocol::majority(world.servers.nodes()),
+        quorum: everlock::internal::majority(world.servers.nodes()),
         takes_free_names: options.takes_free_names(),
         allows_outages: options.allows_outages(),
         pauses: probes.pauses(),

@@ -6,8 +6,10 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use everlock::config::{MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT};
-use everlock::protocol::{MAX_DRIFT_FACTOR, MAX_MAX_LEASE};
+use everlock::internal::{
+    MAX_DRIFT_FACTOR, MAX_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT,
+};
+use everlock::testing::prelude::*;
 use everlock_proxy::config::{Listen, Problems, Settings, Sources, names};
 
 /// Separates flags and variables from the file.

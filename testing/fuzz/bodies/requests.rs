@@ -1,6 +1,6 @@
 //! Any request body either gives a request within its bounds, or an error that names the bound.
 
-use everlock::MAX_OWNER_BYTES;
+use everlock::internal::MAX_OWNER_BYTES;
 use everlock_proxy::check_body;
 use serde_json::Value;
 

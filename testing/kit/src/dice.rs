@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::entropy::Entropy;
+use everlock::internal::Entropy;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

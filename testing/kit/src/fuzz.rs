@@ -6,6 +6,7 @@ mod replies;
 pub use replies::replies;
 
 use everlock::Resource;
+use everlock::testing::prelude::*;
 
 /// Keys of Everlock that belong to no lock.
 const OWN_KEYS: [&str; 3] = ["everlock~marker", "everlock~tokens", "everlock~ping"];

@@ -1,6 +1,6 @@
 //! Configurations that several tests share.
 
-use everlock::explored::Kind::{Reader, Whole};
+use everlock::testing::explored::Kind::{Reader, Whole};
 
 use crate::together::Request::{
     self, Downgrade, Extend, Read, Refused, Release, ReleaseByName, Renew, Upgrade, Write,

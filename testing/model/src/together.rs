@@ -17,7 +17,7 @@ mod state;
 
 use std::sync::Arc;
 
-use everlock::explored::Kind;
+use everlock::testing::explored::Kind;
 use stateright::{Model, Property};
 
 use self::machines::Machines;

@@ -9,11 +9,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use everlock::clock::WallTime;
-use everlock::entropy::Entropy;
-use everlock::protocol::{
-    self, ANY_TIME, AcquireMode, ClusterInfo, DataLoss, MarkerCommand, NewLease, NodeState, Op,
-    Turn, Vote,
-};
+use everlock::internal::{Entropy, NewLease};
+use everlock::protocol::{ClusterInfo, Vote};
+use everlock::testing::{ANY_TIME, AcquireMode, DataLoss, MarkerCommand, NodeState, Op, Turn};
 use everlock::{FencingToken, OwnerId, Resource};
 use everlock_model::node::{
     Acquired, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, Repaired, RoundId,
@@ -241,7 +239,7 @@ fn command(kind: u64, terms: &Terms) -> Op {
     let resource = Resource::new("r").unwrap();
     let owner = OwnerId::new(OWNERS[terms.owner]).unwrap();
     let lease = Duration::from_micros(terms.lease);
-    let round_id = protocol::Call::new(terms.round_id.number, terms.round_id.request);
+    let round_id = everlock::testing::Call::new(terms.round_id.number, terms.round_id.request);
     let token = FencingToken::new(terms.token);
     let number = terms.round_id.number;
     let (ticket, accepted) = terms.turn;
@@ -352,6 +350,6 @@ fn the_library_replies_like_the_model() {
 
 #[test]
 fn the_library_and_the_model_have_the_same_limits() {
-    assert_eq!(Duration::from_micros(HEADROOM), protocol::HEADROOM);
-    assert_eq!(Duration::from_micros(TICKET_LIFE), protocol::TICKET_LIFE);
+    assert_eq!(Duration::from_micros(HEADROOM), everlock::testing::HEADROOM);
+    assert_eq!(Duration::from_micros(TICKET_LIFE), everlock::testing::TICKET_LIFE);
 }

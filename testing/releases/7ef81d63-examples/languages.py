@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import threading
@@ -43,6 +44,8 @@ def rust(t: Terminal) -> None:
     }
     crates = " ".join(f"--extern {name}={libraries[name]}" for name in ("everlock", "tokio", "tokio_util", "rustls"))
     code = surrounded("examples.rs")
+    # The features `internal` and `test-util` add only these two modules, so no example needs them.
+    assert not re.search(r"\b(internal|testing)::", code)
     assert "(7101..=7105)" in code
     source = t.write("app/examples.rs", code.replace("(7101..=7105)", f"({t.port(7101)}..={t.port(7105)})"))
     options = f"--edition 2024 --cap-lints allow -C strip=debuginfo -L dependency={Path(libraries['tokio']).parent}"

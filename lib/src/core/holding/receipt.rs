@@ -34,17 +34,15 @@ impl Receipt {
         parts.collect::<Option<_>>().map(Self)
     }
 
-    /// One receipt for two sets of locks. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
+    /// One receipt for two sets of locks. This is for the proxy.
     #[must_use]
-    pub fn join(mut self, second: Self) -> Self {
+    pub(crate) fn join(mut self, second: Self) -> Self {
         self.0.extend(second.0);
         self
     }
 
     /// The receipts that were [joined](Self::join), if each is for `count` locks.
-    #[doc(hidden)]
-    pub fn split(&self, count: usize) -> Option<[Self; 2]> {
+    pub(crate) fn split(&self, count: usize) -> Option<[Self; 2]> {
         let (first, second) = self.0.split_at_checked(count)?;
         (second.len() == count).then(|| [Self(first.to_vec()), Self(second.to_vec())])
     }

@@ -21,25 +21,23 @@ pub(crate) const UNKNOWN: u64 = 0;
 /// In place of a sequence number: an earlier request has released this lock, and is repeated for other locks.
 pub(crate) const RELEASED: u64 = 1;
 
-/// The sequence number of a step for each of its locks, in the order of their names. This is for the proxy, and not
-/// part of the stable interface.
-#[doc(hidden)]
+/// The sequence number of a step for each of its locks, in the order of their names. Only the proxy uses steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step(SmallVec<[u64; 2]>);
 
 impl Step {
     /// A step that names nothing. A release with it returns the present one.
-    pub fn unknown() -> Self {
+    pub(crate) fn unknown() -> Self {
         Self::one(UNKNOWN)
     }
 
     /// A step whose locks need no release any more.
-    pub fn released() -> Self {
+    pub(crate) fn released() -> Self {
         Self::one(RELEASED)
     }
 
     /// Reads the text of a step.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let is_number =
             |part: &&str| part.len() <= 16 && part.bytes().all(|it| it.is_ascii_digit());
         let numbers = text.split('.').map(|part| Some(part).filter(is_number)?.parse().ok());
@@ -47,7 +45,7 @@ impl Step {
     }
 
     /// One step for two sets of `count` locks.
-    pub fn join(halves: [&Self; 2], count: usize) -> Self {
+    pub(crate) fn join(halves: [&Self; 2], count: usize) -> Self {
         Self(
             halves
                 .iter()
@@ -57,7 +55,7 @@ impl Step {
     }
 
     /// The steps that were [joined](Self::join).
-    pub fn split(&self, count: usize) -> [Self; 2] {
+    pub(crate) fn split(&self, count: usize) -> [Self; 2] {
         let half =
             |first| (first..first + count).map(|index| self.number(index, 2 * count)).collect();
         [Self(half(0)), Self(half(count))]

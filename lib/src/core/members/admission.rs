@@ -57,9 +57,7 @@ impl ServerFacts {
         self.eviction.as_deref().filter(|policy| *policy != "noeviction")
     }
 
-    /// The eviction policy, if the server may also evict keys that never expire, such as its marker. This is not part of
-    /// the stable interface.
-    #[doc(hidden)]
+    /// The eviction policy, if the server may also evict keys that never expire, such as its marker.
     pub fn evicts_any_key(&self) -> Option<&str> {
         self.evicts().filter(|policy| !policy.starts_with("volatile-"))
     }

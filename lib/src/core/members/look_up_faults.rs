@@ -56,10 +56,8 @@ pub(crate) fn refusal(fault: Option<&Fault>, longest_lease: Duration) -> Fault {
 }
 
 impl Fault {
-    /// If look-ups fail: the cause and the remedy, without any address. This is for the proxy, and not part of the
-    /// stable interface.
-    #[doc(hidden)]
-    pub fn look_up_advice(&self) -> Option<String> {
+    /// If look-ups fail: the cause and the remedy, without any address. This is for the proxy.
+    pub(crate) fn look_up_advice(&self) -> Option<String> {
         if self.detail.contains(NO_PRIMARY) {
             return Some(format!("{NO_PRIMARY}: {OF_SENTINELS}"));
         }

@@ -138,7 +138,7 @@ pub enum NotVoting {
 
 impl NotVoting {
     /// Whether a client must guard the node before it can vote again.
-    pub const fn needs_guard(self) -> bool {
+    pub(crate) const fn needs_guard(self) -> bool {
         !matches!(self, Self::Guarded(_) | Self::Prepared)
     }
 }

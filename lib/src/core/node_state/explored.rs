@@ -1,5 +1,4 @@
 //! Lets the model in `testing/model/` execute the rules of a node, and of releases and extensions.
-//! This is not part of the stable interface.
 //!
 //! A node has one lock, and its time stands still. Owners, requests and sequence numbers are small integers.
 

@@ -11,7 +11,7 @@ use crate::core::vote::{Vote, majority};
 
 /// The state of a lock on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LockState {
+pub(crate) enum LockState {
     /// No quorum of nodes has the lock.
     Free,
     /// One owner has the lock on a quorum of nodes.
@@ -29,7 +29,7 @@ pub enum LockState {
 
 impl LockState {
     /// Judges the responses of all nodes to `Op::Inspect`.
-    pub fn of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Self {
+    pub(crate) fn of<'a>(votes: impl IntoIterator<Item = &'a Vote>) -> Self {
         let mut holders: BTreeMap<_, (Vec<Duration>, Option<u64>)> = BTreeMap::new();
         let (mut nodes, mut missing) = (0, 0);
         for vote in votes {

@@ -164,7 +164,7 @@ impl Replies {
     }
 
     /// Adds a timeout for each node that has not replied.
-    pub fn time_out(&mut self) {
+    pub(crate) fn time_out(&mut self) {
         self.pending = 0;
         for received in self.all.iter_mut().filter(|received| received.is_none()) {
             let timeout = Fault::maybe_executed(FaultKind::Timeout, "");
@@ -226,7 +226,7 @@ impl Replies {
 
     /// Whether any node's clock disagrees with the others, or a grant or an extension does not count because
     /// the node has no baseline.
-    pub fn has_deviating_clocks(&self) -> bool {
+    pub(crate) fn has_deviating_clocks(&self) -> bool {
         let clocks = self.all.iter().flatten();
         let clocks = clocks.filter(|(reply, _)| reply.clock.is_some());
         let expected =
@@ -246,7 +246,7 @@ impl Replies {
 
     /// The median of the nodes' clocks, each corrected by its baseline. `None` unless a quorum of nodes has
     /// replied whose clocks agree.
-    pub fn median_time(&self) -> Option<WallTime> {
+    pub(crate) fn median_time(&self) -> Option<WallTime> {
         let agreed = self.agreeing(|reply| reply.clock.is_some());
         if agreed.count < majority(self.all.len()) {
             return None;

@@ -108,7 +108,7 @@ impl VoteCount {
     }
 
     /// Ends the wait for replies. Nodes that have not replied count as failed, unless the result is decided.
-    pub fn time_out(&mut self, now: Moment) -> Result<Won, Failure> {
+    pub(crate) fn time_out(&mut self, now: Moment) -> Result<Won, Failure> {
         if self.result.is_none() {
             self.replies.time_out();
             self.result = self.judge(now);
@@ -133,7 +133,7 @@ impl VoteCount {
     }
 
     /// The nodes that may hold the lock for this round, now or later. That includes nodes without a reply.
-    pub fn to_undo(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn to_undo(&self) -> impl Iterator<Item = usize> {
         let votes = self.replies.votes().enumerate();
         votes.filter_map(|(node, vote)| vote.is_none_or(Vote::may_be_taken).then_some(node))
     }
@@ -145,7 +145,7 @@ impl VoteCount {
     }
 
     /// Whether further replies can't change whether a quorum has accepted the ticket, or that does not matter.
-    pub fn knows_whether_accepted(&self) -> bool {
+    pub(crate) fn knows_whether_accepted(&self) -> bool {
         !self.terms.new_ticket
             || matches!(self.result, Some(Ok(_)))
             || self.is_quorum(self.accepted()).is_some()

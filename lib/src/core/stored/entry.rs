@@ -168,7 +168,7 @@ impl Entry {
 
     /// The entry after a repeated request or an extension with this sequence number.
     #[must_use]
-    pub fn held_at(self, number: u64) -> Self {
+    pub(crate) fn held_at(self, number: u64) -> Self {
         Self::Held { number: number.max(self.number()), since: self.since() }
     }
 

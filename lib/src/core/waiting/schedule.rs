@@ -117,7 +117,7 @@ impl Schedule {
     }
 
     /// Others have made the attempts until now, so none of this plan is late.
-    pub fn begin_turn(&mut self) {
+    pub(crate) fn begin_turn(&mut self) {
         self.next = None;
     }
 

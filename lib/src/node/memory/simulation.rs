@@ -14,7 +14,6 @@ use crate::core::node_state::NodeState;
 use crate::node::RecoveryRequest;
 use crate::node::recovery::Request;
 
-#[doc(hidden)]
 impl MemoryNode {
     /// Replaces the data of the running server. With a `promotion`, the server was a replica until now.
     pub fn load(&self, data: NodeState, promotion: Option<&str>) {
@@ -49,7 +48,6 @@ impl MemoryNode {
     }
 }
 
-#[doc(hidden)]
 impl RecoveryRequest {
     /// Whether it only reads the marker, or confirms the server.
     pub fn is_routine(&self) -> bool {

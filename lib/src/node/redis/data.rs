@@ -14,7 +14,7 @@ use super::connect::link::Connect;
 use super::locate::sentinel::Sentinels;
 use crate::core::members::marker::Marker;
 
-/// A node, for data of its user. This is not part of the stable interface.
+/// A node, for data of its user.
 #[derive(Clone, derive_more::Debug)]
 #[debug("DataNode")]
 pub struct DataNode {

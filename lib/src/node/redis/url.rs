@@ -372,7 +372,7 @@ impl NodeTls {
     /// The URLs of Sentinels and of a Redis Cluster are refused. The error has no part of the URL.
     ///
     /// With [`--cfg everlock_own_tls`](crate#tls), the client has the application's TLS, and certificates are refused.
-    pub fn client(&self, url: &str) -> Result<Client, String> {
+    pub(crate) fn client(&self, url: &str) -> Result<Client, String> {
         if !matches!(Target::parse(url)?.servers, Servers::One(_)) {
             return Err(NOT_ONE_SERVER.to_owned());
         }

@@ -28,7 +28,7 @@ impl Redlock {
         RwLock { handle: Handle::new(&self.client, name) }
     }
 
-    /// A handle of the semaphore with this name and 1 to [`MAX_PERMITS`](crate::config::MAX_PERMITS) permits. Its
+    /// A handle of the semaphore with this name and 1 to 10,000 permits. Its
     /// methods report an invalid name or number.
     ///
     /// [`AcquireOptions::permits`](crate::AcquireOptions::permits) describes how to change the number.
@@ -42,7 +42,7 @@ impl Redlock {
     /// A lease that is stored by these nodes, as a lock with the same name.
     ///
     /// The ttl has the limits of a lock's lease. The owner has at most
-    /// [`MAX_LEASE_OWNER_BYTES`](crate::lease::redlock::MAX_LEASE_OWNER_BYTES), and
+    /// 91 bytes, and
     /// [`Redlock::status`] returns it as the holder's note.
     ///
     /// ```

@@ -55,13 +55,13 @@ impl Redlock {
 
     /// The [readiness](Self::readiness) of each group of nodes. A Redis Cluster has several, and each has a part of
     /// the locks. All other deployments have one.
-    pub async fn group_readiness(&self) -> Vec<Readiness> {
+    pub(crate) async fn group_readiness(&self) -> Vec<Readiness> {
         join_all(self.client.groups.iter().map(|group| group.readiness())).await
     }
 
     /// The server, the clock and the marker of each node, for operators. `time` is the timeout of each
     /// response. This asks more of the nodes than [`Redlock::readiness`].
-    pub async fn node_status(&self, time: Duration) -> Vec<NodeStatus> {
+    pub(crate) async fn node_status(&self, time: Duration) -> Vec<NodeStatus> {
         let all = self.client.groups.iter().map(async |group| {
             let (clock, entropy) =
                 (Arc::clone(self.client.clock()), Arc::clone(self.client.entropy()));
@@ -72,7 +72,7 @@ impl Redlock {
 
     /// The nodes that any client rebuilds at present, each with the number of locks that were copied so far. Nodes that
     /// don't respond are left out.
-    pub async fn rebuilds(&self) -> Vec<(NodeId, u64)> {
+    pub(crate) async fn rebuilds(&self) -> Vec<(NodeId, u64)> {
         let nodes = self
             .client
             .groups
@@ -82,7 +82,7 @@ impl Redlock {
     }
 
     /// The number of configured nodes; in a Redis Cluster, the number of nodes in each group.
-    pub fn node_count(&self) -> usize {
+    pub(crate) fn node_count(&self) -> usize {
         self.client.inner.nodes.len()
     }
 
@@ -93,7 +93,7 @@ impl Redlock {
         Some(self.client.inner.max_lease())
     }
 
-    /// The highest number of permits or readers: [`MAX_PERMITS`], or 100 while the nodes are not known to have format 3.
+    /// The highest number of permits or readers: 10,000, or 100 while the nodes are not known to have format 3.
     pub fn max_permits(&self) -> u32 {
         if self.client.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
     }
@@ -114,7 +114,7 @@ impl Redlock {
     /// The number of clean-up commands without a response: undos, and releases that are repeated.
     ///
     /// Each is sent again until its node responds. It is given up after the lock must have expired.
-    pub fn pending_cleanups(&self) -> usize {
+    pub(crate) fn pending_cleanups(&self) -> usize {
         self.client.groups.iter().map(|group| group.cleanup.pending()).sum()
     }
 
@@ -122,7 +122,7 @@ impl Redlock {
     /// have answered or are down, and none has lost data. For a node that has never answered, it waits for the node
     /// timeout, but at most for a second. Programs that run only briefly should call it before they exit: if no client finishes a
     /// rebuild, the restart of a second node stops all locks.
-    pub async fn finish_rebuilds(&self, within: Duration) {
+    pub(crate) async fn finish_rebuilds(&self, within: Duration) {
         let all =
             join_all(self.client.groups.iter().map(|group| group.maintenance.finish_rebuilds()));
         let _ = tokio::time::timeout(within, all).await;

@@ -1,4 +1,4 @@
-//! The methods for the proxy and the tests. They are hidden, and not part of the stable interface.
+//! The methods for the proxy and the tests. The modules `internal` and `testing` export them.
 
 use super::names_of;
 use crate::clock::{Moment, WallTime};
@@ -12,10 +12,8 @@ use crate::redlock::spec::{Locks, Spec};
 use crate::redlock::{LockRef, Pause, Presence, Redlock, Released, Revocation, Tentative};
 
 impl Redlock {
-    /// Like [`Redlock::acquire`], but the caller decides afterwards whether it takes the lock. This is for the proxy,
-    /// and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn acquire_tentatively(
+    /// Like [`Redlock::acquire`], but the caller decides afterwards whether it takes the lock. This is for the proxy.
+    pub(crate) async fn acquire_tentatively(
         &self,
         name: Resource,
         options: AcquireOptions,
@@ -24,9 +22,8 @@ impl Redlock {
     }
 
     /// Like [`Redlock::acquire_all`], but the caller decides afterwards whether it takes the locks. This is for the
-    /// proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn acquire_all_tentatively<R>(
+    /// proxy.
+    pub(crate) async fn acquire_all_tentatively<R>(
         &self,
         resources: impl IntoIterator<Item = R>,
         options: AcquireOptions,
@@ -39,16 +36,16 @@ impl Redlock {
     }
 
     /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns the
-    /// step that ends these. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn release_step(&self, held: LockRef) -> Result<(Released, Option<Step>), Error> {
+    /// step that ends these. This is for the proxy.
+    pub(crate) async fn release_step(
+        &self,
+        held: LockRef,
+    ) -> Result<(Released, Option<Step>), Error> {
         self.client.release_with_age(held, None).await.map(|ended| (ended.released(), ended.rest))
     }
 
-    /// Like [`Redlock::revoke`], and revokes the same owners under a second name, too. This is for the proxy, and not
-    /// part of the stable interface.
-    #[doc(hidden)]
-    pub async fn revoke_linked(
+    /// Like [`Redlock::revoke`], and revokes the same owners under a second name, too. This is for the proxy.
+    pub(crate) async fn revoke_linked(
         &self,
         name: &Resource,
         second: Option<&Resource>,
@@ -58,66 +55,55 @@ impl Redlock {
     }
 
     /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This is
-    /// for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
+    /// for the proxy.
+    pub(crate) async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
         self.client.presence_of(held, is_thorough).await
     }
 
-    /// The pause, if there is one. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub async fn current_pause(&self) -> Option<Pause> {
+    /// The pause, if there is one. This is for the proxy.
+    pub(crate) async fn current_pause(&self) -> Option<Pause> {
         let groups: Vec<_> = self.client.groups.iter().map(|group| &group.nodes[..]).collect();
         Pause::of_groups(&groups).await
     }
 
     /// Deletes, in the background, what earlier processes have left of the locks whose keys begin with `prefix`.
-    #[doc(hidden)]
-    pub fn sweep_leftovers(&self, prefix: &str) {
+    pub(crate) fn sweep_leftovers(&self, prefix: &str) {
         self.client.begin_sweep(prefix);
     }
 
-    /// Whether holders can reclaim their locks while the node waits. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn has_reclaims(&self) -> bool {
+    /// Whether holders can reclaim their locks while the node waits.
+    pub(crate) fn has_reclaims(&self) -> bool {
         self.client.inner.maintenance.has_format_4()
     }
 
-    /// Whether the nodes keep minimum holds. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn keeps_minimums(&self) -> bool {
+    /// Whether the nodes keep minimum holds.
+    pub(crate) fn keeps_minimums(&self) -> bool {
         self.client.keeps_minimums()
     }
 
-    /// The number of attempts that wait for their turn on the nodes. This is for the proxy, and not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub fn queued_attempts(&self) -> usize {
+    /// The number of attempts that wait for their turn on the nodes. This is for the proxy.
+    pub(crate) fn queued_attempts(&self) -> usize {
         self.client.groups.iter().map(|group| group.attempts.waiting()).sum()
     }
 
-    /// The nodes that the proxy keeps its own data on. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn data_nodes(&self) -> Vec<DataNode> {
+    /// The nodes that the proxy keeps its own data on.
+    pub(crate) fn data_nodes(&self) -> Vec<DataNode> {
         self.client.inner.nodes.iter().filter_map(|node| node.data()).collect()
     }
 
     /// The present moment on this client's clock, for the proxy.
-    #[doc(hidden)]
-    pub fn now(&self) -> Moment {
+    pub(crate) fn now(&self) -> Moment {
         self.client.now()
     }
 
     /// The time of day on this client's clock, for the proxy.
-    #[doc(hidden)]
-    pub fn wall_time(&self) -> WallTime {
+    pub(crate) fn wall_time(&self) -> WallTime {
         self.client.clock().wall()
     }
 
     /// Makes the next round due, as a connection does that finds a guarded or a new server.
     #[cfg(feature = "test-util")]
-    #[doc(hidden)]
-    pub fn check_nodes_soon(&self) {
+    pub(crate) fn check_nodes_soon(&self) {
         self.client.groups.iter().for_each(|group| group.maintenance_due.notify_one());
     }
 }

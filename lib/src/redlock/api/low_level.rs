@@ -191,7 +191,7 @@ impl Redlock {
     ///
     /// **Low-level.** With the grant, you extend and release all of them.
     ///
-    /// It takes 1 to [`MAX_TOGETHER`](crate::config::MAX_TOGETHER) names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
+    /// It takes 1 to 100 names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
     /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the
     /// background.
     pub async fn acquire_all<R>(
@@ -256,12 +256,12 @@ impl Redlock {
     ///
     /// Begin each extension at most this long after the last one began, also if that has failed. Otherwise the lock can
     /// get a second holder when the node loses its data. Guards and leases do this by themselves.
-    pub fn renew_within(&self, validity: Duration) -> Option<Duration> {
+    pub(crate) fn renew_within(&self, validity: Duration) -> Option<Duration> {
         self.client.renew_within(validity)
     }
 
     /// The part of this lease that is reserved for clock drift. The validity is shorter by that much.
-    pub fn drift_of(&self, lease: Duration) -> Duration {
+    pub(crate) fn drift_of(&self, lease: Duration) -> Duration {
         self.client.drift_of(lease)
     }
 }

@@ -90,7 +90,7 @@ impl Redlock {
     /// Asks each node for the holder of the lock. Changes nothing.
     ///
     /// Fails only for an invalid name. A node that does not respond has the vote [`Vote::Failed`].
-    pub async fn inspect<R>(&self, resource: R) -> Result<Vec<(NodeId, Vote)>, Error>
+    pub(crate) async fn inspect<R>(&self, resource: R) -> Result<Vec<(NodeId, Vote)>, Error>
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {

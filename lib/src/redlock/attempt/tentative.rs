@@ -9,8 +9,7 @@ use crate::redlock::Grant;
 /// What to do when the caller has taken the locks.
 type Then = Box<dyn FnOnce(&Grant) + Send + Sync>;
 
-/// Locks that are undone if this is dropped. This is for the proxy, and not part of the stable interface.
-#[doc(hidden)]
+/// Locks that are undone if this is dropped. This is for the proxy.
 #[derive(derive_more::Debug)]
 #[debug("Tentative({:?})", self.grant())]
 pub struct Tentative {

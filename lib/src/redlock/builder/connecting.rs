@@ -61,7 +61,8 @@ impl RedlockBuilder {
     ///
     /// Must be called within a tokio runtime. The connections run on
     /// [a thread of the library](crate#runtimes-and-blocking-work), so a client in a `static` can be used in several
-    /// runtimes, such as those of `#[tokio::test]` functions. Other [`nodes`](Self::nodes) may end with the runtime.
+    /// runtimes, such as those of `#[tokio::test]` functions. Those of
+    /// [`node_connections`](Self::node_connections) may end with the runtime.
     pub async fn connect(self) -> Result<Redlock, ConfigError> {
         match self.library_runtime() {
             #[cfg(feature = "metrics")]

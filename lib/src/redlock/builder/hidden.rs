@@ -1,4 +1,4 @@
-//! The builder's methods for the proxy and the Python package. They are hidden, and not part of the stable interface.
+//! The builder's methods for the proxy and the Python package. The modules `internal` and `testing` export them.
 
 use super::RedlockBuilder;
 use super::sources::Source;
@@ -15,83 +15,68 @@ const IGNORED_OPTION: &str = "fenced_failover has no effect in a Redis Cluster: 
 
 impl RedlockBuilder {
     /// States that no work of the application runs in the client's runtime, so that it needs no watchdog thread. This is
-    /// for the Python package, and not part of the stable interface.
-    #[doc(hidden)]
-    pub const fn in_own_runtime(mut self) -> Self {
+    /// for the Python package.
+    pub(crate) const fn in_own_runtime(mut self) -> Self {
         self.placement = Placement::OwnRuntime;
         self
     }
 
-    /// States whether the nodes keep deleted API keys and usage. This is for the proxy, and not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub const fn stores_identities(mut self, stores_them: bool) -> Self {
+    /// States whether the nodes keep deleted API keys and usage. This is for the proxy.
+    pub(crate) const fn stores_identities(mut self, stores_them: bool) -> Self {
         self.stores_identities = stores_them;
         self
     }
 
-    /// Sets how errors write the settings of the scope. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn spelling(mut self, spelling: Spelling) -> Self {
+    /// Sets how errors write the settings of the scope.
+    pub(crate) fn spelling(mut self, spelling: Spelling) -> Self {
         self.scope.spelling = spelling;
         self
     }
 
-    /// States whether the client only extends or releases a lock that its owner has already. This is for the command,
-    /// and not part of the stable interface.
-    #[doc(hidden)]
-    pub const fn continues_a_lock(mut self, continues: bool) -> Self {
+    /// States whether the client only extends or releases a lock that its owner has already. This is for the command.
+    pub(crate) const fn continues_a_lock(mut self, continues: bool) -> Self {
         self.scope.ignores_sign = continues;
         self
     }
 
-    /// The error of `connect` for the client's scope, apart from what only the nodes show. This is not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub fn scope_problem(&self) -> Option<ConfigError> {
+    /// The error of `connect` for the client's scope, apart from what only the nodes show.
+    pub(crate) fn scope_problem(&self) -> Option<ConfigError> {
         self.checked_scope().err()
     }
 
-    /// The parameter `identity` of the URLs. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn identity_of_url(&self) -> Option<&str> {
+    /// The parameter `identity` of the URLs.
+    pub(crate) fn identity_of_url(&self) -> Option<&str> {
         self.url_identities().next().map(String::as_str)
     }
 
-    /// Whether holders on a single node keep their locks through a failover. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn is_fenced(&self) -> bool {
+    /// Whether holders on a single node keep their locks through a failover.
+    pub(crate) fn is_fenced(&self) -> bool {
         self.fenced_failover || self.only_target().is_some_and(Target::is_fenced)
     }
 
-    /// The recovery wait that `init` in the URL asks for. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn recovery_wait_of_url(&self) -> Option<std::time::Duration> {
+    /// The recovery wait that `init` in the URL asks for.
+    pub(crate) fn recovery_wait_of_url(&self) -> Option<std::time::Duration> {
         Some(self.only_target()?.init?.limits().1)
     }
 
-    /// Whether the URL has `pause`. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn has_pause(&self) -> bool {
+    /// Whether the URL has `pause`.
+    pub(crate) fn has_pause(&self) -> bool {
         self.only_target().and_then(|target| target.init).is_some_and(Init::has_pause)
     }
 
-    /// The parameter `prefix` of the first URL. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn prefix_of_url(&self) -> Option<&str> {
+    /// The parameter `prefix` of the first URL.
+    pub(crate) fn prefix_of_url(&self) -> Option<&str> {
         let Source::Target(Ok(target)) = self.sources.first()? else { return None };
         Some(target.prefix.as_str()).filter(|prefix| !prefix.is_empty())
     }
 
-    /// The warning if a URL has a parameter inside its prefix. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn prefix_warning(&self) -> Option<String> {
+    /// The warning if a URL has a parameter inside its prefix.
+    pub(crate) fn prefix_warning(&self) -> Option<String> {
         self.prefix_mistake().map(PrefixMistake::warning)
     }
 
-    /// The warning if a setting has no effect, as some have in a Redis Cluster. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn ignored_setting(&self) -> Option<&'static str> {
+    /// The warning if a setting has no effect, as some have in a Redis Cluster.
+    pub(crate) fn ignored_setting(&self) -> Option<&'static str> {
         let cluster = self.only_target().filter(|target| target.is_cluster());
         let in_url = cluster.is_some_and(Target::is_fenced).then_some(IGNORED_FENCE);
         let option = (cluster.is_some() && self.fenced_failover).then_some(IGNORED_OPTION);

@@ -15,7 +15,7 @@ use crate::observer::Observer;
 /// # The names of keys and owners
 impl RedlockBuilder {
     /// The first segment of all keys on the nodes, by default
-    /// [`DEFAULT_GLOBAL_PREFIX`](crate::config::DEFAULT_GLOBAL_PREFIX).
+    /// `Evermind`.
     ///
     /// The lock `orders:42` has the key `<global prefix>:<identity>:orders:42`, also for the HTTP API, the
     /// command line and the TypeScript SDK. With an empty prefix, the key is the name itself, without the
@@ -27,7 +27,7 @@ impl RedlockBuilder {
         self
     }
 
-    /// The second segment of all keys on the nodes, by default [`DEFAULT_IDENTITY`](crate::config::DEFAULT_IDENTITY).
+    /// The second segment of all keys on the nodes, by default `anonymous`.
     /// The HTTP API uses the identity of the caller's API key. `?identity=` in a URL has the same effect.
     ///
     /// Without either, `connect` fails if `EVERLOCK_API_KEY` is set, or if a proxy on the same nodes requires API keys.
@@ -58,8 +58,7 @@ impl RedlockBuilder {
 
 /// # Timeouts and limits
 impl RedlockBuilder {
-    /// The timeout for each node's response: [`MIN_NODE_TIMEOUT`](crate::config::MIN_NODE_TIMEOUT) to
-    /// [`MAX_NODE_TIMEOUT`](crate::config::MAX_NODE_TIMEOUT).
+    /// The timeout for each node's response: 1 ms to 30 s, by default 300 ms.
     pub fn node_timeout(mut self, value: Duration) -> Self {
         self.node_timeout = value;
         self
@@ -80,7 +79,7 @@ impl RedlockBuilder {
         self
     }
 
-    /// The fraction of each lease that is reserved for clock drift: 0 to 0.5.
+    /// The fraction of each lease that is reserved for clock drift: 0 to 0.5, by default 0.01.
     pub fn drift_factor(mut self, value: f64) -> Self {
         self.drift_factor = value;
         self
@@ -151,7 +150,7 @@ impl RedlockBuilder {
     }
 
     /// Adds other implementations of [`Node`].
-    pub fn nodes(mut self, nodes: impl IntoIterator<Item = Arc<dyn Node>>) -> Self {
+    pub(crate) fn nodes(mut self, nodes: impl IntoIterator<Item = Arc<dyn Node>>) -> Self {
         self.sources.extend(nodes.into_iter().map(Source::Ready));
         self
     }
@@ -162,7 +161,7 @@ impl RedlockBuilder {
     }
 
     /// The source of random numbers, for tests.
-    pub fn entropy(mut self, value: Arc<dyn Entropy>) -> Self {
+    pub(crate) fn entropy(mut self, value: Arc<dyn Entropy>) -> Self {
         self.entropy = value;
         self
     }

@@ -13,10 +13,8 @@ use crate::core::names::NodeId;
 use crate::node::redis::{Connect, Listener, from_function};
 
 impl RedlockBuilder {
-    /// Gets the sockets for each URL of one server from `open`. This is for the simulation, and not part of the stable
-    /// interface.
-    #[doc(hidden)]
-    pub fn simulated_network<F>(
+    /// Gets the sockets for each URL of one server from `open`. This is for the simulation.
+    pub(crate) fn simulated_network<F>(
         mut self,
         open: impl Fn(&NodeId) -> F + Send + Sync + 'static,
     ) -> Self

@@ -240,7 +240,7 @@ impl RedlockBuilder {
 
     /// Checks the nodes' URLs, certificates and password file without connecting, and returns all problems. Nodes are
     /// counted from 1. The errors contain no part of a URL.
-    pub fn node_problems(&self) -> Vec<ConfigError> {
+    pub(crate) fn node_problems(&self) -> Vec<ConfigError> {
         let (mut problems, mut seen) = (Vec::new(), HashMap::new());
         for (index, source) in (1..).zip(&self.sources) {
             let problem = match source {

@@ -193,10 +193,9 @@ impl LockRef {
     }
 
     /// Respects this minimum hold of the acquire: a release leaves the lock until then, and an extension is valid for
-    /// its own lease only. It must follow [`LockRef::also`]. This is not part of the stable interface.
-    #[doc(hidden)]
+    /// its own lease only. It must follow [`LockRef::also`].
     #[must_use]
-    pub fn min_hold(self, minimum: Duration) -> Self {
+    pub(crate) fn min_hold(self, minimum: Duration) -> Self {
         if minimum.is_zero() {
             return self;
         }

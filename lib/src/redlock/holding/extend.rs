@@ -30,9 +30,8 @@ pub struct Extension {
 }
 
 impl Extension {
-    /// The step of this extension. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub const fn step(&self) -> &Step {
+    /// The step of this extension. This is for the proxy.
+    pub(crate) const fn step(&self) -> &Step {
         &self.step
     }
 

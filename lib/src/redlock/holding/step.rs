@@ -10,9 +10,8 @@ use crate::error::Error;
 use crate::redlock::{Grant, Inner, LockRef, quorum};
 
 impl Grant {
-    /// The step of this grant. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub fn step(&self) -> Step {
+    /// The step of this grant. This is for the proxy.
+    pub(crate) fn step(&self) -> Step {
         if self.parts.is_empty() {
             return Step::one(self.number);
         }
@@ -23,10 +22,9 @@ impl Grant {
 
 impl LockRef {
     /// Names the step that an extension or a release follows. It must come after [`LockRef::also`]. This is for the
-    /// proxy, and not part of the stable interface.
-    #[doc(hidden)]
+    /// proxy.
     #[must_use]
-    pub fn after(self, step: &Step) -> Self {
+    pub(crate) fn after(self, step: &Step) -> Self {
         if self.is_one() {
             return self.following(Some(step.only_number()));
         }

@@ -24,7 +24,7 @@ impl LockRef {
     /// Prefer the [`Grant`](crate::Grant) itself: this compares the token with the time of the later acquire.
     /// So it can't distinguish grants that follow each other within the error of the clocks, or while tokens
     /// are ahead of the clocks. It ignores the token of a permit on nodes of format 2.
-    pub fn under(resource: &Resource, owner: &OwnerId, token: FencingToken) -> Self {
+    pub(crate) fn under(resource: &Resource, owner: &OwnerId, token: FencingToken) -> Self {
         Self { token: Some(token), ..Self::from((resource, owner)) }
     }
 

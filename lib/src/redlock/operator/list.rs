@@ -55,9 +55,7 @@ pub struct ListedLock {
     pub waiters: u32,
     /// Empty unless the list is one [with leftovers](crate::Redlock::list_with_leftovers).
     pub leftovers: Vec<Leftover>,
-    /// The lowest number of permits that the holders of a semaphore have given as its limit. This is for the proxy, and
-    /// not part of the stable interface.
-    #[doc(hidden)]
+    /// The lowest number of permits that the holders of a semaphore have given as its limit.
     pub limit: Option<u16>,
 }
 

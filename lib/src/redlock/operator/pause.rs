@@ -22,8 +22,7 @@ use crate::node::{Node, RecoveryClient, serves};
 /// The time for each answer of a node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time in which a quorum of nodes answers, but waits before it votes. This is for the proxy, and not part of the
-/// stable interface.
+/// The time in which a quorum of nodes answers, but waits before it votes. This is for the proxy.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Pause {

@@ -12,7 +12,7 @@ use crate::core::stored::codes::StoredOwner;
 use crate::core::vote::Vote;
 use crate::redlock::{Client, Inner, LockRef};
 
-/// What the nodes have of a lock. This is for the proxy, and not part of the stable interface.
+/// What the nodes have of a lock. This is for the proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Presence {

@@ -1,8 +1,8 @@
 //! Hazard: a lock stays on a bare quorum, so the first node that fails ends it.
 
 use everlock::cluster::Cluster;
-use everlock::entropy::SystemEntropy;
-use everlock::protocol::NodeState;
+use everlock::internal::SystemEntropy;
+use everlock::testing::NodeState;
 use everlock_testkit::nodes::conformance::release;
 
 use crate::support::prelude::*;

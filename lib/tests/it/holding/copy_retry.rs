@@ -1,6 +1,6 @@
 //! Hazard: a node of a lock hangs, and a rival's attempt has the free nodes just when an extension fills them.
 
-use everlock::protocol::NewLease;
+use everlock::internal::NewLease;
 
 use crate::support::over;
 use crate::support::prelude::*;

@@ -173,7 +173,7 @@ async fn an_upgrade_is_not_denied_while_one_of_its_nodes_is_empty_and_the_other_
         let (other, links) = world.client_with_links(4).await;
         sleep(SECOND).await;
         links[2].always(Mishap::ReplyDelayed(ms(20)));
-        world.memory[1].restart(Some(everlock::protocol::NodeState::default()));
+        world.memory[1].restart(Some(everlock::testing::NodeState::default()));
         let by_name = LockRef::from((&Resource::new("r").unwrap(), &owner()));
         let result = if releases {
             other.release(by_name).await.map(drop)

@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use everlock::cluster::Cluster;
-use everlock::config::MAX_MIN_HOLD;
+use everlock::internal::MAX_MIN_HOLD;
 use everlock_testkit::poll_at_most;
 
 use crate::support::prelude::*;

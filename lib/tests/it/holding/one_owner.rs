@@ -1,7 +1,7 @@
 //! Hazard: an owner's requests pass through clients with different clocks, and the clean-up or the late command of one
 //! ends the lock of another.
 
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 
 use crate::support::prelude::*;
 

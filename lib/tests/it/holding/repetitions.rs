@@ -1,6 +1,6 @@
 //! Hazard: a request that fails has changed the values that its owner had before, so their release leaves them.
 
-use everlock::protocol::Op;
+use everlock::testing::Op;
 use tokio::time::sleep_until;
 
 use crate::support::prelude::*;
@@ -119,7 +119,7 @@ async fn a_release_succeeds_if_a_node_that_lacks_the_lock_is_cut_off_before_it_s
     links[1].always(CUT);
     let grant = client.acquire("r", as_owner()).await.unwrap();
     let (other, links) = world.client_with_links(4).await;
-    world.memory[2].restart(Some(everlock::protocol::NodeState::default()));
+    world.memory[2].restart(Some(everlock::testing::NodeState::default()));
     links[2].plan(only(|command| matches!(command, Op::Ping), CUT));
     other.release(after("r", &grant)).await.unwrap();
 }
@@ -205,7 +205,7 @@ async fn a_release_with_no_known_step_finds_that_readers_have_the_lock() {
         link.always(Mishap::ReplyDelayed(ms(delay)));
     }
     let held = LockRef::from((&Resource::new("r").unwrap(), &owner()));
-    let refused = client.release(held.after(&everlock::Step::unknown())).await;
+    let refused = client.release(held.after(&everlock::protocol::Step::unknown())).await;
     assert!(matches!(refused, Err(Error::HeldByAnother { .. })), "{refused:?}");
 }
 

@@ -1,6 +1,6 @@
 //! Hazard: the key of a dead rival keeps a lock from a node, or a live rival wins with a key that was deleted.
 
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 
 use crate::support::prelude::*;
 
@@ -221,7 +221,7 @@ async fn a_rebuilt_node_counts_no_round_that_a_lost_cutoff_may_cover() {
             owner: owner.clone(),
             number,
             lease: NewLease::AtLeast(MINUTE),
-            began_by: everlock::protocol::ANY_TIME,
+            began_by: everlock::testing::ANY_TIME,
         };
         let vote = world.memory[0].apply(&extend).vote;
         assert_eq!(matches!(vote, Vote::Extended { .. }), counts, "{vote:?}");

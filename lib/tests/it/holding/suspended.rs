@@ -1,7 +1,7 @@
 //! Hazard: a client is suspended, and its leases end while its timers do not run.
 
 use everlock::cluster::Cluster;
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 
 use crate::support::prelude::*;
 

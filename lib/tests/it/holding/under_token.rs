@@ -23,7 +23,7 @@ async fn a_token_refers_to_its_own_grant_although_a_node_is_dead() {
     client.release(under(&second)).await.unwrap();
 
     let status = client.node_status(SLOW_STEP).await;
-    let votes: Vec<_> = status.iter().map(everlock::cluster::NodeStatus::votes).collect();
+    let votes: Vec<_> = status.iter().map(everlock::internal::NodeStatus::votes).collect();
     assert_eq!(votes, [true, true, false]);
 }
 

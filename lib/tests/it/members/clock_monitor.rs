@@ -1,7 +1,7 @@
 //! Hazard: a clock jump that is missed, or mistaken for drift or a slow network.
 
 use everlock::operator::Cause;
-use everlock::protocol::{ClockStep, MarkerCommand};
+use everlock::testing::{ClockStep, MarkerCommand};
 use proptest::prelude::*;
 
 use crate::support::clocks::{MAX_LEASE, SECOND, World, calm, jumps};

@@ -4,8 +4,8 @@
 //! `EVERLOCK_POWER_LOSSES=1000 cargo test -p everlock --test it power_loss -- --nocapture`.
 
 use everlock::cluster::InitOptions;
-use everlock::entropy::{Entropy as _, SystemEntropy};
-use everlock::protocol::Entry;
+use everlock::internal::{Entropy as _, SystemEntropy};
+use everlock::testing::Entry;
 use everlock_testkit::RedisBuilder;
 use everlock_testkit::schedules::number_in;
 

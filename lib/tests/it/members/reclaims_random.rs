@@ -3,7 +3,7 @@
 //! `EVERLOCK_RECLAIM_SEEDS` sets the number of schedules.
 
 use everlock::cluster::Cluster;
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 use everlock_testkit::history::{self, Kind, check};
 use everlock_testkit::schedules::number_in;
 

@@ -6,9 +6,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-use everlock::node::ReplyReceiver;
-use everlock::node::memory::MemoryNode;
-use everlock::protocol::{Baseline, ClockStep, ClockUpdate, Marker, MarkerCommand, Reply};
+use everlock::testing::{
+    Baseline, ClockStep, ClockUpdate, Marker, MarkerCommand, MemoryNode, Reply, ReplyReceiver,
+};
 use everlock_testkit::ManualClock;
 use everlock_testkit::nodes::conformance::{extend, open, redis_node, release, submit};
 

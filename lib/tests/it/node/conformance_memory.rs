@@ -1,7 +1,6 @@
 //! Runs the conformance suite of all nodes on the in-memory node.
 
-use everlock::node::memory::MemoryNode;
-use everlock::protocol::NodeState;
+use everlock::testing::{MemoryNode, NodeState};
 use everlock_testkit::ManualClock;
 use everlock_testkit::nodes::conformance::Subject;
 

@@ -1,6 +1,6 @@
 //! Runs the conformance suite of all nodes on the Redis node, with a real server.
 
-use everlock::protocol::MarkerCommand;
+use everlock::testing::MarkerCommand;
 use everlock_testkit::nodes::conformance::{Subject, extend, open, redis_node, release, submit};
 
 use super::batches::submit_together;

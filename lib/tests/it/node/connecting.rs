@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use everlock::cluster::is_ready;
+use everlock::internal::is_ready;
 
 use crate::support::prelude::*;
 

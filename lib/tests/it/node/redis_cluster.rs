@@ -6,7 +6,8 @@ mod moves;
 mod tombstones;
 mod wakeups;
 
-use everlock::cluster::{InitOptions, Limits, Placement};
+use everlock::cluster::{InitOptions, Limits};
+use everlock::internal::Placement;
 use everlock_testkit::ClusterMode;
 
 use crate::support::prelude::*;

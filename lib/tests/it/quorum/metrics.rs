@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use everlock::metrics::{MetricsObserver, NAMES};
+use everlock::metrics::MetricsObserver;
+use everlock::testing::NAMES;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 use crate::support::prelude::*;

@@ -2,7 +2,7 @@
 //!
 //! Two of five real servers fail during a load test.
 
-use everlock::config::DEFAULT_NODE_TIMEOUT;
+use everlock::internal::DEFAULT_NODE_TIMEOUT;
 
 use crate::support::prelude::*;
 

@@ -174,7 +174,7 @@ async fn without_a_quorum_a_request_fails_after_the_patience() {
         assert_unavailable(&client.acquire("r", options).await);
         let took = started.elapsed();
         // The last attempt may end a little after the patience.
-        let patience = everlock::config::DEFAULT_PATIENCE;
+        let patience = everlock::testing::DEFAULT_PATIENCE;
         assert!(took >= patience, "{took:?}");
         assert!(took < patience + 2 * SECOND, "{took:?}");
     }

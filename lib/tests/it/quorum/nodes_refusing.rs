@@ -5,7 +5,7 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use everlock::node::redis::read_answer;
+use everlock::testing::read_answer;
 use everlock_testkit::nodes::conformance::{extend, release};
 
 use crate::support::prelude::*;

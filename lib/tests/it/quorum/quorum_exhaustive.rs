@@ -3,7 +3,7 @@
 //! The tests compare the client's results with oracles that were written by hand from the protocol. They
 //! cover one to seven nodes, each set of nodes that are up, and several ways in which the others can be down.
 
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 
 use crate::support::prelude::*;
 

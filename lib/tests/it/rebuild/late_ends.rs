@@ -1,6 +1,6 @@
 //! Hazard: an undo or a release is late, and rebuilds have put its value on a quorum by then.
 
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 
 use super::missed_releases::lose_data;
 use crate::support::prelude::*;

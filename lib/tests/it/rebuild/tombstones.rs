@@ -1,6 +1,6 @@
 //! Hazard: rebuilds spread a lock whose release one node has missed, or they ignore a lock that is held.
 
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 
 use crate::support::prelude::*;
 

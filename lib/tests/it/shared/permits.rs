@@ -1,6 +1,6 @@
 //! Hazard: more holders than permits, or permits that stay unused.
 
-use everlock::config::MAX_PERMITS;
+use everlock::internal::MAX_PERMITS;
 
 use crate::support::prelude::*;
 

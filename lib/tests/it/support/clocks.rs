@@ -1,8 +1,9 @@
 //! Nodes with clocks and markers of their own, for the tests of the clock monitor.
 
-use everlock::protocol::{
-    Agreement, ClockMonitor, ClockSample, ClockStep, ClockUpdate, ClusterInfo, DataLoss, Marker,
-    MarkerCommand, MarkerState, NodeClock,
+use everlock::protocol::ClusterInfo;
+use everlock::testing::{
+    Agreement, ClockMonitor, ClockSample, ClockStep, ClockUpdate, DataLoss, Marker, MarkerCommand,
+    MarkerState, NodeClock,
 };
 
 use super::prelude::{Duration, Moment, WallTime};

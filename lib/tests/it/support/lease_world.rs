@@ -7,7 +7,7 @@ use std::sync::Weak;
 
 use everlock::lease::memory::MemoryLeases;
 use everlock::lease::{Lease, LeaseOptions, LeaseToken, ManagedLease};
-use everlock::protocol::NodeState;
+use everlock::testing::NodeState;
 use everlock_testkit::leases::faulty::{Faults, FaultyBackend, Mishap as CallMishap};
 
 use super::prelude::*;

@@ -15,9 +15,8 @@ pub(crate) mod requests;
 use std::ops::Range;
 
 use everlock::cluster::Cluster;
-use everlock::entropy::SystemEntropy;
-use everlock::node::memory::MemoryNode;
-use everlock::protocol::NodeState;
+use everlock::internal::SystemEntropy;
+use everlock::testing::{MemoryNode, NodeState};
 pub(crate) use everlock_testkit::hosted;
 use everlock_testkit::nodes::conformance::release;
 

@@ -5,11 +5,11 @@ pub(crate) use std::sync::{Arc, Mutex};
 pub(crate) use std::time::Duration;
 
 pub(crate) use everlock::clock::{Clock, Moment, SystemClock, WallTime};
-pub(crate) use everlock::node::Node;
+pub(crate) use everlock::internal::NewLease;
 pub(crate) use everlock::observer::{Event, Observer};
-pub(crate) use everlock::protocol::{
-    AcquireMode, Call, Fault, FaultKind, NewLease, Op, Turn, Vote,
-};
+pub(crate) use everlock::protocol::{Fault, FaultKind, Vote};
+pub(crate) use everlock::testing::prelude::*;
+pub(crate) use everlock::testing::{AcquireMode, Call, Node, Op, Turn};
 pub(crate) use everlock::{
     AcquireOptions, ConfigError, Error, FencingToken, Grant, Held, LockRef, LossReason, NodeId,
     Outcome, OwnerId, Redlock, RedlockBuilder, Resource,

@@ -51,11 +51,7 @@ fn siblings(one: &Path, other: &Path) -> Option<(Path, Path)> {
     };
     let (one, other) = (&layer(one), &layer(other));
     let depth = one.iter().zip(other).position(|(one, other)| one != other)?;
-    // The files of `compat` have nothing in common: each belongs to another layer.
-    let sibling = |path: &Path| {
-        let is_apart = depth == 0 && path[0] == "compat";
-        path.iter().take(if is_apart { 3 } else { depth + 1 }).cloned().collect()
-    };
+    let sibling = |path: &Path| path[..=depth].to_vec();
     Some((sibling(one), sibling(other)))
 }
 

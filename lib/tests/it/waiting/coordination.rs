@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use everlock::AttemptCounter;
+use everlock::internal::AttemptCounter;
 
 use crate::support::prelude::*;
 
@@ -126,7 +126,7 @@ async fn an_extension_that_is_confirmed_too_late_does_not_restore_the_lock() {
 #[tokio::test(start_paused = true)]
 async fn the_status_of_a_lock_with_a_very_long_name_is_known() {
     let (_world, client) = simulated(3).await;
-    let name = "x".repeat(everlock::MAX_RESOURCE_BYTES);
+    let name = "x".repeat(everlock::testing::MAX_RESOURCE_BYTES);
     let guard = client.lock(&*name, AcquireOptions::new()).await.unwrap();
     assert!(client.status(&*name).await.unwrap().holder.is_some());
     guard.release().await.unwrap();

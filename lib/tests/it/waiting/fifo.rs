@@ -1,7 +1,7 @@
 //! Hazard: waiters with `fifo` that are served out of order, or that block the queue after they have ended.
 
-use everlock::config::QueuePlace;
-use everlock::protocol::{MAX_QUEUE, TICKET_LIFE};
+use everlock::internal::QueuePlace;
+use everlock::testing::{MAX_QUEUE, TICKET_LIFE};
 
 use crate::support::prelude::*;
 

@@ -1,6 +1,7 @@
 //! Hazard: a retry plan that makes too few or too many attempts.
 
-use everlock::protocol::{Failure, Plan, SHORTEST_DELAY, Schedule};
+use everlock::internal::SHORTEST_DELAY;
+use everlock::testing::{Failure, Plan, Schedule};
 
 use crate::support::prelude::*;
 

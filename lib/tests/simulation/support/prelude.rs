@@ -7,10 +7,11 @@ pub(crate) use std::sync::{Arc, Mutex, OnceLock};
 pub(crate) use std::time::Duration;
 
 pub(crate) use everlock::clock::{Clock, Moment, WallTime};
-pub(crate) use everlock::node::Node;
-pub(crate) use everlock::node::memory::MemoryNode;
-pub(crate) use everlock::protocol::{
-    AcquireMode, Call, Entry, NewLease, NodeState, Op, Reply, Vote,
+pub(crate) use everlock::internal::NewLease;
+pub(crate) use everlock::protocol::Vote;
+pub(crate) use everlock::testing::prelude::*;
+pub(crate) use everlock::testing::{
+    AcquireMode, Call, Entry, MemoryNode, Node, NodeState, Op, Reply,
 };
 pub(crate) use everlock::{
     AcquireOptions, Error, FencingToken, Grant, Guard, Held, OwnerId, Redlock, Resource,

@@ -5,7 +5,7 @@
 
 use std::fmt::Arguments;
 
-use everlock::protocol::majority;
+use everlock::internal::majority;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 

@@ -5,7 +5,7 @@
 //! (`sim_rolling.rs`). There is no such allowance after a grant.
 
 use everlock::LockRef;
-use everlock::renewing::{Renewal, Renewed};
+use everlock::internal::{Renewal, Renewed};
 
 use super::prelude::*;
 use super::sim_clients::Asked;

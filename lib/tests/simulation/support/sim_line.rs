@@ -5,7 +5,7 @@
 //! waiter leaves, or the node loses its data. Rules that a schedule breaks do not change this record.
 
 use super::prelude::*;
-use everlock::protocol::{TICKET_LIFE, Turn};
+use everlock::testing::{TICKET_LIFE, Turn};
 use everlock_testkit::history::{self, Order, Stood, Waiter, judge_order};
 
 /// Has not ended yet.

@@ -2,8 +2,9 @@
 
 use std::sync::Weak;
 
-use everlock::node::Admission;
-use everlock::protocol::{ClusterInfo, MarkerCommand, ServerFacts, admit, median};
+use everlock::internal::ServerFacts;
+use everlock::protocol::ClusterInfo;
+use everlock::testing::{Admission, MarkerCommand, admit, median};
 
 use super::prelude::*;
 use super::sim_keys::Keys;

@@ -1,10 +1,13 @@
 //! One process's connection to a node. It ends at the present server, or at the one that was replaced.
 
 use everlock::NodeId;
-use everlock::node::{
-    Admission, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
+use everlock::internal::ServerFacts;
+use everlock::lease::Subscription;
+use everlock::protocol::{Fault, FaultKind};
+use everlock::testing::{
+    Admission, MarkerCommand, MarkerState, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest,
+    ReplySender,
 };
-use everlock::protocol::{Fault, FaultKind, MarkerCommand, MarkerState, ServerFacts};
 
 use super::prelude::*;
 use super::sim_nodes::Server;

@@ -1,7 +1,7 @@
 //! The nodes and processes of one schedule, and the checks at its end.
 
 use everlock::cluster::{Cluster, InitOptions, Limits};
-use everlock::protocol::TICKET_LIFE;
+use everlock::testing::TICKET_LIFE;
 use everlock_testkit::history;
 use tokio::task::JoinSet;
 

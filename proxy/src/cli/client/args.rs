@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
-use everlock::config::MAX_PERMITS;
-use everlock::config::scope::{
+use everlock::internal::prelude::*;
+use everlock::internal::scope::{
     API_KEY_VARIABLES as API_KEY_ENV, NO_GLOBAL_PREFIX as NO_PREFIX, before_names,
 };
-use everlock::{ConfigError, MAX_OWNER_BYTES, Redlock, RedlockBuilder};
+use everlock::internal::{MAX_OWNER_BYTES, MAX_PERMITS};
+use everlock::{ConfigError, Redlock, RedlockBuilder};
 use tokio::time::Instant;
 
 use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};

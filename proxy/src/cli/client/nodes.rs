@@ -5,10 +5,11 @@
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock::cluster::LONGEST_MAX_LEASE;
+use everlock::internal::LONGEST_MAX_LEASE;
+use everlock::internal::prelude::*;
 use everlock::observer::{Event, Observer};
-use everlock::protocol::Report;
-use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource, Step};
+use everlock::protocol::{Report, Step};
+use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource};
 use serde_json::Map;
 
 use super::releasing::follow_steps;

@@ -5,7 +5,9 @@
 
 use std::cell::{Cell, RefCell};
 
-use everlock::{OwnerId, Step};
+use everlock::OwnerId;
+use everlock::internal::prelude::*;
+use everlock::protocol::Step;
 
 use super::Failure;
 

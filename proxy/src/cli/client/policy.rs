@@ -12,7 +12,7 @@ mod tests;
 
 use std::time::Duration;
 
-use everlock::protocol::SHORTEST_DELAY;
+use everlock::internal::SHORTEST_DELAY;
 
 use super::place::SHORTEST_WAIT;
 use super::{ATTEMPTS, Failure, Options, Place};

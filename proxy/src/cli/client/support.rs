@@ -4,7 +4,7 @@
 //! Release 0.2.0 grants one permit in spite of `take`, an ordinary read lock in spite of `upgradable`, and for
 //! `upgrade` a lock that ignores the readers.
 
-use everlock::config::MAX_PERMITS;
+use everlock::internal::MAX_PERMITS;
 
 use super::{Failure, Lock, Result, RetryArgs};
 use crate::api::Config;

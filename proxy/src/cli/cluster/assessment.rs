@@ -5,7 +5,7 @@ mod one_node;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use everlock::protocol::majority;
+use everlock::internal::majority;
 use serde::Serialize;
 
 pub(super) use self::one_node::{failover_note, old_primary_note, short_pause_note};

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use everlock::cluster::{Cluster, InitOptions, Initialised, Limits, Overview, Recovery};
+use everlock::internal::prelude::*;
 use everlock::protocol::FaultKind;
 use everlock::{ConfigError, NodeId};
 use serde_json::json;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use everlock::Pause;
+use everlock::internal::Pause;
 use serde::Serialize;
 
 use crate::api::{ListResponse, ListedLock, keep_first};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use everlock::ConfigError;
 use everlock::cluster::{Cluster, Move, MovePlan, MoveStep, Moved, Recovery};
+use everlock::internal::prelude::*;
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use serde_json::json;

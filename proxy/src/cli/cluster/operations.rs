@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::cluster::{Cluster, LONGEST_MAX_LEASE, Limits, Overview, Recovery};
+use everlock::ConfigError;
+use everlock::cluster::{Cluster, Limits, Overview, Recovery};
+use everlock::internal::prelude::*;
+use everlock::internal::{LONGEST_MAX_LEASE, MIN_MAX_LEASE, Pause};
 use everlock::observer::{Event, Observer};
-use everlock::protocol::MIN_MAX_LEASE;
-use everlock::{ConfigError, Pause};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;

@@ -1,7 +1,9 @@
 //! One row in the state of the nodes: a node, or a primary of a Redis Cluster with all its nodes.
 
-use everlock::cluster::{NodeOverview, NodeStatus, Overview, Primary, Recovery};
-use everlock::protocol::{FaultKind, NotVoting, ServerFacts};
+use everlock::cluster::{NodeOverview, Overview, Recovery};
+use everlock::internal::prelude::*;
+use everlock::internal::{NodeStatus, NotVoting, Primary, ServerFacts};
+use everlock::protocol::FaultKind;
 use serde::Serialize;
 
 use super::assessment::Assessment;
@@ -14,7 +16,7 @@ const VOTES: &str = "votes";
 const GUARDED: &str = "guarded";
 const SILENT: &str = "does not vote";
 const NEW: &str = "not initialised";
-/// [`DEFAULT_DRIFT_FACTOR`](everlock::protocol::DEFAULT_DRIFT_FACTOR) in millionths.
+/// [`DEFAULT_DRIFT_FACTOR`](everlock::internal::DEFAULT_DRIFT_FACTOR) in millionths.
 const COMPENSATED_PPM: u64 = 10_000;
 
 /// A row, as `--json` prints it. The table shows the same.
@@ -262,7 +264,7 @@ mod tests {
     #[test]
     fn the_compensated_drift_is_the_default_of_the_library() {
         let lease = std::time::Duration::from_secs(1_000_000);
-        let of = lease.mul_f64(everlock::protocol::DEFAULT_DRIFT_FACTOR);
+        let of = lease.mul_f64(everlock::internal::DEFAULT_DRIFT_FACTOR);
         assert_eq!(of.as_secs(), COMPENSATED_PPM);
     }
 }

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::Pause;
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::cluster::{Cluster, NodeStatus, Overview, Placement, is_ready};
-use everlock::protocol::{DEFAULT_MAX_LEASE, majority};
+use everlock::cluster::{Cluster, Overview};
+use everlock::internal::prelude::*;
+use everlock::internal::{DEFAULT_MAX_LEASE, NodeStatus, Pause, Placement, is_ready, majority};
 
 use super::assessment::{Deployment, HashSlots, Move, Server};
 use super::known_locks::KnownLocks;

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use everlock::NodeId;
-use everlock::cluster::{FORMAT, NodeUpgrade, Upgrade};
+use everlock::cluster::{NodeUpgrade, Upgrade};
+use everlock::internal::FORMAT;
+use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind};
 use serde::Serialize;
 use serde_json::json;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use everlock::LossReason;
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::renewing::{Renewal, Renewed};
+use everlock::internal::{Renewal, Renewed};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use everlock::protocol::majority;
+use everlock::internal::majority;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 

@@ -3,7 +3,7 @@
 //! Invariant: each `WAIT` follows a write on its connection. Newer servers wait only for the connection's own writes,
 //! and a script that is repeated may write nothing.
 
-use everlock::node::redis::DataNode;
+use everlock::internal::DataNode;
 use redis::aio::MultiplexedConnection;
 use redis::{InfoDict, RedisError, RedisResult};
 

@@ -3,7 +3,8 @@
 //! The pause outlasts each lease, so most values that a release leaves behind expire unnoticed. These don't: a job has a
 //! minimum hold of an hour, and a semaphore has a holder that stays. Times are in milliseconds.
 
-use everlock::entropy::Entropy as _;
+use everlock::internal::Entropy as _;
+use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Kind;
 use everlock_testkit::workload::single::{Incident, MAX_LEASE, PAUSE};

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use everlock::cluster::{InitOptions, Limits};
 use everlock::lease::{Lease as _, LeaseOptions};
+use everlock::testing::prelude::*;
 use everlock::{AcquireOptions, Error, FencingToken, Grant, LockRef, Redlock, RedlockBuilder};
 use everlock_testkit::schedules::number_in;
 use everlock_testkit::simulated::{Data, Server, Setup};

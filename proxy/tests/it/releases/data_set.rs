@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::cluster::Cluster;
-use everlock::protocol::Entry;
+use everlock::testing::Entry;
 use everlock::{AcquireOptions, ConfigError, Error, OwnerId, Redlock, Resource};
 use everlock_testkit::{RedisCluster, RedisServer, Reply};
 use serde::Deserialize;

@@ -2,6 +2,7 @@
 
 use everlock::Redlock;
 use everlock::cluster::NodeUpgrade;
+use everlock::testing::prelude::*;
 use everlock_testkit::{RedisCluster, ReservedPort};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -67,7 +68,7 @@ async fn nodes_that_have_lost_data_do_not_vote_after_the_upgrade() {
     assert!(upgrade.is_complete() && upgrade.nodes[0].1 == NodeUpgrade::Empty, "{upgrade:?}");
     assert!(nodes.servers().iter().all(has_current_format));
     let votes: Vec<_> =
-        cluster.status().await.iter().map(everlock::cluster::NodeStatus::votes).collect();
+        cluster.status().await.iter().map(everlock::internal::NodeStatus::votes).collect();
     assert_eq!(votes, [false, false, true, true, false]);
     assert!(!facts.try_as_rival(&data_set::connect(&nodes.urls()).await.unwrap()).await);
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use everlock::Redlock;
 use everlock::clock::SystemClock;
-use everlock::node::Node;
-use everlock::node::memory::MemoryNode;
+use everlock::testing::prelude::*;
+use everlock::testing::{MemoryNode, Node};
 use everlock_proxy::admin::{self, AdminState};
 use everlock_proxy::{App, Authenticator, Metrics, Recorders, server};
 use everlock_testkit::nodes::faulty::FaultyNode;

@@ -8,7 +8,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use everlock::observer::{Event, Observer};
-use everlock::protocol::{TICKET_LIFE, Vote};
+use everlock::protocol::Vote;
+use everlock::testing::TICKET_LIFE;
 
 use crate::record::Stay;
 use crate::servers::slot_of_node;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::testing::prelude::*;
 use everlock_testkit::{Door, FaultProxy, Flow, RedisCluster, RedisServer};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};

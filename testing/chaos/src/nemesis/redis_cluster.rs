@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::cluster::{Placement, SlotMove};
+use everlock::internal::Placement;
+use everlock::testing::SlotMove;
+use everlock::testing::prelude::*;
 use everlock_testkit::{ClusterMode, Dice, Failover, Migration};
 use tokio::time::sleep;
 

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use everlock::clock::{Moment, WallTime};
-use everlock::node::redis::read_answer;
-use everlock::protocol::{
-    AcquireMode, Call, DEFAULT_MAX_LEASE, Drift, HEADROOM, NewLease, Op, Reply, Terms, Turn, Vote,
-    VoteCount,
+use everlock::internal::{DEFAULT_MAX_LEASE, NewLease};
+use everlock::protocol::Vote;
+use everlock::testing::prelude::*;
+use everlock::testing::{
+    AcquireMode, Call, Drift, HEADROOM, Op, Reply, Terms, Turn, VoteCount, read_answer,
 };
 use everlock::{FencingToken, OwnerId, Resource};
 

@@ -21,10 +21,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::{Clock, SystemClock, WallTime};
-use everlock::node::{Node, ReplyReceiver, Subscription};
-use everlock::protocol::{
-    ANY_TIME, AcquireMode, Call, ClusterInfo, DataLoss, Fault, FaultKind, Marker, MarkerCommand,
-    MarkerState, NewLease, Op, Reply, Vote,
+use everlock::internal::NewLease;
+use everlock::lease::Subscription;
+use everlock::protocol::{ClusterInfo, Fault, FaultKind, Vote};
+use everlock::testing::prelude::*;
+use everlock::testing::{
+    ANY_TIME, AcquireMode, Call, DataLoss, Marker, MarkerCommand, MarkerState, Node, Op, Reply,
+    ReplyReceiver,
 };
 use everlock::{ConfigError, FencingToken, OwnerId, Redlock, Resource};
 use tokio::sync::mpsc;

@@ -14,11 +14,14 @@ use std::time::Duration;
 
 use crate::Dice;
 use everlock::clock::Moment;
-use everlock::node::{
-    Admission, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplyReceiver,
-    ReplySender, Subscription,
+use everlock::internal::ServerFacts;
+use everlock::lease::Subscription;
+use everlock::protocol::{Fault, FaultKind};
+use everlock::testing::prelude::*;
+use everlock::testing::{
+    Admission, MarkerCommand, MarkerState, Node, NodeFuture, OnRelease, Op, RecoveryReply,
+    RecoveryRequest, Reply, ReplyReceiver, ReplySender,
 };
-use everlock::protocol::{Fault, FaultKind, MarkerCommand, MarkerState, Op, Reply, ServerFacts};
 use everlock::{NodeId, Resource};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Several independent Redis servers, as the nodes of a cluster.
 
-use everlock::protocol::Entry;
+use everlock::testing::Entry;
 use std::ops::Index;
 use std::thread;
 

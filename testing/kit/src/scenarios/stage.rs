@@ -4,8 +4,9 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::time::Duration;
 
-use everlock::config::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
+use everlock::internal::DEFAULT_IDENTITY;
 use everlock::operator::Holder;
+use everlock::testing::DEFAULT_GLOBAL_PREFIX;
 use everlock::{Error, Grant, Redlock, RedlockBuilder};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;

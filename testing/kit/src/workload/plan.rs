@@ -3,7 +3,7 @@
 //! Invariant: each turn and each action has its own seed. So the others stay the same if one is removed from a
 //! failing plan.
 
-use everlock::entropy::Entropy as _;
+use everlock::internal::Entropy as _;
 
 use crate::Dice;
 use crate::history::Kind;

@@ -1,6 +1,6 @@
 //! The steps beside the owner's requests: late commands, copies, leftovers, the rival and rebuilds.
 
-use everlock::explored::{Kind, Order, Verb};
+use everlock::testing::explored::{Kind, Order, Verb};
 
 use super::Config;
 use super::nodes::Answer;

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use everlock::explored::{self as explored, Aside, Kind, Next, Order, Proxy, Verb, Wish};
+use everlock::testing::explored::{self as explored, Aside, Kind, Next, Order, Proxy, Verb, Wish};
 use parking_lot::RwLock;
 
 use super::Config;

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use everlock::explored::{self as explored, Kind, Node, Order, Value};
 use everlock::protocol::Vote;
+use everlock::testing::explored::{self as explored, Kind, Node, Order, Value};
 use parking_lot::RwLock;
 
 /// The number of a node's state, or of a reply.

@@ -1,6 +1,6 @@
 //! The owner's requests, as its proxies execute them.
 
-use everlock::explored::{Kind, Next, Order, Value, Verb, Wish};
+use everlock::testing::explored::{Kind, Next, Order, Value, Verb, Wish};
 
 use super::Config;
 use super::nodes::{Answer, Id};

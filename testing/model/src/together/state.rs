@@ -1,6 +1,6 @@
 //! The states and the steps of the model.
 
-use everlock::explored::{Kind, Order};
+use everlock::testing::explored::{Kind, Order};
 
 use super::nodes::Id;
 

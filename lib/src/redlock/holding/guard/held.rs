@@ -84,7 +84,7 @@ impl Held {
     ///
     /// The error is [`Error::Lost`] if the lock is lost or released. After [`Error::Unavailable`], the limit has moved, and
     /// the renewals go on towards it. [`Error::Config`] changes nothing: the time is below
-    /// [`MIN_LEASE`](crate::config::MIN_LEASE) or the rest of `min_hold`, or the lock has a `max_hold`.
+    /// 10 ms or the rest of `min_hold`, or the lock has a `max_hold`.
     ///
     /// Without an async runtime, call [`blocking_set_time_limit`](Self::blocking_set_time_limit).
     ///
@@ -100,9 +100,8 @@ impl Held {
         }
     }
 
-    /// The time until the limit. This is for the Python package, and not part of the stable interface.
-    #[doc(hidden)]
-    pub fn rest_of_time_limit(&self) -> Option<Duration> {
+    /// The time until the limit. This is for the Python package.
+    pub(crate) fn rest_of_time_limit(&self) -> Option<Duration> {
         self.hold.upgrade()?.rest()
     }
 }

@@ -1,7 +1,8 @@
 //! Tells the user whose locks a command sees. With another identity or prefix, the same name is another lock.
 
 use clap::ArgMatches;
-use everlock::config::DEFAULT_IDENTITY;
+use everlock::internal::DEFAULT_IDENTITY;
+use everlock::internal::prelude::*;
 
 use super::{API_KEY_ENV, ClientArgs, first_of};
 use crate::cli::output::Result;

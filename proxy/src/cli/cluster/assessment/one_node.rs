@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::config::mistakes::url_with;
+use everlock::internal::mistakes::url_with;
 
 use super::{Assessment, Deployment, SHORT_DISCOVERY, Server};
 use crate::config::shown;

@@ -146,7 +146,7 @@ pub async fn a_release_ends_all_retries(subject: &dyn Subject) {
     let holder = bench.contender("holder");
     let patient = bench
         .options("patient")
-        .acquire_retries(everlock::lease::MAX_ATTEMPTS)
+        .acquire_retries(everlock::testing::MAX_ATTEMPTS)
         .acquire_retry_delay(Duration::from_mins(1));
     let patient = bench.contender_with(patient);
     assert!(holder.acquire().await);

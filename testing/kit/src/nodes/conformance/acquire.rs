@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use everlock::protocol::{Op, Vote};
+use everlock::protocol::Vote;
+use everlock::testing::Op;
 
 use super::{Bench, LEASE, MAX_LEASE, Make, assert_about, held, leased, plain};
 

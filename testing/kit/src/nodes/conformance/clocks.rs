@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use everlock::operator::Cause;
-use everlock::protocol::{
-    Baseline, ClockRecord, ClockStep, ClockUpdate, Marker, MarkerCommand, Op, Vote,
-};
+use everlock::protocol::Vote;
+use everlock::testing::{Baseline, ClockRecord, ClockStep, ClockUpdate, Marker, MarkerCommand, Op};
 
 use super::{Bench, Make, SHORT_MAX_LEASE, SLACK, cluster};
 

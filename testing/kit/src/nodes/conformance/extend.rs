@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use everlock::protocol::{NewLease, Op, Vote};
+use everlock::internal::NewLease;
+use everlock::protocol::Vote;
+use everlock::testing::Op;
 
 use super::{Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, assert_about, held, leased, owner};
 

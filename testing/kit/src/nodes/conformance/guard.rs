@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use everlock::protocol::{DataLoss, MarkerCommand, NewLease, Op, Vote};
+use everlock::internal::NewLease;
+use everlock::protocol::Vote;
+use everlock::testing::{DataLoss, MarkerCommand, Op};
 
 use super::{
     Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, SLACK, cluster, fenced, leased, plain,

@@ -1,6 +1,7 @@
 //! Rules for initializing a new cluster, and for never initializing a node twice.
 
-use everlock::protocol::{ClusterInfo, DataLoss, Marker, MarkerCommand, Op, Vote};
+use everlock::protocol::{ClusterInfo, Vote};
+use everlock::testing::{DataLoss, Marker, MarkerCommand, Op};
 
 use super::{Bench, MAX_LEASE, Make, cluster};
 

@@ -1,7 +1,9 @@
 //! Rules for names: resources and owners can be any text within the length limits.
 
+use everlock::Resource;
+use everlock::internal::MAX_OWNER_BYTES;
 use everlock::protocol::Vote;
-use everlock::{MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, Resource};
+use everlock::testing::MAX_RESOURCE_BYTES;
 
 use super::{Bench, Make};
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use everlock::FencingToken;
-use everlock::protocol::{AcquireMode, Call, HEADROOM, MAX_QUEUE, Op, TICKET_LIFE, Turn, Vote};
+use everlock::protocol::Vote;
+use everlock::testing::{AcquireMode, Call, HEADROOM, MAX_QUEUE, Op, TICKET_LIFE, Turn};
 
 use super::{Bench, LEASE, MAX_LEASE, Make, Releases, SLACK, owner};
 

@@ -1,6 +1,8 @@
 //! Rules for releasing a lock and for publishing the release to waiters.
 
-use everlock::protocol::{Call, NewLease, Op, Vote};
+use everlock::internal::NewLease;
+use everlock::protocol::Vote;
+use everlock::testing::{Call, Op};
 
 use super::{Bench, LEASE, Make, PATIENCE, Releases, assert_about, held, owner};
 

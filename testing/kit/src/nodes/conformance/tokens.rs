@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use everlock::FencingToken;
-use everlock::protocol::{HEADROOM, Vote};
+use everlock::protocol::Vote;
+use everlock::testing::HEADROOM;
+use everlock::testing::prelude::*;
 
 use super::{Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, SLACK, fenced, leased, plain};
 

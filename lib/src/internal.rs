@@ -1,0 +1,30 @@
+//! What the proxy, the command line and the Python package need beyond the public interface.
+//!
+//! It needs the feature `internal`. Any release may change it, so applications must not use it.
+
+pub(crate) mod methods;
+pub mod prelude;
+
+pub use crate::cluster::placement::{Placement, Primary};
+pub use crate::cluster::status::{NodeStatus, is_ready};
+pub use crate::cluster::upgrade::{FORMAT, NEWEST_FORMAT};
+pub use crate::config::{
+    AttemptCounter, DEFAULT_IDENTITY, DEFAULT_LEASE, DEFAULT_NODE_TIMEOUT, MAX_DELAY, MAX_MIN_HOLD,
+    MAX_NODE_TIMEOUT, MAX_PERMITS, MAX_RETRIES, MAX_TOGETHER, MIN_LEASE, MIN_NODE_TIMEOUT,
+    QueuePlace, mistakes, scope, text,
+};
+pub use crate::core::members::admission::ServerFacts;
+pub use crate::core::members::marker::{
+    DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE, NotVoting,
+};
+pub use crate::core::members::settings::LONGEST_MAX_LEASE;
+pub use crate::core::names::MAX_OWNER_BYTES;
+pub use crate::core::op::NewLease;
+pub use crate::core::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_DRIFT_FACTOR};
+pub use crate::core::vote::majority;
+pub use crate::core::waiting::schedule::SHORTEST_DELAY;
+pub use crate::entropy::{Entropy, SystemEntropy};
+pub use crate::node::redis::DataNode;
+pub use crate::observer::health::{ClusterMonitor, NodeHealth};
+pub use crate::redlock::{Pause, Presence, Tentative};
+pub use crate::renewing::{Renewal, Renewed};

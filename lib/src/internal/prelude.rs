@@ -1,0 +1,177 @@
+//! Private methods of public types, as traits. Each is documented where its type defines it.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Client;
+
+use super::methods::methods;
+use crate::clock::{Moment, WallTime};
+use crate::cluster::{Cluster, NodeStatus, Placement};
+use crate::config::scope::Spelling;
+use crate::config::{AcquireOptions, AttemptCounter, NodeTls, QueuePlace};
+use crate::core::holding::receipt::Receipt;
+use crate::core::holding::step::Step;
+use crate::core::names::{NodeId, OwnerId, Resource};
+use crate::core::operator::survey::Acquisition;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Fault, FaultKind, Report, Vote};
+use crate::error::{ConfigError, Error};
+use crate::node::Node;
+use crate::node::redis::DataNode;
+use crate::redlock::{
+    Extension, Grant, Held, LockRef, Pause, Presence, Readiness, Redlock, RedlockBuilder, Released,
+    Revocation, Tentative,
+};
+
+methods! {
+    AcquireOptionsInternal for AcquireOptions;
+    fn count_attempts(self: Self, counter: AttemptCounter) -> Self;
+    fn with_place(self: Self, place: QueuePlace) -> Self;
+    fn repeated_by_caller(self: Self) -> Self;
+    fn kept_by_nodes(self: Self, minimum: Duration) -> Self;
+    fn after(self: Self, step: &Step) -> Self;
+    fn like_handle(self: Self) -> Self;
+    fn with_time_limit(self: Self, time: Duration) -> Self;
+    fn with_note(self: Self, note: &str) -> Result<Self, Error>;
+}
+
+methods! {
+    ClusterInternal for Cluster;
+    fn groups(self: &Self) -> impl Future<Output = Result<Vec<Self>, ConfigError>>;
+    fn nodes(self: &Self) -> &[Arc<dyn Node>];
+    fn data_nodes(self: &Self) -> impl Future<Output = Result<Vec<DataNode>, ConfigError>>;
+    fn url_problem(self: &Self) -> impl Future<Output = Option<String>>;
+    fn failover_warnings(self: &Self) -> impl Future<Output = Vec<(String, &'static str)>>;
+    fn eviction_problem(self: &Self) -> impl Future<Output = Option<String>>;
+    fn try_extensions(self: &Self) -> impl Future<Output = Result<(), ConfigError>>;
+    fn placement(self: &Self) -> impl Future<Output = Result<Option<Placement>, ConfigError>>;
+    fn status(self: &Self) -> impl Future<Output = Vec<NodeStatus>>;
+    fn status_within(self: &Self, time: Duration) -> impl Future<Output = Vec<NodeStatus>>;
+}
+
+methods! {
+    ConfigErrorInternal for ConfigError;
+    fn remedy_for_too_long(field: &str) -> &'static str;
+}
+
+methods! {
+    ExtensionInternal for Extension;
+    fn step(self: &Self) -> &Step;
+}
+
+methods! {
+    FaultInternal for Fault;
+    fn look_up_advice(self: &Self) -> Option<String>;
+    fn maybe_executed(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self;
+    fn unsent(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self;
+    fn cause(self: &Self) -> &'static str;
+    fn explained(self: &Self) -> String;
+    fn is_of_settings(self: &Self) -> bool;
+}
+
+methods! {
+    GrantInternal for Grant;
+    fn step(self: &Self) -> Step;
+}
+
+methods! {
+    HeldInternal for Held;
+    fn rest_of_time_limit(self: &Self) -> Option<Duration>;
+}
+
+methods! {
+    LockRefInternal for LockRef;
+    fn min_hold(self: Self, minimum: Duration) -> Self;
+    fn after(self: Self, step: &Step) -> Self;
+    fn under(resource: &Resource, owner: &OwnerId, token: FencingToken) -> Self;
+}
+
+methods! {
+    NodeTlsInternal for NodeTls;
+    fn ca_of_file(self: Self, path: &Path, pem: &[u8]) -> Self;
+    fn identity_of_files(self: Self, paths: [&Path; 2], certificate: &[u8], key: &[u8]) -> Self;
+    fn client(self: &Self, url: &str) -> Result<Client, String>;
+}
+
+methods! {
+    ReceiptInternal for Receipt;
+    fn join(self: Self, second: Self) -> Self;
+    fn split(self: &Self, count: usize) -> Option<[Self; 2]>;
+}
+
+methods! {
+    RedlockInternal for Redlock;
+    fn group_readiness(self: &Self) -> impl Future<Output = Vec<Readiness>>;
+    fn node_status(self: &Self, time: Duration) -> impl Future<Output = Vec<NodeStatus>>;
+    fn rebuilds(self: &Self) -> impl Future<Output = Vec<(NodeId, u64)>>;
+    fn node_count(self: &Self) -> usize;
+    fn pending_cleanups(self: &Self) -> usize;
+    fn finish_rebuilds(self: &Self, within: Duration) -> impl Future<Output = ()>;
+    fn acquire_tentatively(self: &Self, name: Resource, options: AcquireOptions)
+        -> impl Future<Output = Result<Tentative, Error>>;
+    fn acquire_all_tentatively[R: TryInto<Resource, Error: Into<Error>>](
+        self: &Self,
+        resources: impl IntoIterator<Item = R>,
+        options: AcquireOptions,
+    ) -> impl Future<Output = Result<Tentative, Error>>;
+    fn release_step(self: &Self, held: LockRef)
+        -> impl Future<Output = Result<(Released, Option<Step>), Error>>;
+    fn revoke_linked(
+        self: &Self,
+        name: &Resource,
+        second: Option<&Resource>,
+        acquisition: Option<Acquisition>,
+    ) -> impl Future<Output = Result<Revocation, Error>>;
+    fn presence(self: &Self, held: &LockRef, is_thorough: bool) -> impl Future<Output = Presence>;
+    fn current_pause(self: &Self) -> impl Future<Output = Option<Pause>>;
+    fn sweep_leftovers(self: &Self, prefix: &str);
+    fn has_reclaims(self: &Self) -> bool;
+    fn keeps_minimums(self: &Self) -> bool;
+    fn queued_attempts(self: &Self) -> usize;
+    fn data_nodes(self: &Self) -> Vec<DataNode>;
+    fn now(self: &Self) -> Moment;
+    fn wall_time(self: &Self) -> WallTime;
+    fn renew_within(self: &Self, validity: Duration) -> Option<Duration>;
+    fn inspect[R: TryInto<Resource, Error: Into<Error>>](self: &Self, resource: R)
+        -> impl Future<Output = Result<Vec<(NodeId, Vote)>, Error>>;
+}
+
+methods! {
+    RedlockBuilderInternal for RedlockBuilder;
+    fn in_own_runtime(self: Self) -> Self;
+    fn stores_identities(self: Self, stores_them: bool) -> Self;
+    fn spelling(self: Self, spelling: Spelling) -> Self;
+    fn continues_a_lock(self: Self, continues: bool) -> Self;
+    fn scope_problem(self: &Self) -> Option<ConfigError>;
+    fn identity_of_url(self: &Self) -> Option<&str>;
+    fn is_fenced(self: &Self) -> bool;
+    fn recovery_wait_of_url(self: &Self) -> Option<Duration>;
+    fn has_pause(self: &Self) -> bool;
+    fn prefix_of_url(self: &Self) -> Option<&str>;
+    fn prefix_warning(self: &Self) -> Option<String>;
+    fn ignored_setting(self: &Self) -> Option<&'static str>;
+    fn node_problems(self: &Self) -> Vec<ConfigError>;
+}
+
+methods! {
+    ReportInternal for Report;
+    fn position(self: &Self) -> Option<u32>;
+    fn votes_in(self: &Self) -> Option<Duration>;
+}
+
+methods! {
+    ResourceInternal for Resource;
+    fn queue_key(self: &Self) -> String;
+    fn expiry_key(self: &Self) -> String;
+}
+
+methods! {
+    StepInternal for Step;
+    fn unknown() -> Self;
+    fn released() -> Self;
+    fn parse(text: &str) -> Option<Self>;
+    fn join(halves: [&Self; 2], count: usize) -> Self;
+    fn split(self: &Self, count: usize) -> [Self; 2];
+}

@@ -1,0 +1,55 @@
+//! Private methods of public types that only tests call, and those of `internal`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::DuplexStream;
+
+use crate::clock::Clock;
+use crate::cluster::Cluster;
+use crate::config::{AcquireOptions, QueuePlace};
+use crate::core::names::NodeId;
+use crate::core::token::FencingToken;
+use crate::core::vote::Vote;
+use crate::entropy::Entropy;
+use crate::internal::methods::methods;
+pub use crate::internal::prelude::*;
+use crate::node::Node;
+use crate::redlock::{Redlock, RedlockBuilder};
+
+methods! {
+    AcquireOptionsTesting for AcquireOptions;
+    fn in_place(self: Self, place: QueuePlace) -> Self;
+}
+
+methods! {
+    ClusterTesting for Cluster;
+    fn of(nodes: Vec<Arc<dyn Node>>, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self;
+}
+
+methods! {
+    FencingTokenTesting for FencingToken;
+    fn next(self: Self) -> Self;
+    fn plus(self: Self, count: u32) -> Self;
+}
+
+methods! {
+    RedlockTesting for Redlock;
+    fn check_nodes_soon(self: &Self);
+    fn drift_of(self: &Self, lease: Duration) -> Duration;
+}
+
+methods! {
+    RedlockBuilderTesting for RedlockBuilder;
+    fn nodes(self: Self, nodes: impl IntoIterator<Item = Arc<dyn Node>>) -> Self;
+    fn entropy(self: Self, value: Arc<dyn Entropy>) -> Self;
+    fn simulated_network[F: Future<Output = std::io::Result<DuplexStream>> + Send + 'static](
+        self: Self,
+        open: impl Fn(&NodeId) -> F + Send + Sync + 'static,
+    ) -> Self;
+}
+
+methods! {
+    VoteTesting for Vote;
+    fn may_be_taken(self: &Self) -> bool;
+}
