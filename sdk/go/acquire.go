@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -37,9 +36,6 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 		r := c.post(ctx, "acquire", fields, wait.timeout(asked))
 		mayHold = mayHold || r.err == nil || r.isUnknown()
 		if r.err == nil {
-			if !w.isMetBy(&r.Config) {
-				return nil, invalid("the proxy has ignored an option of %q: upgrade it and its nodes", w.Key)
-			}
 			if !w.isLeaseCut {
 				w.lease = min(w.lease, cmp.Or(millis(r.Config.Lease), w.lease))
 			}
@@ -78,12 +74,6 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 		}
 	}
 	return nil, errors.Join(ctx.Err(), err)
-}
-
-// isMetBy notices a proxy of an earlier release, which ignores the fields that it does not know.
-func (w *wish) isMetBy(config *request) bool {
-	return len(config.Also) == len(w.Also) && config.MinHold == w.MinHold && config.Take >= w.Take &&
-		(config.Permits > 0) == (w.isSemaphore || w.Shared)
 }
 
 func kindOf(r *reply) error {
@@ -146,10 +136,6 @@ func (w *waiting) after(r *reply, asked time.Duration, isLast bool) (pause time.
 	case r.Code == "invalid_request" && r.MaxWait != nil:
 		w.allowed = millis(*r.MaxWait)
 		return 0, w.allowed >= minLease && w.allowed < asked
-	case r.Code == "invalid_request" && strings.HasPrefix(r.Message, "wait "):
-		// A proxy of an earlier release has a short --max-wait, and sends no maxWait.
-		w.allowed = asked / 2
-		return 0, w.allowed >= minLease
 	case r.Code == "queue_full" || r.isThrottled():
 		pause = max(r.retryAfter, time.Second)
 		if r.Code == "" && w.failures+1 < w.proxies {

@@ -146,7 +146,7 @@ func TestADeadlineEndsAWaitAndDoesNotCountAgainstTheProxy(t *testing.T) {
 	is(t, first.Unlock(ctx), nil)
 }
 
-func TestARefusedWaitBecomesMaxWaitOrIsHalved(t *testing.T) {
+func TestARefusedWaitBecomesMaxWait(t *testing.T) {
 	t.Parallel()
 	urls := []string{startCluster(t, 1).startProxy(t, "--max-wait=700ms").url()}
 	// Each case replaces a text in the proxy's responses.
@@ -156,7 +156,7 @@ func TestARefusedWaitBecomesMaxWaitOrIsHalved(t *testing.T) {
 		err      error
 	}{
 		"another message": {"wait is", "it is", []int{1000, 700}, nil},
-		"earlier release": {"maxWait", "other", []int{1000, 500}, nil},
+		"no maxWait":      {"maxWait", "other", []int{1000}, everlock.ErrInvalid},
 		"no waiting":      {`"maxWait":700`, `"maxWait":0`, []int{1000}, everlock.ErrInvalid},
 		"no progress":     {`"maxWait":700`, `"maxWait":1000`, []int{1000}, everlock.ErrInvalid},
 	} {

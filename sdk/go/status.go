@@ -29,7 +29,7 @@ type Status struct {
 	// Leftovers are what nodes have of the lock besides the values of its holders.
 	Leftovers []Leftover
 	// PausedFor is the time for which new locks are paused because Redis has lost its data, or else 0. In the pause, a
-	// holder may exist although none is shown. Proxies of earlier releases don't report it.
+	// holder may exist although none is shown.
 	PausedFor time.Duration
 	// Warning explains the pause to people, and is empty otherwise.
 	Warning string

@@ -145,9 +145,6 @@ func (c *Client) post(ctx context.Context, operation string, fields request, tim
 	default:
 		r.body, r.err = body{}, fmt.Errorf("%s answers with status %d, but not as everlock: check URLs", url, r.status)
 	}
-	if r.err != nil && r.Code == "" && ctx.Err() == nil {
-		r.err = c.withForwardProxy(url, r.err)
-	}
 	isOfGateway := r.err != nil && (r.Code == "" || r.status == http.StatusGatewayTimeout)
 	if took := time.Since(sent); isOfGateway && fields.Wait != nil && firstRequest <= took && took < millis(*fields.Wait) {
 		r.cutAfter = took

@@ -301,8 +301,7 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
     }
   }
   const endpoints = new Endpoints(options.endpoint);
-  const hasGlobalFetch = options.nodeHttp !== true && !isGiven(options.fetch);
-  const target = { endpoints, transport: transportOf(options), hasGlobalFetch };
+  const target = { endpoints, transport: transportOf(options) };
   checkPrefixVariable(options);
   const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
   return {

@@ -385,20 +385,11 @@ export class Hold {
   }
 
   /** With `slowMs`, the request is not repeated, and may take as long as the lock is valid. */
-  async #sendExtension(term: Term, lease: number, signal: AbortSignal, slowMs?: number, leaseNow?: () => number): Promise<Reply<Extended>> {
+  #sendExtension(term: Term, lease: number, signal: AbortSignal, slowMs?: number, leaseNow?: () => number): Promise<Reply<Extended>> {
     const validFor = Math.ceil(remaining(term.validity));
     const once = slowMs === undefined ? undefined : { slowMs, timeoutMs: validFor };
-    try {
-      const { receipt } = term.grant;
-      return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once, leaseNow);
-    } catch (error) {
-      if (term.perhaps === undefined || term.over.signal.aborted || !isAbsent(error)) {
-        throw error;
-      }
-      // After an upgrade, servers of earlier releases extend only the write lock. Its step and its validity
-      // are unknown.
-      return this.#operations.extend({ ...term.perhaps, lease, signal }, once, leaseNow);
-    }
+    const { receipt } = term.grant;
+    return this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once, leaseNow);
   }
 
   #extended(term: Term, reply: Reply<Extended>, plan: Plan, longest: number = Infinity): void {

@@ -5,7 +5,6 @@
  */
 
 export { type Environment, Everlock, Evermind } from "./client.js";
-export type { components, operations, paths } from "./deprecated.js";
 export {
   AuthenticationError,
   ConfigurationError,

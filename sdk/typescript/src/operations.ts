@@ -301,7 +301,7 @@ export class Operations {
       delete config.take;
     }
     const minHold = options.minHold ?? 0;
-    // A server of an earlier release ignores the minimum, so the lease must cover it.
+    // Evermind's own servers ignore the minimum, so the lease must cover it.
     return (config.minHold ?? config.lease) < minHold ? this.prolong(granted, minHold, options.signal) : granted;
   }
 

@@ -63,13 +63,10 @@ const CLASSES = new Map<ErrorCode, typeof EverlockError>([
 
 type Body = Readonly<Record<string, unknown>>;
 
-/**
- * Returns the body of a successful operation, or throws the error that the response stands for, which names the request.
- * If another server has responded, the hint follows that name.
- */
-export function read(operation: Operation, uuid: string | undefined, response: Answer, request: string, hint: () => string): Body {
+/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
+export function read(operation: Operation, uuid: string | undefined, response: Answer, request: string): Body {
   const { status, headers, text } = response;
-  const json = withoutOwnWarnings(parse(text));
+  const json = parse(text);
   const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
   if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {
     return json;
@@ -81,7 +78,7 @@ export function read(operation: Operation, uuid: string | undefined, response: A
   const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
   const retryAfter = body?.["retryAfter"];
   const isOfGateway = status === 502 || status === 504;
-  throw new kind(code, `${message} (${request}${json === undefined ? hint() : ""})`, {
+  throw new kind(code, `${message} (${request})`, {
     status,
     body,
     requestId: headers.get("x-request-id") ?? undefined,
@@ -98,16 +95,6 @@ function parse(text: string): Body | undefined {
   } catch {
     return undefined;
   }
-}
-
-/** Servers of earlier releases warn of the fields that this client adds by itself. */
-function withoutOwnWarnings(body: Body | undefined): Body | undefined {
-  const { warnings, ...rest } = body ?? {};
-  if (!Array.isArray(warnings)) {
-    return body;
-  }
-  const others = warnings.filter((warning) => !/^'(step|keepPrecedence|precedence)' /.test(String(warning)));
-  return others.length > 0 ? { ...rest, warnings: others } : rest;
 }
 
 function notFromApi({ status, headers }: Answer): string {

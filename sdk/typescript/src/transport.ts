@@ -3,7 +3,6 @@
 import { type Moment, elapsedSince, now, timer } from "./clock.js";
 import type { Endpoints } from "./endpoints.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
-import { forwardProxyHint } from "./forward-proxy.js";
 import { type Answer, type Operation, read } from "./response.js";
 
 /** No gateway has a shorter timeout, in milliseconds. */
@@ -26,8 +25,6 @@ export interface Exchange {
 export interface Target {
   readonly endpoints: Endpoints;
   readonly transport: Transport;
-  /** Whether the transport is the runtime's own `fetch`, which may use the forward proxy of the environment. */
-  readonly hasGlobalFetch: boolean;
 }
 
 /** The body of a request. */
@@ -65,7 +62,6 @@ export async function post<T>(
   signal?.throwIfAborted();
   const endpoint = target.endpoints.current;
   const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
-  const hint = (): string => (target.hasGlobalFetch ? forwardProxyHint(endpoint) : "");
   const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
   let exchange: Exchange | undefined;
   let isAborted = false;
@@ -84,7 +80,7 @@ export async function post<T>(
       exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
       exchange.answer.then(resolve, reject);
     });
-    const body = read(operation, fields.uuid, response, request, hint) as T;
+    const body = read(operation, fields.uuid, response, request) as T;
     return { body, sentAt, handledMs: handledMs(response.headers) };
   } catch (error) {
     signal?.throwIfAborted();
@@ -94,12 +90,12 @@ export async function post<T>(
       target.endpoints.avoid(endpoint);
     }
     if (isAborted) {
-      throw new TimeoutError(timeoutMs, request + hint());
+      throw new TimeoutError(timeoutMs, request);
     }
     if (error instanceof EverlockError || isControlFlow(error)) {
       throw error;
     }
-    const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request}${hint()})`;
+    const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
     throw new UnavailableError("unavailable", message, { ambiguous: true, cause: error });
   } finally {
     if (isAborted) {

@@ -5,7 +5,6 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Everlock, EverlockError, type Fetch, type Lock } from "@everlock/client";
-import { earlierRelease } from "./earlier.js";
 import { type Server, devProxy } from "./servers.js";
 
 const SEEDS = Number(process.env["EVERLOCK_SEEDS"] ?? 60);
@@ -35,8 +34,6 @@ class Run {
   readonly #delayed: (() => Promise<unknown>)[] = [];
   #state: number;
   #hasFaults = false;
-  // Whether some requests reach a proxy that knows no steps.
-  readonly #isMixed: boolean;
   #nextFate: Fate | undefined;
   #call = new AbortController();
   #otherReader: Lock | undefined;
@@ -45,16 +42,13 @@ class Run {
   constructor(seed: number) {
     this.#key = `run-${seed}`;
     this.#state = Math.imul(seed, 0x9e_37_79_b9) | 1;
-    this.#isMixed = seed % 3 === 0;
   }
 
   async run(): Promise<void> {
     const everlock = new Everlock({ endpoint: server.url, fetch: this.#fetch, retry: { attempts: 1, baseDelayMs: 0 } });
     // Late requests of the first acquisition meet the second, which needs steps.
-    await this.#hold(everlock, !this.#isMixed);
-    if (!this.#isMixed) {
-      await this.#hold(everlock, false);
-    }
+    await this.#hold(everlock, true);
+    await this.#hold(everlock, false);
   }
 
   async #hold(everlock: Everlock, hasSuccessor: boolean): Promise<void> {
@@ -146,11 +140,10 @@ class Run {
 
   readonly #fetch: Fetch = async (url, init) => {
     const fate: Fate = this.#nextFate ?? (this.#hasFaults ? this.#pick(FATES) : "pass");
-    const send = this.#isMixed && this.#pick([true, false]) ? earlierRelease("5d5406dc") : fetch;
     this.#nextFate = undefined;
-    this.history.push(`  ${fate}${send === fetch ? "" : ", without steps"}: ${url.slice(url.lastIndexOf("/"))} ${String(init.body)}`);
+    this.history.push(`  ${fate}: ${url.slice(url.lastIndexOf("/"))} ${String(init.body)}`);
     const deliver = async (): Promise<Response> => {
-      const response = await send(url, { ...init, signal: null });
+      const response = await fetch(url, { ...init, signal: null });
       const text = await response.text();
       return new Response(text, { status: response.status });
     };

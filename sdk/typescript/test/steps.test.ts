@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { type Acquired, Everlock, EverlockError, NotHeldError, UnavailableError } from "@everlock/client";
-import { earlierRelease } from "./earlier.js";
 import { type FaultProxy, faultProxy } from "./faults.js";
 import { type Server, devProxy, eventually, isFree } from "./servers.js";
 
@@ -96,20 +95,6 @@ test("a release waits for a renewal in progress, and names its step", async () =
   resolve();
   await releasing;
   assert.deepEqual(sent("release").map(({ step }) => step), [renewed]);
-});
-
-test("a lock works if its requests alternate between proxies with and without steps", async () => {
-  await Promise.all([0, 1].map(async (first) => {
-    let turn = first;
-    const servers = [fetch, earlierRelease("5d5406dc")];
-    const client = new Everlock({ endpoint: server.url, fetch: (url, init) => servers[turn++ % 2]!(url, init) });
-    await client.withLock({ key: `mixed-${first}`, upgradable: true, lease: LONG }, async (reader) => {
-      const writer = await reader.upgrade();
-      await writer.extend(LONG);
-      await (await writer.downgrade()).extend(LONG);
-    });
-    assert.ok(await isFree(server.url, `mixed-${first}`));
-  }));
 });
 
 function deferred(): { promise: Promise<void>; resolve: () => void } {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConfigurationError, ContendedError, Everlock, InvalidRequestError, UnavailableError } from "@everlock/client";
+import { ConfigurationError, ContendedError, Everlock, type Fetch, InvalidRequestError, UnavailableError } from "@everlock/client";
 import { type FaultProxy, PASS, faultProxy, refuse, respond } from "./faults.js";
 import { type Server, devProxy, eventually, singleProxy } from "./servers.js";
 
@@ -54,13 +54,33 @@ async function waitsAfter(key: string, refusal?: object): Promise<unknown[]> {
   return first.seen.map(({ body }) => body["wait"]);
 }
 
-test("a refused wait becomes maxWait, or is halved for a proxy of an earlier release", async () => {
+test("a refused wait becomes maxWait", async () => {
   assert.deepEqual(await waitsAfter("limit"), [25_000, 2_000]);
   assert.deepEqual(await waitsAfter("reworded", { message: "too long", maxWait: 700 }), [25_000, 700]);
-  assert.deepEqual(await waitsAfter("earlier", { message: "wait is 25000" }), [25_000, 12_500, 2_000]);
+  await assert.rejects(waitsAfter("unnamed", { message: "wait is 25000" }), InvalidRequestError);
   await assert.rejects(waitsAfter("none", { message: "too long", maxWait: 0 }), InvalidRequestError);
   await assert.rejects(waitsAfter("same", { message: "too long", maxWait: 25_000 }), InvalidRequestError);
 });
+
+for (const [name, kind] of Object.entries({ writer: { exclusive: true }, "queued writer": { exclusive: true, fifo: true }, upgrade: { upgrade: true } })) {
+  test(`the wait of the ${name} has short requests, and no reader gets in between them`, async () => {
+    const reading = { key: name, shared: true, lease: LONG, wait: 0 };
+    const reader = await direct.acquire(reading);
+    const own = "upgrade" in kind ? (await direct.acquire({ ...reading, upgradable: true })).config.uuid : "writer";
+    const overtaken: boolean[] = [];
+    const between: Fetch = async (url, init) => {
+      const response = await fetch(url, init);
+      if (response.status === 409 && overtaken.length === 0) {
+        overtaken.push((await direct.acquire({ ...reading, softFail: true })).acquired);
+        await direct.release(reader.config);
+      }
+      return response;
+    };
+    await new Everlock({ endpoint: first.url, fetch: between }).acquire({ ...kind, key: name, uuid: own, wait: LONG / 2 });
+    assert.deepEqual(overtaken, [false]);
+    assert.ok(first.seen.every(({ body }) => Number(body["wait"]) <= 25_000));
+  });
+}
 
 test("a repeated request does not ask for a longer wait than the proxy allows", async () => {
   first.plan(DOWN);

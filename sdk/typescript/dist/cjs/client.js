@@ -240,8 +240,7 @@ function proxyService(options, warnings) {
         }
     }
     const endpoints = new endpoints_js_1.Endpoints(options.endpoint);
-    const hasGlobalFetch = options.nodeHttp !== true && !(0, names_js_1.isGiven)(options.fetch);
-    const target = { endpoints, transport: transportOf(options), hasGlobalFetch };
+    const target = { endpoints, transport: transportOf(options) };
     (0, prefix_js_1.checkPrefixVariable)(options);
     const operations = new operations_js_1.Operations(target, policy, timeoutMs, (0, prefix_js_1.prefixOf)(options), warnings);
     return {

@@ -4,7 +4,6 @@
  * @packageDocumentation
  */
 export { type Environment, Everlock, Evermind } from "./client.js";
-export type { components, operations, paths } from "./deprecated.js";
 export { AuthenticationError, ConfigurationError, ContendedError, type ErrorCode, type ErrorDetails, EverlockError, InvalidRequestError, LockLostError, NotHeldError, RateLimitedError, TimeoutError, UnavailableError, UnexpectedResponseError, } from "./errors.js";
 export { FakeEverlock } from "./fake/client.js";
 export type { ListOptions, ListResponse, ListedHolder, ListedLock, RevokeOptions, RevokeResponse } from "./listing.js";

@@ -17,8 +17,6 @@ export interface Exchange {
 export interface Target {
     readonly endpoints: Endpoints;
     readonly transport: Transport;
-    /** Whether the transport is the runtime's own `fetch`, which may use the forward proxy of the environment. */
-    readonly hasGlobalFetch: boolean;
 }
 /** The body of a request. */
 export interface RequestBody {

@@ -7,7 +7,6 @@ exports.fetchTransport = fetchTransport;
 exports.withoutCache = withoutCache;
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
-const forward_proxy_js_1 = require("./forward-proxy.js");
 const response_js_1 = require("./response.js");
 /** No gateway has a shorter timeout, in milliseconds. */
 const SHORTEST_CUT = 1_000;
@@ -21,7 +20,6 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
     signal?.throwIfAborted();
     const endpoint = target.endpoints.current;
     const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
-    const hint = () => (target.hasGlobalFetch ? (0, forward_proxy_js_1.forwardProxyHint)(endpoint) : "");
     const cancelSlow = (0, clock_js_1.timer)(slowMs, false, () => target.endpoints.avoid(endpoint));
     let exchange;
     let isAborted = false;
@@ -40,7 +38,7 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
             exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
             exchange.answer.then(resolve, reject);
         });
-        const body = (0, response_js_1.read)(operation, fields.uuid, response, request, hint);
+        const body = (0, response_js_1.read)(operation, fields.uuid, response, request);
         return { body, sentAt, handledMs: handledMs(response.headers) };
     }
     catch (error) {
@@ -51,12 +49,12 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
             target.endpoints.avoid(endpoint);
         }
         if (isAborted) {
-            throw new errors_js_1.TimeoutError(timeoutMs, request + hint());
+            throw new errors_js_1.TimeoutError(timeoutMs, request);
         }
         if (error instanceof errors_js_1.EverlockError || isControlFlow(error)) {
             throw error;
         }
-        const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request}${hint()})`;
+        const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
         throw new errors_js_1.UnavailableError("unavailable", message, { ambiguous: true, cause: error });
     }
     finally {

@@ -332,21 +332,11 @@ export class Hold {
         }
     }
     /** With `slowMs`, the request is not repeated, and may take as long as the lock is valid. */
-    async #sendExtension(term, lease, signal, slowMs, leaseNow) {
+    #sendExtension(term, lease, signal, slowMs, leaseNow) {
         const validFor = Math.ceil(remaining(term.validity));
         const once = slowMs === undefined ? undefined : { slowMs, timeoutMs: validFor };
-        try {
-            const { receipt } = term.grant;
-            return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once, leaseNow);
-        }
-        catch (error) {
-            if (term.perhaps === undefined || term.over.signal.aborted || !isAbsent(error)) {
-                throw error;
-            }
-            // After an upgrade, servers of earlier releases extend only the write lock. Its step and its validity
-            // are unknown.
-            return this.#operations.extend({ ...term.perhaps, lease, signal }, once, leaseNow);
-        }
+        const { receipt } = term.grant;
+        return this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once, leaseNow);
     }
     #extended(term, reply, plan, longest = Infinity) {
         term.step = reply.body.step ?? term.step;

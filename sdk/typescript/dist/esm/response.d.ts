@@ -15,9 +15,6 @@ export interface Answer {
     readonly text: string;
 }
 type Body = Readonly<Record<string, unknown>>;
-/**
- * Returns the body of a successful operation, or throws the error that the response stands for, which names the request.
- * If another server has responded, the hint follows that name.
- */
-export declare function read(operation: Operation, uuid: string | undefined, response: Answer, request: string, hint: () => string): Body;
+/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
+export declare function read(operation: Operation, uuid: string | undefined, response: Answer, request: string): Body;
 export {};

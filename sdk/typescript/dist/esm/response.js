@@ -35,13 +35,10 @@ const CLASSES = new Map([
     ["request_timeout", UnavailableError],
     ["internal", UnavailableError],
 ]);
-/**
- * Returns the body of a successful operation, or throws the error that the response stands for, which names the request.
- * If another server has responded, the hint follows that name.
- */
-export function read(operation, uuid, response, request, hint) {
+/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
+export function read(operation, uuid, response, request) {
     const { status, headers, text } = response;
-    const json = withoutOwnWarnings(parse(text));
+    const json = parse(text);
     const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
     if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {
         return json;
@@ -53,7 +50,7 @@ export function read(operation, uuid, response, request, hint) {
     const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
     const retryAfter = body?.["retryAfter"];
     const isOfGateway = status === 502 || status === 504;
-    throw new kind(code, `${message} (${request}${json === undefined ? hint() : ""})`, {
+    throw new kind(code, `${message} (${request})`, {
         status,
         body,
         requestId: headers.get("x-request-id") ?? undefined,
@@ -70,15 +67,6 @@ function parse(text) {
     catch {
         return undefined;
     }
-}
-/** Servers of earlier releases warn of the fields that this client adds by itself. */
-function withoutOwnWarnings(body) {
-    const { warnings, ...rest } = body ?? {};
-    if (!Array.isArray(warnings)) {
-        return body;
-    }
-    const others = warnings.filter((warning) => !/^'(step|keepPrecedence|precedence)' /.test(String(warning)));
-    return others.length > 0 ? { ...rest, warnings: others } : rest;
 }
 function notFromApi({ status, headers }) {
     const type = headers.get("content-type") ?? "no content type";

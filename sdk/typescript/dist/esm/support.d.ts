@@ -1,9 +1,8 @@
 /**
  * Checks that a server has granted the lock that was asked for.
  *
- * Servers ignore fields that they don't know. Release b389d16 and Evermind grant a plain lock on one key,
- * whatever the options. Release bc491ef grants one permit in spite of `take`, an ordinary read lock in spite of
- * `upgradable`, and for `upgrade` a lock that ignores the readers.
+ * Servers ignore fields that they don't know. Evermind's own servers grant a plain lock on one key, whatever the
+ * options.
  */
 import { UnexpectedResponseError } from "./errors.js";
 import type { AcquireOptions, Acquired } from "./types.js";

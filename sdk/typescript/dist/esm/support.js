@@ -1,9 +1,8 @@
 /**
  * Checks that a server has granted the lock that was asked for.
  *
- * Servers ignore fields that they don't know. Release b389d16 and Evermind grant a plain lock on one key,
- * whatever the options. Release bc491ef grants one permit in spite of `take`, an ordinary read lock in spite of
- * `upgradable`, and for `upgrade` a lock that ignores the readers.
+ * Servers ignore fields that they don't know. Evermind's own servers grant a plain lock on one key, whatever the
+ * options.
  */
 import { UnexpectedResponseError } from "./errors.js";
 import { isGiven } from "./names.js";
@@ -31,6 +30,6 @@ export function ignoredOption(options, { config }) {
 export function unsupported(option, isReleased) {
     const cause = `the server has ignored the option ${option}, and granted another lock than was asked for`;
     const rest = isReleased ? "That lock is being released" : "That lock stays until it is released or its lease ends";
-    const remedy = `Upgrade all everlock proxies, or don't use ${option}`;
+    const remedy = `Use an everlock proxy, or don't use ${option}`;
     return new UnexpectedResponseError("unsupported", `${cause}. ${rest}. ${remedy}`, { status: 200 });
 }

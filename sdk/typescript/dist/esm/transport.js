@@ -1,7 +1,6 @@
 /** Sends one request to the lock API and waits for its response. */
 import { elapsedSince, now, timer } from "./clock.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
-import { forwardProxyHint } from "./forward-proxy.js";
 import { read } from "./response.js";
 /** No gateway has a shorter timeout, in milliseconds. */
 const SHORTEST_CUT = 1_000;
@@ -15,7 +14,6 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
     signal?.throwIfAborted();
     const endpoint = target.endpoints.current;
     const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
-    const hint = () => (target.hasGlobalFetch ? forwardProxyHint(endpoint) : "");
     const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
     let exchange;
     let isAborted = false;
@@ -34,7 +32,7 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
             exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
             exchange.answer.then(resolve, reject);
         });
-        const body = read(operation, fields.uuid, response, request, hint);
+        const body = read(operation, fields.uuid, response, request);
         return { body, sentAt, handledMs: handledMs(response.headers) };
     }
     catch (error) {
@@ -45,12 +43,12 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
             target.endpoints.avoid(endpoint);
         }
         if (isAborted) {
-            throw new TimeoutError(timeoutMs, request + hint());
+            throw new TimeoutError(timeoutMs, request);
         }
         if (error instanceof EverlockError || isControlFlow(error)) {
             throw error;
         }
-        const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request}${hint()})`;
+        const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
         throw new UnavailableError("unavailable", message, { ambiguous: true, cause: error });
     }
     finally {

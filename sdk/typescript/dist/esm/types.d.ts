@@ -220,7 +220,7 @@ export interface Acquired {
     permitNumbers?: number[];
     /** Milliseconds for which the lock is valid, counted from the response. */
     validity: number;
-    /** For the next extension, release, upgrade or downgrade. Servers of earlier releases send none. */
+    /** For the next extension, release, upgrade or downgrade. Evermind's own servers send none. */
     step?: string;
     /** On a single node: for each extension. */
     receipt?: string;
@@ -265,7 +265,7 @@ export interface Extended {
     message: null;
     /** Milliseconds for which the lock is valid, counted from the response. */
     validity: number;
-    /** For the next request for this lock. Servers of earlier releases send none. */
+    /** For the next request for this lock. Evermind's own servers send none. */
     step?: string;
     /** See {@link Acquired.renewWithin}. The last response decides. */
     renewWithin?: number;
@@ -323,7 +323,7 @@ export interface StatusResponse {
     readonly leftovers?: readonly Leftover[];
     /**
      * Milliseconds for which new locks are paused because Redis has lost its data. A holder may then exist although none
-     * is shown. Only in the pause; servers of earlier releases send none.
+     * is shown. Only in the pause.
      */
     readonly pausedFor?: number;
     /** With `pausedFor`: a sentence that explains the pause to people. */

@@ -13,9 +13,7 @@ import { isCut } from "./transport.js";
 const LONGEST_REQUEST = 25_000;
 /** The wait of the first of several requests with `fifo`, which returns the place. */
 const FIRST_QUEUED_REQUEST = 1_000;
-/** The longest wait of a request that would lose its turn by ending. The `fetch` of Node.js allows 300 s. */
-const LONGEST_QUEUED_REQUEST = 290_000;
-/** If the server refuses a wait without a `maxWait`, the wait is halved, down to this. */
+/** A wait is not split into requests that are much shorter than this. */
 const SHORTEST_REQUEST = 1_000;
 /** The pause between two requests, for servers that ignore `wait`. */
 const SHORTEST_PAUSE = 20;
@@ -33,7 +31,7 @@ export function waitFor(options, policy, proxies, send) {
     // A repeated request waits only for the rest of the time.
     const repeat = () => send({ wait: left() }, left()).catch((error) => {
         // A server with a short maximum has fewer retries by default.
-        if (refusesWait(error) && !isGiven(options.wait)) {
+        if (error instanceof InvalidRequestError && !isGiven(options.wait)) {
             return send({}, left());
         }
         throw error;
@@ -106,15 +104,8 @@ class Wait {
         }
     }
     #longestRequest(left) {
-        const { fifo, exclusive, upgrade } = this.#options;
-        if ((exclusive === true || upgrade === true) && (fifo === true || !isGiven(this.#place))) {
-            return LONGEST_QUEUED_REQUEST;
-        }
-        if (fifo !== true || isGiven(this.#place) || left <= LONGEST_REQUEST) {
-            return LONGEST_REQUEST;
-        }
-        // Servers of earlier releases return no place.
-        return this.#attempts === 0 ? FIRST_QUEUED_REQUEST : LONGEST_QUEUED_REQUEST;
+        const needsPlace = this.#options.fifo === true && !isGiven(this.#place) && this.#attempts === 0;
+        return needsPlace && left > LONGEST_REQUEST ? FIRST_QUEUED_REQUEST : LONGEST_REQUEST;
     }
     /** The pause before the next request. Throws the error if the wait ends with it. */
     #pauseAfter(error) {
@@ -122,10 +113,6 @@ class Wait {
         const maxWait = maxWaitOf(error);
         if (maxWait !== undefined && maxWait >= SHORTEST_REQUEST / 2 && maxWait < asked) {
             this.#allowed = maxWait;
-            return 0;
-        }
-        if (maxWait === undefined && refusesWait(error) && asked > SHORTEST_REQUEST) {
-            this.#allowed = Math.ceil(asked / 2);
             return 0;
         }
         if (error instanceof ContendedError && error.code === "contended" && !this.#isLast) {
@@ -154,10 +141,6 @@ class Wait {
 function maxWaitOf(error) {
     const maxWait = error instanceof InvalidRequestError ? error.body?.["maxWait"] : undefined;
     return typeof maxWait === "number" ? maxWait : undefined;
-}
-function refusesWait(error) {
-    // Servers of earlier releases send no `maxWait`.
-    return maxWaitOf(error) !== undefined || (error instanceof InvalidRequestError && error.message.startsWith("wait "));
 }
 /** The longest time that an acquire waits for its lock, by the server's defaults. */
 export function longestWaitOf({ wait, retryAttempts, retryDelay = 500, retryJitter = 0 }) {

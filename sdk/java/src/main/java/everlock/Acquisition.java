@@ -88,7 +88,6 @@ final class Acquisition {
             Reply reply = send(asked, asked == left);
             if (reply.isSuccess()) {
                 JsonObject config = Json.object(reply.body(), "config");
-                checkOptions(config);
                 if (!request.has("lease")) {
                     request.addProperty("lease", Json.number(config, "lease"));
                 }
@@ -151,16 +150,6 @@ final class Acquisition {
         return asked + Math.min(spare / Math.max(transport.proxies() - failures, 1), Transport.RESPONSE_TIMEOUT);
     }
 
-    /** A proxy of an earlier release ignores the fields that it does not know. */
-    private void checkOptions(JsonObject config) {
-        if (config.has("also") != request.has("also")
-                || config.has("permits") != (request.has("permits") || request.has("shared"))
-                || Json.number(config, "minHold") != Json.number(request, "minHold")
-                || Math.max(Json.number(config, "take"), 1) < Json.number(request, "take")) {
-            throw new EverlockException("the proxy has ignored a setting of the lock: upgrade it and its nodes");
-        }
-    }
-
     private long pauseAfter(Reply reply, long asked, boolean isLast) {
         if (!reply.is("") || failures == 0) {
             answered = Moment.now();
@@ -176,11 +165,6 @@ final class Acquisition {
         if (reply.is("invalid_request") && reply.body().has("maxWait")) {
             allowed = Json.number(reply.body(), "maxWait");
             return allowed < Lock.MIN_LEASE || allowed >= asked ? GIVE_UP : 0;
-        }
-        if (reply.is("invalid_request") && reply.failure().startsWith("wait ")) {
-            // A proxy of an earlier release has a short --max-wait, and sends no maxWait.
-            allowed = asked / 2;
-            return allowed < Lock.MIN_LEASE ? GIVE_UP : 0;
         }
         if (reply.is("queue_full") || reply.isThrottled()) {
             if (reply.is("") && failures + 1 < transport.proxies()) {

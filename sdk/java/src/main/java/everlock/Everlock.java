@@ -101,7 +101,7 @@ public final class Everlock implements AutoCloseable {
         return processNote;
     }
 
-    /** Only for tests, which include those of earlier releases. */
+    /** Only for tests. */
     Releases releases() {
         return ((ProxyService) service).releases();
     }

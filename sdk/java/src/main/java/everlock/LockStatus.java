@@ -72,7 +72,7 @@ public final class LockStatus {
 
     /**
      * The time for which new locks are paused because Redis has lost its data. A holder may then exist although none is
-     * shown. It is empty outside the pause, and with a proxy of an earlier release.
+     * shown. It is empty outside the pause.
      */
     public Optional<Duration> pausedFor() {
         return time(fields, "pausedFor");

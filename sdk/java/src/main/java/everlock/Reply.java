@@ -67,10 +67,6 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
         return found.find() ? Long.parseLong(found.group(1)) : -1;
     }
 
-    Reply withHint(String hint) {
-        return new Reply(status, body, failure + hint, retryAfter, validUntil, grantedAt);
-    }
-
     boolean isSuccess() {
         return failure == null;
     }

@@ -151,8 +151,7 @@ final class Transport {
             } else if (result.isUnknown() && (result.status() == 0 || !result.isCut(sent, wait))) {
                 avoid(index);
             }
-            boolean isOfOther = !result.isSuccess() && result.is("");
-            reply.complete(isOfOther ? result.withHint(ForwardProxy.hint(request.uri())) : result);
+            reply.complete(result);
         }
     }
 }

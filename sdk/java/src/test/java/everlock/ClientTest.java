@@ -64,11 +64,11 @@ class ClientTest {
     }
 
     @Test
-    void aRefusedWaitBecomesMaxWaitOrIsHalved() throws Exception {
+    void aRefusedWaitBecomesMaxWait() throws Exception {
         try (var servers = new Servers(1)) {
             String url = servers.proxy("--max-wait=700ms").url();
             assertEquals(List.of(1_000L, 700L), waitsOfAnAcquire(url, "wait is", "it is"));
-            assertEquals(List.of(1_000L, 500L), waitsOfAnAcquire(url, "maxWait", "other"));
+            assertThrows(IllegalArgumentException.class, () -> waitsOfAnAcquire(url, "maxWait", "other"));
             for (String useless : List.of(":0", ":1000")) {
                 var error = assertThrows(RuntimeException.class, () -> waitsOfAnAcquire(url, ":700", useless));
                 assertTrue(error.getMessage().contains("wait is 1000"), error.toString());

@@ -1,32 +1,22 @@
 package everlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.List;
-import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 
 class ForwardProxyTest {
     @Test
-    void aForwardProxyThatIsDownIsNamedAndCanBeAvoided() throws Exception {
+    void aForwardProxyThatIsDownCanBeAvoided() throws Exception {
         try (var servers = new Servers(1)) {
             var proxy = servers.proxy();
             var down = servers.new Server();
             List<String> forward = List.of("-Dhttp.proxyHost=" + down.host, "-Dhttp.proxyPort=" + down.port);
             // Only with an empty list do loopback addresses use the forward proxy.
             String said = lockOnce(forward, "-Dhttp.nonProxyHosts=", proxy.url());
-            assertTrue(said.contains("the forward proxy " + down.address()), said);
-            var advice = Pattern.compile("add (\\S+) to the system property (\\S+)").matcher(said);
-            assertTrue(advice.find(), said);
-            String exception = "-D" + advice.group(2) + "=" + advice.group(1);
-            assertEquals("locked", lockOnce(forward, exception, proxy.url()));
-
-            proxy.kill();
-            said = lockOnce(forward, exception, proxy.url());
-            assertTrue(said.contains("does not answer"), said);
-            assertFalse(said.contains("forward"), said);
+            assertTrue(said.contains("does not answer: java.net.ConnectException"), said);
+            assertEquals("locked", lockOnce(forward, "-Dhttp.nonProxyHosts=" + proxy.host, proxy.url()));
         }
     }
 

@@ -1,17 +1,12 @@
-// Makes the proxy behave like one of an earlier release, which ignores the fields that it does not know.
+// Makes the proxy behave like another server with Evermind's API, which ignores the fields that it does not know.
 
 import type { Fetch } from "@everlock/client";
 
-const BC491EF = ["take", "upgradable", "upgrade", "downgrade", "minHold", "keepPlace", "place", "validFor", "step"];
+const KINDS = ["also", "permits", "take", "shared", "exclusive", "upgradable", "upgrade", "downgrade"];
 
-export const UNKNOWN_FIELDS = {
-  "5d5406dc": ["step"],
-  bc491ef: BC491EF,
-  b389d16: [...BC491EF, "also", "permits", "shared", "exclusive", "wait"],
-} as const;
+export const NOT_IN_EVERMIND = [...KINDS, "minHold", "wait", "keepPlace", "place", "keepPrecedence", "validFor", "step"];
 
-export function earlierRelease(release: keyof typeof UNKNOWN_FIELDS): Fetch {
-  const unknown: readonly string[] = UNKNOWN_FIELDS[release];
+export function ignoring(unknown: readonly string[]): Fetch {
   const known = (text: string): string =>
     JSON.stringify(Object.fromEntries(Object.entries(JSON.parse(text)).filter(([name]) => !unknown.includes(name))));
   return async (url, init) => {
