@@ -5,7 +5,7 @@ import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.stereotype.Service;
 
-/** An application that uses only the calls of version 0.8.0, and has a client that is no bean. */
+/** An application whose client is no bean. */
 @SpringBootApplication
 class Kiosk {
     public static void main(String[] arguments) throws InterruptedException {

@@ -5,13 +5,12 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Import;
-import org.springframework.context.annotation.Lazy;
 import org.springframework.core.env.Environment;
 
 /**
  * Gives a Spring Boot application an {@link Everlock} bean from the properties {@code everlock.urls},
  * {@code everlock.api-key}, {@code everlock.prefix} and {@code everlock.lease}. It reads none of them if the
- * application has such a bean, lacks {@code everlock.urls}, or never uses the bean.
+ * application has such a bean, or lacks {@code everlock.urls}.
  */
 @AutoConfiguration
 @Import(LockedSupport.class)
@@ -20,12 +19,8 @@ public final class EverlockAutoConfiguration {
     public EverlockAutoConfiguration() {
     }
 
-    /**
-     * An application of an earlier release may have given the obvious names to other beans, and may have its own
-     * properties under {@code everlock}. The bean is lazy, so that these stop only an application that uses it.
-     */
+    /** The application may have given the obvious names to other beans. */
     @Bean
-    @Lazy
     @Conditional(BootProperties.HasUrls.class)
     @ConditionalOnMissingBean
     Everlock autoConfiguredEverlock(Environment environment) {

@@ -108,7 +108,7 @@ class SpringLocksCheck {
     }
 
     @Test
-    void anApplicationWithoutUrlsBehavesAsBefore() throws Exception {
+    void anApplicationWithoutUrlsGetsNoBean() throws Exception {
         try (var servers = new Servers(1)) {
             var kiosk = startKiosk(servers, "--everlock.prefix=ignored", "--everlock.lease=5s");
             assertEquals(0, kiosk.process.waitFor(), kiosk.log());
@@ -117,9 +117,14 @@ class SpringLocksCheck {
     }
 
     @Test
-    void anApplicationThatUsesNoBeanMayHaveItsOwnProperties() throws Exception {
+    void anUnknownPropertyStopsAnApplicationThatUsesNoBeanUntilItIsRenamed() throws Exception {
         try (var servers = new Servers(1)) {
-            var kiosk = startKiosk(servers, "--everlock.urls=locks-1:8080;locks-2:8080", "--everlock.timeout=5s");
+            String urls = "--everlock.urls=" + servers.proxy().url();
+            var kiosk = startKiosk(servers, urls, "--everlock.timeout=5s");
+            assertNotEquals(0, kiosk.process.waitFor());
+            assertTrue(kiosk.log().contains("everlock.timeout"), kiosk.log());
+
+            kiosk = startKiosk(servers, urls, "--kiosk.timeout=5s");
             assertEquals(0, kiosk.process.waitFor(), kiosk.log());
             assertEquals(List.of("clients 1", "class Till", "locked true"), kiosk.lines("kiosk "));
         }

@@ -118,10 +118,8 @@ class SpringStartTest {
     }
 
     @Test
-    void aWrongPropertyStopsOnlyTheFirstUseIfNoBeanNeedsTheClient() {
-        start(URLS + " everlock.prefx=staging");
-        var error = assertThrows(RuntimeException.class, () -> context.getBean(Everlock.class));
-        assertTrue(error.getMessage().contains("everlock.prefx is wrong"), error.getMessage());
+    void aWrongPropertyStopsItEvenIfNoBeanNeedsTheClient() {
+        assertStops(URLS + " everlock.prefx=staging", "everlock.prefx is wrong");
     }
 
     @ParameterizedTest
