@@ -95,7 +95,7 @@ export interface AcquireOptions extends Abortable {
   readonly permits?: number | undefined;
   /** Whether to share the lock with others that use `shared`, but not with a writer. */
   readonly shared?: boolean | undefined;
-  /** Only writers on nodes of format 2 need this. It limits `minHold` to the maximum lease. */
+  /** Marks a writer, which needs no option. It limits `minHold` to the maximum lease. */
   readonly exclusive?: boolean | undefined;
   /** How many of the `permits` to take, all or none. By default one. */
   readonly take?: number | undefined;
@@ -109,8 +109,8 @@ export interface AcquireOptions extends Abortable {
   readonly step?: string | undefined;
   /**
    * Milliseconds for which the lock stays after it was acquired, at least, even if it is released
-   * earlier or the process dies. Default 0, at most 31 days. With `permits`, `shared` and `exclusive`, and
-   * on nodes of format 2, the lease is raised to this time instead.
+   * earlier or the process dies. Default 0, at most 31 days. With `permits`, `shared` and `exclusive`,
+   * the lease is raised to this time instead.
    *
    * Use it for a job that several machines start at about the same time, and that must run once.
    */
