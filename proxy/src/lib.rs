@@ -24,8 +24,6 @@
 //! 15. `config`, `millis`
 //! 16. `printable`
 //!
-//! `deprecated` translates the names of earlier releases in all layers, so it belongs to none.
-//!
 //! Handlers use only the library's API. `identity` has its own connections to Redis, for data that is
 //! not a lock.
 
@@ -37,7 +35,6 @@ mod body;
 pub mod cli;
 pub mod config;
 mod connections;
-mod deprecated;
 mod handlers;
 mod http_client;
 mod identity;

@@ -25,8 +25,6 @@ use crate::problem::Problem;
 
 /// Time for the attempts themselves, in addition to the delays between them.
 const ATTEMPTS_TIME: Duration = Duration::from_secs(5);
-/// The default of `--max-wait`. Clients know this limit, so its error keeps the body of earlier releases.
-const DEFAULT_MAX_WAIT: Duration = Duration::from_mins(5);
 /// The defaults of Evermind's documentation.
 const RETRY_ATTEMPTS: u64 = 10;
 const RETRY_DELAY: u64 = 500;
@@ -145,8 +143,7 @@ impl AcquireRequest {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
         let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
-        let stated_wait = (max_wait != DEFAULT_MAX_WAIT).then(|| millis(max_wait));
-        let with_max_wait = |problem| Problem { max_wait: stated_wait, ..problem };
+        let with_max_wait = |problem| Problem { max_wait: Some(millis(max_wait)), ..problem };
         // Released clients recognise this error by the first word of its message.
         let wait = integer("wait", self.wait, 0..=millis(max_wait)).map_err(with_max_wait)?;
         let retries = integer("retryAttempts", self.retry_attempts, 0..=MAX_RETRIES.into())?;

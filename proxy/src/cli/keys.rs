@@ -187,8 +187,7 @@ const NO_LICENCE: &str =
 pub(super) struct CreateArgs {
     /// The licence key
     #[arg(long = "licenceKey", short = 'l', visible_alias = "licence-key")]
-    #[arg(alias = "license-key", alias = "licenseKey", value_name = "KEY")]
-    #[arg(env = "EVERMIND_LICENCE_KEY")]
+    #[arg(value_name = "KEY", env = "EVERMIND_LICENCE_KEY")]
     licence_key: Option<String>,
     #[command(flatten)]
     proxy: ProxyArgs,

@@ -21,7 +21,6 @@ pub enum AuthMode {
     /// Clients with an API key.
     Keys,
     /// Clients with an API key. They can create API keys from a valid licence.
-    #[value(alias = "license")]
     Licence,
 }
 
@@ -149,13 +148,9 @@ impl Auth {
             (None, Some(_)) => self.load_polar(reader, flag),
             (Some(_), None) => {
                 reader.refuse(&polar, "has no effect without --polar-organization");
-                for flag in times.into_iter().filter(|flag| reader.is_given(flag)) {
-                    self.warnings.push(format!(
-                        "{}: has no effect with --licence-file, whose changes apply within five \
-                         seconds",
-                        reader.source(flag)
-                    ));
-                }
+                let problem =
+                    "has no effect with --licence-file, whose changes apply within five seconds";
+                reader.refuse(&times, problem);
             }
             (Some(_), Some(_)) => {
                 reader.problem("licence-file", "can't be combined with --polar-organization");

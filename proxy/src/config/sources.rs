@@ -16,7 +16,6 @@ use serde::Serialize;
 use super::file::SettingsFile;
 use super::redacted::{self, REDACTED};
 use super::{COMMAND, CONFIG, Problems, lists, parse, quotes, text, time};
-use crate::deprecated::settings::IGNORED_VARIABLES;
 
 /// The variables with secrets. A blank one counts as not set.
 pub(crate) const SECRETS_ENV: &str = "EVERLOCK_API_KEY_SECRETS";
@@ -280,10 +279,11 @@ impl<'a> Reader<'a> {
             .chain(quoted)
             .collect();
         warnings.extend_from_slice(&self.warnings);
-        for (name, reason) in IGNORED_VARIABLES {
-            if self.sources.variable(name).is_some() {
-                warnings.push(format!("variable {name} is ignored: {reason}"));
-            }
+        if self.sources.variable("EVERLOCK_PREFIX").is_some() {
+            warnings.push(format!(
+                "variable EVERLOCK_PREFIX is ignored: it is for clients, which put it before each \
+                 key. The first part of all keys on the nodes is {GLOBAL_PREFIX_ENV}"
+            ));
         }
         let is_set = self.sources.env.iter().any(|(name, _)| name == GLOBAL_PREFIX_ENV);
         if is_set && !self.is_given("global-prefix") {

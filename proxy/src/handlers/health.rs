@@ -21,7 +21,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::app::App;
-use crate::deprecated;
 use crate::millis::millis_up;
 use crate::problem::{Answer, Code, Problem};
 
@@ -42,9 +41,6 @@ pub(crate) struct Health {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Readiness {
     ready: bool,
-    /// `ready`, `draining`, or the reason as a sentence. Use `ready` and `code` instead.
-    #[schema(deprecated)]
-    status: &'static str,
     /// The number of nodes that must vote; in a Redis Cluster, in each group.
     quorum: usize,
     /// The reason if locks can't be served: `draining`, `auth_unavailable` or `unavailable`.
@@ -103,7 +99,6 @@ pub(crate) async fn ready(app: &App, is_operator: bool, query: Option<&str>) -> 
         format!("no quorum in {failed} of {all} groups of nodes: their locks can't be served");
     let readiness = Readiness {
         ready: problem.is_none(),
-        status: deprecated::readiness::status(problem.as_ref(), decisive),
         quorum: decisive.quorum,
         code: problem.as_ref().map(|problem| problem.code),
         message: problem.as_ref().map(|problem| problem.message.clone()),

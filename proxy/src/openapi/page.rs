@@ -132,7 +132,6 @@ fn fields(schema: &Value) -> String {
         let mut facts = vec![kind(field)];
         let mut required = schema["required"].as_array().into_iter().flatten();
         facts.extend(required.any(|other| other == name).then(|| "required".to_owned()));
-        facts.extend(field.get("deprecated").map(|_| "deprecated".to_owned()));
         for fact in ["minimum", "maximum", "default"] {
             facts.extend(field.get(fact).map(|value| format!("{fact} {value}")));
         }

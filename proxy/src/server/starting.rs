@@ -15,7 +15,7 @@ use crate::config::Limits;
 use crate::connections::{ConnectionPermit, Service};
 use crate::handlers::health;
 use crate::problem::{Code, Problem};
-use crate::{body, deprecated, routes};
+use crate::{body, routes};
 
 const MESSAGE: &str = "the Redis Cluster has not answered yet, or \
                        `everlock cluster move` is not finished";
@@ -38,7 +38,6 @@ impl Service for Starting {
             "/healthz" => health::alive(),
             "/readyz" => problem.with_body(&json!({
                 "ready": false,
-                "status": deprecated::readiness::NO_QUORUM,
                 "quorum": 0,
                 "code": problem.code,
                 "message": MESSAGE,

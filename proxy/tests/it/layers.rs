@@ -37,7 +37,7 @@ fn modules_import_only_from_lower_layers() {
         let text = std::fs::read_to_string(&file).unwrap();
         let inside = file.strip_prefix(&src).unwrap().to_str().unwrap();
         let module = inside.split(['/', '.']).next().unwrap();
-        if ["lib", "main", "deprecated"].contains(&module) {
+        if ["lib", "main"].contains(&module) {
             continue;
         }
         let own = layer(module).unwrap_or_else(|| panic!("{inside} is in no layer"));
@@ -51,7 +51,7 @@ fn modules_import_only_from_lower_layers() {
                 other => other,
             };
             let below = layer(of).is_some_and(|other| other > own);
-            assert!(of == module || of == "deprecated" || below, "{inside} uses crate::{used}");
+            assert!(of == module || below, "{inside} uses crate::{used}");
             checked += 1;
         }
     }

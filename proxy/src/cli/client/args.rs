@@ -23,7 +23,6 @@ use crate::cli::endpoints::Endpoints;
 use crate::cli::http::{read_file, set_token};
 use crate::cli::output::print_stderr;
 use crate::config::{self, ClientSettings, GLOBAL_PREFIX_ENV, NodeAccess, text};
-use crate::deprecated::settings::is_ignored;
 use crate::identity::Identity;
 
 /// With a UUID and the mark before it, a note makes an owner id of the longest size.
@@ -268,24 +267,20 @@ impl ClientArgs {
     }
 }
 
-/// Reports the flags that have no effect, since the user may mean another lock.
+/// Refuses a flag that has no effect, since the user may mean another lock.
 fn check_unused_flags(matches: &ArgMatches, uses_nodes: bool) -> Result<()> {
     let (unused, needed) = if uses_nodes {
         (ApiArgs::augment_args(Command::new("")), "a proxy (--base-url)")
     } else {
         (DirectArgs::augment_args(Command::new("")), "the nodes (--node)")
     };
-    let given = unused.get_arguments().filter(|arg| {
-        matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine)
-    });
-    for flag in given.filter_map(Arg::get_long) {
-        let problem = format!("--{flag} has an effect only with {needed}");
-        if !is_ignored(flag) {
-            return Err(problem.into());
-        }
-        print_stderr(&format!("warning: {problem}, and is ignored"));
+    let given = unused
+        .get_arguments()
+        .find(|arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine));
+    match given.and_then(Arg::get_long) {
+        Some(flag) => Err(format!("--{flag} has an effect only with {needed}").into()),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// The pause between two attempts to reach a Redis Cluster.

@@ -58,7 +58,6 @@ async fn the_admin_listener_is_open_until_the_process_ends() {
     let ready = admin.get("/readyz").await;
     assert_eq!(ready.status, 503);
     assert_eq!(ready.code(), "draining");
-    assert_eq!(ready.json["status"], "draining");
     let metrics = admin.get("/metrics").await.text;
     assert!(metrics.contains("\neverlock_draining 1\n"), "{metrics}");
     nodes.resume(1);

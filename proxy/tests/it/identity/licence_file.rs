@@ -157,7 +157,7 @@ async fn an_allowance_is_shared_by_all_proxies_and_renewed_each_month() {
 }
 
 #[tokio::test]
-async fn wrong_settings_are_refused_and_those_without_effect_cause_a_warning() {
+async fn wrong_settings_and_those_without_effect_are_refused() {
     let (file, invalid) =
         (Scratch::with("", "licences.toml"), Scratch::with(&entry("L", "a:b", ""), "wrong.toml"));
     let (path, url) = (file.path(), "--polar-url http://127.0.0.1:1");
@@ -167,12 +167,17 @@ async fn wrong_settings_are_refused_and_those_without_effect_cause_a_warning() {
         (format!("licence --licence-file {}", invalid.path()), "licence 1: identity takes"),
         (format!("licence --licence-file {path} {url}"), "without --polar-organization"),
         (format!("licence --licence-file {path} {url} --polar-organization a"), "be combined"),
+        (
+            format!("licence --licence-file {path} --licence-refresh 5s"),
+            "no effect with --licence-file",
+        ),
+        (
+            format!("licence --licence-file {path} --licence-grace 1h"),
+            "no effect with --licence-file",
+        ),
     ] {
         let line = format!("serve --dev --listen 127.0.0.1:0 --auth {flags}");
         let (status, output) = run(&words(&line), &[(SECRETS_ENV, SECRET)]).await;
         assert!(!status.success() && output.contains(problem), "{flags}: {output}");
     }
-    let mut proxy = serve(&file, "--licence-refresh 5s --licence-grace 1h").await;
-    let warns = |line: &str| line.contains("--licence-grace: has no effect with --licence-file");
-    proxy.process.wait_for_line(warns, SOON).await;
 }

@@ -70,20 +70,20 @@ async fn a_variable_can_turn_the_global_prefix_off_but_not_by_being_empty() {
 }
 
 #[tokio::test]
-async fn flags_without_an_effect_cause_a_warning() {
+async fn flags_without_an_effect_are_refused() {
     let proxy = Local::start(&[]).await;
-    let flags = "--identity acme --global-prefix P --node-ca /x --node-cert /x --node-key /x";
-    let line = format!("acquire k --uuid u --base-url http://{} {flags}", proxy.addr);
-    let (status, output) = run(&words(&line), &[]).await;
-    assert!(status.success(), "{output}");
-    for flag in words(flags).into_iter().step_by(2) {
-        assert!(output.contains(&format!("warning: {flag} has an effect only")), "{output}");
+    for flag in ["--identity", "--global-prefix", "--node-ca", "--node-cert", "--node-key"] {
+        let line = format!("acquire k --base-url http://{} {flag} x", proxy.addr);
+        refused(&[(&line, &format!("{flag} has an effect only with the nodes"))]).await;
     }
-    assert_eq!(proxy.client().release("k", "u").await.status, 200);
+    assert_eq!(proxy.client().try_acquire("k", "other").await.status, 200);
     let bench = Bench::start(Mode::Nodes).await;
-    let (code, _, err) = bench.run(&words("acquire k --api-key-file /x --proxy-ca /x")).await;
-    assert_eq!((code, err.matches("warning: --").count()), (Some(0), 2), "{err}");
-    assert!(bench.held_on() >= 2);
+    for flag in ["--api-key-file", "--proxy-ca"] {
+        let (code, _, err) = bench.run(&["acquire", "k", flag, "x"]).await;
+        assert_eq!(code, Some(2), "{err}");
+        assert!(err.contains(&format!("{flag} has an effect only with a proxy")), "{err}");
+    }
+    assert_eq!(bench.held_on(), 0);
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn settings_that_a_proxy_cannot_follow_are_refused() {
     let bare = "a proxy always has a global prefix";
     refused(&[
         (&format!("{proxy} --global-prefix="), bare),
-        (&format!("{proxy} --identity acme --drift-factor 0.1"), "--drift-factor has"),
+        (&format!("{proxy} --drift-factor 0.1"), "--drift-factor has"),
         (&format!("acquire {long} --prefix p"), "514 bytes"),
     ])
     .await;

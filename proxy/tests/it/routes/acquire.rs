@@ -80,6 +80,9 @@ async fn only_the_error_for_a_long_wait_has_the_longest_wait() {
         assert_eq!(answer.status, status, "{answer:?}");
         assert_eq!(answer.json.get("maxWait"), max_wait.as_ref(), "{answer:?}");
     }
+    let by_default = Local::start(&[]).await;
+    let answer = by_default.client().acquire(json!({"key": "k", "wait": 300_001})).await;
+    assert_eq!(answer.json["maxWait"], 300_000, "{answer:?}");
 }
 
 #[tokio::test]

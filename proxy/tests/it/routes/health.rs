@@ -13,7 +13,7 @@ async fn get_and_head_probes_work() {
     let answer = client.get("/healthz").await;
     assert_eq!((answer.status, answer.text.as_str()), (200, r#"{"status":"ok"}"#));
     let answer = client.get("/readyz?verbose").await;
-    let ready = json!({"ready": true, "status": "ready", "quorum": 3});
+    let ready = json!({"ready": true, "quorum": 3});
     assert_eq!((answer.status, answer.json), (200, ready));
     let answer = client.send("HEAD", "/readyz", &[], "").await;
     assert_eq!((answer.status, answer.text.as_str()), (200, ""));
@@ -31,10 +31,7 @@ async fn only_operators_see_the_nodes() {
     nodes.kill(1);
     nodes.kill(2);
     proxy.client().until_ready(503).await;
-    let verdict = json!({
-        "ready": false, "code": "unavailable",
-        "status": "no quorum of nodes votes", "quorum": 2,
-    });
+    let verdict = json!({"ready": false, "code": "unavailable", "quorum": 2});
     // Health checks on the admin listener need no token, so they don't show the nodes either.
     for client in [proxy.client(), admin.clone()] {
         let mut answer = client.get("/readyz").await;
