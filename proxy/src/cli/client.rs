@@ -14,7 +14,6 @@ mod policy;
 mod proxy;
 mod releasing;
 mod response;
-mod support;
 
 use std::time::Duration;
 
@@ -119,14 +118,11 @@ impl Options {
         body["retryJitter"] = json!(millis(self.retry.retry_jitter));
         body["fifo"] = json!(self.retry.fifo);
         body["exclusive"] = json!(self.retry.exclusive);
-        // Proxies of earlier releases don't know these fields.
         if let Some(take) = self.retry.take {
             body["take"] = json!(take);
         }
         if let Some(field) = self.retry.conversion {
             body[field] = json!(true);
-            // The response returns it, which shows that the proxy knows conversions.
-            body["take"] = json!(self.retry.take.unwrap_or(1));
         }
         if !self.min_hold.is_zero() {
             body["minHold"] = json!(millis_up(self.min_hold));
@@ -233,8 +229,7 @@ impl LockClient {
                 proxy.extend(&self.lock, lease, min_hold, valid_until, within).await?
             }
         };
-        // Behind a load balancer, some proxies may give no step.
-        self.lock.owner.set_step(extended.step.clone().or_else(|| self.lock.owner.step()));
+        self.lock.owner.set_step(extended.step.clone());
         Ok(extended)
     }
 
@@ -330,7 +325,6 @@ impl Lock {
         let mut body = json!({
             "key": self.key,
             "also": self.also,
-            // Proxies of earlier releases have fewer permits for readers.
             "permits": self.permits.filter(|permits| *permits < MAX_PERMITS),
             "shared": self.permits == Some(MAX_PERMITS),
             "uuid": self.owner.uuid.as_str(),

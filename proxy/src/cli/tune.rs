@@ -53,7 +53,7 @@ pub(super) struct TuneArgs {
     json: JsonArg,
 }
 
-/// The parts of `/insights` that are shown. A proxy of an earlier release has only one of the two lists.
+/// The parts of `/insights` that are shown. A file may have only one of the two lists.
 #[derive(Deserialize)]
 struct Report {
     keys: Option<Vec<BusyKey>>,

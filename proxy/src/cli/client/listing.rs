@@ -110,15 +110,7 @@ impl LockClient {
                 let body = json!({
                     "key": key, "dryRun": latest.is_none(), "latest": latest, "adminToken": admin_token,
                 });
-                let answer = proxy.ask(Operation::ForceRelease, &body).await;
-                answer.map_err(|failure| match failure.code() {
-                    "not_found" => {
-                        let message =
-                            format!("{failure}; a proxy before 0.4.0 lacks --force: use --node");
-                        failure.with("message", message)
-                    }
-                    _ => failure,
-                })
+                proxy.ask(Operation::ForceRelease, &body).await
             }
         }
     }

@@ -56,7 +56,7 @@ impl Owner {
     }
 }
 
-/// The step in an error. Proxies of earlier releases send none.
+/// The step in an error.
 pub(super) fn step_of(failure: &Failure) -> Option<String> {
     failure.0["step"].as_str().map(str::to_owned)
 }

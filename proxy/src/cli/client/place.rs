@@ -10,9 +10,7 @@ use super::{Failure, RetryArgs};
 const LONGEST_WAIT: Duration = Duration::from_secs(25);
 /// The wait of the first request with `--fifo`, which returns the place. After that, a proxy may fail.
 const FIRST_QUEUED_WAIT: Duration = Duration::from_secs(1);
-/// The longest wait if each request may start at the end of the queue, as with proxies of earlier releases.
-const LONGEST_QUEUED_WAIT: Duration = Duration::from_mins(5);
-/// If a proxy refuses a wait, or a gateway ends it, it is halved, down to this.
+/// If a gateway ends a wait, it is halved, down to this.
 pub(super) const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 
 /// A waiter's record of its place among the others.
@@ -34,20 +32,12 @@ impl Place {
 
     /// The longest wait of the next request.
     pub(super) fn longest_wait(&self, retry: &RetryArgs) -> Duration {
-        let longest = match self.kept {
-            None if retry.fifo && !self.has_waited && !retry.exclusive => FIRST_QUEUED_WAIT,
-            None if retry.fifo || retry.exclusive => LONGEST_QUEUED_WAIT,
-            _ => LONGEST_WAIT,
-        };
+        let needs_place = retry.fifo && self.kept.is_none() && !self.has_waited;
+        let longest = if needs_place { FIRST_QUEUED_WAIT } else { LONGEST_WAIT };
         longest.min(self.allowed.unwrap_or(longest))
     }
 
-    /// Notes that a request can't wait this long. Returns the wait of the next one.
-    pub(super) fn shorten(&mut self, too_long: Duration) -> Duration {
-        *self.allowed.insert(too_long.max(SHORTEST_WAIT) / 2)
-    }
-
-    /// Notes the longest wait that a proxy has named. Returns the wait of the next request.
+    /// Notes the longest wait that a proxy or a gateway allows. Returns the wait of the next request.
     pub(super) fn limit(&mut self, max_wait: Duration) -> Duration {
         *self.allowed.insert(max_wait)
     }
@@ -56,7 +46,7 @@ impl Place {
     /// proxy, so it takes a timeout, or two of the same length.
     pub(super) fn note_cut(&mut self, took: Duration, is_timeout: bool) -> Option<Duration> {
         let is_same = std::mem::replace(&mut self.last_cut, took).abs_diff(took) < SHORTEST_WAIT;
-        (is_timeout || is_same).then(|| self.shorten(took))
+        (is_timeout || is_same).then(|| self.limit(took.max(SHORTEST_WAIT) / 2))
     }
 
     /// Adds the place to a request. After the last one, the waiter gives it up.

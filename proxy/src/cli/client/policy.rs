@@ -212,16 +212,11 @@ impl<'a> Policy<'a> {
         }
         let slice = &mut self.slice;
         let max_wait = failure.0["maxWait"].as_u64().map(Duration::from_millis);
-        // Proxies of earlier releases name the wait only in the message.
-        let is_of_wait = max_wait.is_some() || failure.to_string().starts_with("wait ");
         match max_wait {
             Some(most) if (SHORTEST_WAIT / 2..slice.length).contains(&most) => {
                 slice.length = self.place.limit(most);
             }
-            None if is_of_wait && slice.length > SHORTEST_WAIT => {
-                slice.length = self.place.shorten(slice.length);
-            }
-            None if !is_of_wait && self.options.is_default_lease && !slice.is_lease_refused => {
+            None if self.options.is_default_lease && !slice.is_lease_refused => {
                 slice.is_lease_refused = true;
             }
             _ => return false,

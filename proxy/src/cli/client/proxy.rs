@@ -21,7 +21,7 @@ use super::place::SHORTEST_WAIT;
 use super::policy::{Failed, Refused, Request};
 use super::releasing::follow_steps;
 use super::response::{Done, Granted};
-use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, support};
+use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
 use crate::api::{ReleaseResponse, StatusResponse};
 use crate::cli::endpoints::{Endpoints, PROBE_WITHIN};
 use crate::cli::http::refusal;
@@ -107,22 +107,18 @@ impl Proxy {
         Err(Failed::Refused { refused, was_healthy: is_served.get() })
     }
 
-    /// Checks a grant. Makes the lease cover the minimum hold, if a proxy of an earlier release has ignored that.
-    /// Renews it if the response was slow, or did not say how long the proxy waited.
+    /// Reads a grant. Renews it if the response was slow, or did not say how long the proxy waited.
     async fn accept(&self, lock: &Lock, options: &Options, done: Done) -> Result<Acquired> {
         let mut answer: Granted = done.read()?;
         let config = answer.known.config.take().expect("its uuid was checked");
-        support::check(lock, &options.retry, &config)?;
         let mut valid_until = done.valid_until(answer.known.validity);
         let lease = Duration::from_millis(config.lease);
         let min_hold = Duration::from_millis(config.min_hold.unwrap_or_default());
-        let lacks_minimum = min_hold.max(lease) < options.min_hold;
         let is_late = options.needs_validity
             && valid_until.saturating_since(SystemClock.now()) < lease * 2 / 3;
-        if lacks_minimum || is_late {
-            let time = if lacks_minimum { options.min_hold } else { lease };
-            let extended = match self.extend(lock, time, min_hold, None, RELEASE_WITHIN).await {
-                Err(failure) if is_late && failure.is_not_held() => {
+        if is_late {
+            let extended = match self.extend(lock, lease, min_hold, None, RELEASE_WITHIN).await {
+                Err(failure) if failure.is_not_held() => {
                     let message =
                         "the lock has expired before its grant arrived: choose a longer --lease";
                     return Err(Failure::new("unavailable", message));
@@ -131,7 +127,7 @@ impl Proxy {
             };
             valid_until = extended.valid_until;
             answer.known.renew_within = extended.renew_within.map(millis);
-            answer.known.step = extended.step.or(answer.known.step);
+            answer.known.step = extended.step;
         }
         Ok(Acquired { answer, lease, min_hold, valid_until })
     }
@@ -289,7 +285,6 @@ impl Proxy {
         let response = proxy.request(Method::POST, operation.path(), Some(body), within).await;
         let response = response.inspect_err(|_| self.0.avoid(proxy))?;
         let mut answer = response.json();
-        remove_own_warnings(&mut answer);
         // A cache may repeat a response to another client.
         let is_ours = operation != Operation::Acquire || answer["config"]["uuid"] == body["uuid"];
         let is_done = match operation.outcome_field() {
@@ -368,18 +363,4 @@ async fn until_unresponsive(
 
 fn read<T: DeserializeOwned>(response: Result<Done, Refused>) -> Result<T> {
     response.map_err(|refused| refused.failure)?.read()
-}
-
-/// Proxies of earlier releases warn of the fields that this client adds by itself.
-fn remove_own_warnings(answer: &mut Value) {
-    let Some(answer) = answer.as_object_mut() else { return };
-    if let Some(Value::Array(warnings)) = answer.get_mut("warnings") {
-        let is_own = |text: &str| {
-            ["'step' ", "'keepPrecedence' ", "'precedence' "].iter().any(|it| text.starts_with(it))
-        };
-        warnings.retain(|warning| !warning.as_str().is_some_and(is_own));
-        if warnings.is_empty() {
-            answer.remove("warnings");
-        }
-    }
 }

@@ -12,7 +12,7 @@ const CHANGES: [(&str, &str); 3] =
 
 /// Sends SIGINT to an acquire between its grant and its response. Returns the number of its releases.
 async fn interrupt(proxy: &Local, arguments: &str) -> usize {
-    let relay = Relay::start(proxy.addr, &[], |exchange| {
+    let relay = Relay::start(proxy.addr, |exchange| {
         if exchange.operation == "acquire" { Fate::Withheld } else { Fate::Passed }
     });
     let relay = relay.await;
@@ -45,7 +45,7 @@ async fn an_interrupted_acquire_releases_only_a_lock_with_its_own_uuid() {
 #[tokio::test]
 async fn an_acquire_without_a_response_leaves_the_lock_of_a_given_uuid() {
     let proxy = Local::start(&[]).await;
-    let relay = Relay::start(proxy.addr, &[], |_| Fate::Replaced).await;
+    let relay = Relay::start(proxy.addr, |_| Fate::Replaced).await;
     for (key, (kind, flags)) in ["a", "b", "c"].into_iter().zip(CHANGES) {
         hold(&proxy, key, kind).await;
         let url = &relay.url;
@@ -75,7 +75,7 @@ async fn the_repeated_release_of_a_permit_succeeds_while_others_hold_permits() {
         let permit = json!({"key": "k", "uuid": uuid, "permits": 2, "lease": 60_000});
         assert_eq!(proxy.client().acquire(permit).await.status, 200);
     }
-    let relay = Relay::start(proxy.addr, &[], |exchange| {
+    let relay = Relay::start(proxy.addr, |exchange| {
         if exchange.response["released"] == true { Fate::Replaced } else { Fate::Passed }
     });
     let relay = relay.await;

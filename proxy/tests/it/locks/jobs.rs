@@ -65,7 +65,7 @@ async fn an_outage_ends_a_job_with_a_minimum_within_its_lease() {
 async fn a_job_that_an_outage_has_ended_keeps_its_minimum() {
     let bench = Bench::start(Mode::Proxy).await;
     let fate = |it: &Exchange| if it.operation == "extend" { Fate::Replaced } else { Fate::Passed };
-    let relay = Relay::start(bench.proxy.as_ref().unwrap().addr, &[], fate).await;
+    let relay = Relay::start(bench.proxy.as_ref().unwrap().addr, fate).await;
     let flags = format!("--min-hold 1h --lease 9s --base-url {}", relay.url);
     let mut job = bench.lock(&words(&flags), "sleep 300");
     assert_eq!(job.wait_exit(SOON * 2).await.code(), Some(76), "{}", job.output());

@@ -57,10 +57,10 @@ async fn a_release_with_an_outdated_step_names_the_present_one() {
 }
 
 /// Runs `everlock lock` until the proxy has answered two renewals, or one if its response is not passed on.
-async fn renew_and_release(unknown: &'static [&'static str], fate: Fate) -> Relay {
+async fn renew_and_release(fate: Fate) -> Relay {
     let (proxy, dir) = (Local::start(&[]).await, TempDir::new("late"));
     let decide = move |it: &Exchange| if it.operation == "extend" { fate } else { Fate::Passed };
-    let relay = Relay::start(proxy.addr, unknown, decide).await;
+    let relay = Relay::start(proxy.addr, decide).await;
     let end = dir.path().join("end");
     let line = format!("lock k --lease 9s --kill-after 0s --base-url {} -- sh -c", relay.url);
     let script = format!("until [ -e {} ]; do sleep 0.05; done", end.display());
@@ -77,7 +77,7 @@ async fn renew_and_release(unknown: &'static [&'static str], fate: Fate) -> Rela
 
 #[tokio::test]
 async fn each_request_of_a_lock_names_the_step_of_the_last_response() {
-    let relay = renew_and_release(&[], Fate::Passed).await;
+    let relay = renew_and_release(Fate::Passed).await;
     let all = ["acquire", "extend", "release"].map(|operation| relay.seen(operation)).concat();
     for pair in all.windows(2) {
         assert!(pair[0].response["step"].is_string(), "{pair:?}");
@@ -87,12 +87,8 @@ async fn each_request_of_a_lock_names_the_step_of_the_last_response() {
 
 #[tokio::test]
 async fn a_lock_is_released_after_a_renewal_without_a_response() {
-    let (named, unnamed) = tokio::join!(
-        renew_and_release(&[], Fate::Withheld),
-        renew_and_release(&["step"], Fate::Withheld)
-    );
-    assert_eq!(named.seen("release")[0].response["code"], "step_outdated");
-    assert_eq!(unnamed.seen("release").len(), 1);
+    let relay = renew_and_release(Fate::Withheld).await;
+    assert_eq!(relay.seen("release")[0].response["code"], "step_outdated");
 }
 
 #[tokio::test]
@@ -102,7 +98,7 @@ async fn a_job_outlives_two_renewals_without_a_response() {
         let hangs = it.operation == "extend" && renewals.fetch_add(1, Ordering::Relaxed) < 2;
         if hangs { Fate::Withheld } else { Fate::Passed }
     };
-    let relay = Relay::start(proxy.addr, &[], decide).await;
+    let relay = Relay::start(proxy.addr, decide).await;
     let line = format!("lock k --lease 6s --base-url {} -- sleep 5", relay.url);
     let mut process = ProcessUnderTest::spawn(BINARY, &words(&line), &[]);
     let status = process.wait_exit(SOON + Duration::from_secs(5)).await;
@@ -116,7 +112,7 @@ async fn a_job_renews_at_once_after_a_late_grant() {
     // Less than the 2 s between renewals is left until the command would be ended.
     let late = Fate::Delayed(Duration::from_secs(8));
     let decide = move |it: &Exchange| if it.operation == "acquire" { late } else { Fate::Passed };
-    let relay = Relay::start(proxy.addr, &[], decide).await;
+    let relay = Relay::start(proxy.addr, decide).await;
     let line = format!("lock k --base-url {} -- sleep 3", relay.url);
     let mut process = ProcessUnderTest::spawn(BINARY, &words(&line), &[]);
     let status = process.wait_exit(SOON + Duration::from_secs(11)).await;

@@ -5,7 +5,6 @@
 mod clean_ups;
 mod contended;
 mod descendants;
-mod earlier;
 mod endings;
 mod forced;
 mod gateway;

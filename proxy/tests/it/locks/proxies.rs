@@ -84,8 +84,8 @@ async fn a_holder_and_a_waiter_outlast_their_proxy() {
 #[tokio::test]
 async fn after_a_lost_response_only_safe_requests_go_to_the_next_proxy() {
     let proxy = Local::start(&[]).await;
-    let first = Relay::start(proxy.addr, &[], |_| Fate::Replaced).await;
-    let second = Relay::start(proxy.addr, &[], |_| Fate::Passed).await;
+    let first = Relay::start(proxy.addr, |_| Fate::Replaced).await;
+    let second = Relay::start(proxy.addr, |_| Fate::Passed).await;
     let urls = format!("{},{}", first.url, second.url);
     for (line, operation, is_repeated) in [
         ("acquire k --uuid u --lease 1m", "acquire", true),

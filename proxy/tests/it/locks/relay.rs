@@ -1,4 +1,4 @@
-//! Forwards the requests of a command to a proxy. It records them, and changes or loses some.
+//! Forwards the requests of a command to a proxy. It records them, and delays or loses some responses.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -41,10 +41,8 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    /// The `unknown` fields are removed from all messages, as if the proxy were one of an earlier release.
     pub(super) async fn start(
         proxy: SocketAddr,
-        unknown: &'static [&'static str],
         fate: impl Fn(&Exchange) -> Fate + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -61,10 +59,9 @@ impl Relay {
                     return Ok(respond(answer.status, answer.text));
                 };
                 let sent = request.into_body().collect().await.unwrap().to_bytes();
-                let request = without(serde_json::from_slice(&sent).unwrap(), unknown);
+                let request: Value = serde_json::from_slice(&sent).unwrap();
                 let answer = client.post(&path, request.to_string()).await;
-                let response = without(answer.json, unknown);
-                let exchange = Exchange { operation, request, response };
+                let exchange = Exchange { operation, request, response: answer.json };
                 exchanges.lock().unwrap().push(exchange.clone());
                 Ok::<_, Infallible>(match fate(&exchange) {
                     Fate::Passed => respond(answer.status, exchange.response.to_string()),
@@ -91,11 +88,6 @@ impl Relay {
         let exchanges = self.exchanges.lock().unwrap();
         exchanges.iter().filter(|exchange| exchange.operation == operation).cloned().collect()
     }
-}
-
-fn without(mut message: Value, fields: &[&str]) -> Value {
-    message.as_object_mut().unwrap().retain(|field, _| !fields.contains(&field.as_str()));
-    message
 }
 
 fn respond(status: u16, body: String) -> Response<Full<Bytes>> {

@@ -163,7 +163,8 @@ fn a_crash_continues_the_slice_and_a_gateways_timeout_shortens_it() {
 fn an_unusable_grant_ends_the_wait_and_may_be_held() {
     let options = options(60_000, None);
     let mut policy = Policy::on_proxies(&options, 2);
-    let played = play(&mut policy, |_| (0, Failed::Unusable(Failure::new("unsupported", "old"))));
+    let played =
+        play(&mut policy, |_| (0, Failed::Unusable(Failure::new("revoked", "it has ended"))));
     assert_eq!((played.waits.len(), policy.may_hold()), (1, true));
 }
 
@@ -180,10 +181,9 @@ fn only_a_default_lease_is_left_to_the_proxy() {
 }
 
 #[test]
-fn a_refused_wait_becomes_max_wait_or_else_is_halved() {
+fn a_refused_wait_becomes_max_wait() {
     for (max_wait, message, waits) in [
         (Some(3_000), "too long", vec![4_000, 3_000, 999]),
-        (None, "wait is 4000", vec![4_000, 2_000, 1_999]),
         (Some(0), "wait is 4000", vec![4_000]),
         (Some(4_000), "too long", vec![4_000]),
     ] {
