@@ -5,6 +5,8 @@ pub(crate) mod health;
 mod limited;
 mod linked;
 pub(crate) mod listing;
+mod locks;
+mod names;
 mod outage;
 pub(crate) mod pause;
 
@@ -33,7 +35,7 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
     let refusal = app.identity_limits.request(caller, true).err();
     let _turn = limited::if_held(app, caller, &held, refusal).await?;
     let namespaces = app.authenticator.namespaces_to_extend(caller).await?;
-    let extended = linked::extend(app, caller, namespaces, &held, lease).await;
+    let extended = locks::extend(app, caller, namespaces, &held, lease).await;
     let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());
     match &extended {
         Ok((extension, _)) => {
@@ -87,7 +89,7 @@ pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest)
 
 /// `POST /lock/status`
 pub(crate) async fn status(app: &App, caller: &Caller, request: StatusRequest) -> Handled {
-    let status = linked::status(app, caller, &request.check()?).await;
+    let status = locks::status(app, caller, &request.check()?).await;
     let status = status.map_err(|error| failure(app, "status", &error, false))?;
     Ok(Answer::json(StatusCode::OK, &StatusResponse::from(status)))
 }
@@ -212,7 +214,7 @@ pub(crate) async fn acquire(
     let (who, key) = (caller.identity.as_str(), &config.key);
     let mut pending =
         app.insights.begin_acquire(who, key, &config.uuid, config.setting(), attempts);
-    let acquiring = linked::acquire(app, caller, &namespaces, &config, options);
+    let acquiring = locks::acquire(app, caller, &namespaces, &config, options);
     let acquired = tokio::select! {
         biased;
         acquired = acquiring => acquired,

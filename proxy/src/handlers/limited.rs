@@ -11,7 +11,8 @@ use everlock::{Error, LockRef, Redlock};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::linked;
+use super::locks;
+use super::names::Ended;
 use crate::api::{Config, Held};
 use crate::app::App;
 use crate::identity::{Caller, Stored};
@@ -29,7 +30,7 @@ pub(super) async fn if_held(
 ) -> Result<Turn, Problem> {
     let Some(refusal) = refusal else { return Ok(None) };
     let turn = app.identity_limits.turn(caller).await;
-    let presence = Box::pin(linked::presence(app, caller, held, false)).await;
+    let presence = Box::pin(locks::presence(app, caller, held, false)).await;
     let may_be_held = presence == Presence::Owned
         || held.receipt.is_some()
             && app.redlock.has_reclaims()
@@ -121,7 +122,7 @@ pub(super) async fn release(
     app: &App,
     caller: &Caller,
     held: &Held,
-) -> Result<Result<linked::Ended, Error>, Problem> {
+) -> Result<Result<Ended, Error>, Problem> {
     let (now, owner) = (app.redlock.now(), held.owner.as_str());
     let records: Vec<_> =
         keys(&held.key, &held.also).map(|key| Stored::Release { key, owner }).collect();
@@ -129,10 +130,10 @@ pub(super) async fn release(
     let may_record = may_record.and_then(|()| app.storage.may_record(caller, &records, now));
     let mut unsent = Unsent(&app.redlock, Vec::new());
     if !matches!(may_record, Ok(true)) {
-        unsent.1 = Box::pin(linked::locks(app, caller, held)).await;
+        unsent.1 = Box::pin(locks::references(app, caller, held)).await;
     }
     if matches!(may_record, Ok(false))
-        && Box::pin(linked::presence(app, caller, held, true)).await == Presence::Unused
+        && Box::pin(locks::presence(app, caller, held, true)).await == Presence::Unused
     {
         unsent.1.clear();
         return Ok(Err(Error::NotHeld { report: Report::default() }));
@@ -140,7 +141,7 @@ pub(super) async fn release(
     let turn = if_held(app, caller, held, may_record.err()).await;
     unsent.1.clear();
     let _turn = turn?;
-    let released = linked::release(app, caller, held).await;
+    let released = locks::release(app, caller, held).await;
     match &released {
         Ok(_) if held.permits.is_some() => {
             app.storage.remove(caller, Stored::Entry { key: &held.key, owner, permits: 1 }, now);

@@ -1,0 +1,116 @@
+//! The names that the keys of a request have under one identity, and the library's calls for them.
+
+use std::collections::BTreeSet;
+
+use everlock::internal::prelude::*;
+use everlock::internal::{NewLease, Tentative};
+use everlock::operator::LockStatus;
+use everlock::protocol::Step;
+use everlock::{AcquireOptions, Error, Extension, Grant, LockRef, Receipt, Released};
+use futures_util::future::Either;
+
+use crate::api::Held;
+use crate::app::App;
+use crate::identity::Identity;
+
+/// The names of a lock under one identity.
+#[derive(Clone, Copy)]
+pub(super) struct Names<'a> {
+    pub(super) app: &'a App,
+    pub(super) identity: &'a Identity,
+    pub(super) key: &'a str,
+    pub(super) also: &'a [String],
+}
+
+impl<'a> Names<'a> {
+    pub(super) fn of_held(app: &'a App, identity: &'a Identity, held: &'a Held) -> Self {
+        Self { app, identity, key: &held.key, also: &held.also }
+    }
+
+    pub(super) fn resources(self) -> Vec<everlock::Resource> {
+        let keys = std::iter::once(self.key).chain(self.also.iter().map(String::as_str));
+        keys.map(|key| self.app.resource(self.identity, key)).collect()
+    }
+
+    pub(super) fn acquire(
+        self,
+        options: AcquireOptions,
+    ) -> impl Future<Output = Result<Grant, Error>> {
+        let redlock = &self.app.redlock;
+        if self.also.is_empty() {
+            Either::Left(redlock.acquire(self.app.resource(self.identity, self.key), options))
+        } else {
+            Either::Right(Box::pin(redlock.acquire_all(self.resources(), options)))
+        }
+    }
+
+    pub(super) fn lock(self, held: &Held, step: Option<&Step>) -> LockRef {
+        let lock = held.holding(|key| self.app.resource(self.identity, key));
+        match step {
+            Some(step) => lock.after(step),
+            None => lock,
+        }
+    }
+
+    pub(super) async fn extend(
+        self,
+        held: &Held,
+        (step, receipt): (Option<&Step>, Option<&Receipt>),
+        lease: NewLease,
+    ) -> Result<Extension, Error> {
+        let lock = receipt.into_iter().fold(self.lock(held, step), LockRef::with_receipt);
+        match lease {
+            NewLease::AtLeast(lease) => self.app.redlock.extend(lock, lease).await,
+            NewLease::LongerBy(by) => self.app.redlock.extend_by(lock, by).await,
+        }
+    }
+
+    pub(super) async fn release(self, held: &Held, step: Option<&Step>) -> Result<Ended, Error> {
+        self.app.redlock.release_step(self.lock(held, step)).await
+    }
+
+    /// The state of the first key.
+    pub(super) async fn status(self) -> Result<LockStatus, Error> {
+        self.app.redlock.status(self.app.resource(self.identity, self.key)).await
+    }
+
+    pub(super) const fn under(self, identity: &'a Identity) -> Self {
+        Self { identity, ..self }
+    }
+
+    /// The number of different keys.
+    pub(super) fn count(self) -> usize {
+        self.also.iter().map(String::as_str).chain([self.key]).collect::<BTreeSet<_>>().len()
+    }
+
+    pub(super) async fn acquire_tentatively(
+        self,
+        options: AcquireOptions,
+        step: Option<&Step>,
+    ) -> Result<Tentative, Error> {
+        let (redlock, options) = (&self.app.redlock, after(options, step));
+        if self.also.is_empty() {
+            redlock.acquire_tentatively(self.app.resource(self.identity, self.key), options).await
+        } else {
+            redlock.acquire_all_tentatively(self.resources(), options).await
+        }
+    }
+
+    /// The parts of a step for the customer's name and the user's name.
+    pub(super) fn split(self, step: Option<&Step>) -> [Option<Step>; 2] {
+        step.map_or([None, None], |step| step.split(self.count()).map(Some))
+    }
+}
+
+/// A release that has succeeded, and the step of what a minority of nodes has kept.
+pub(super) type Ended = (Released, Option<Step>);
+
+/// A grant, its step and its receipt.
+pub(super) type Granted = (Grant, Step, Option<String>);
+
+pub(super) fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
+    match step {
+        Some(step) => options.after(step),
+        None => options,
+    }
+}
