@@ -195,7 +195,7 @@ impl Settings {
     ///
     /// All problems, each with its source.
     pub fn read(sources: Sources) -> Result<Self, Problems> {
-        Self::read_with(sources, &|path| std::fs::read(path))
+        Self::read_with(sources, &text::read_file)
     }
 
     /// Like [`Settings::read`], with another function to read files.

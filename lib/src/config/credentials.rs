@@ -1,14 +1,12 @@
 //! Credentials for nodes that may change while the client runs.
 
 use std::fmt::Display;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 
-use super::text::{MARK, decode};
+use super::text::{MARK, decode, read_file};
 use crate::core::names::NodeId;
 use crate::error::ConfigError;
 
@@ -80,12 +78,9 @@ impl Provider {
 }
 
 fn read(path: &Path) -> Result<Credentials, ConfigError> {
-    let mut bytes = Vec::new();
-    let limit = MAX_FILE_BYTES as u64 + 1;
-    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
     // The path is not shown: it may be a password that was given in its place.
-    let password = read.map_err(|error| format!("can't be read: {error}"));
-    let password = password.and_then(|_| password_in(&bytes).map_err(ToOwned::to_owned));
+    let password = read_file(path).map_err(|error| format!("can't be read: {error}"));
+    let password = password.and_then(|bytes| password_in(&bytes).map_err(ToOwned::to_owned));
     password.map(Credentials::password).map_err(|problem| ConfigError::BadPasswordFile { problem })
 }
 

@@ -1,18 +1,35 @@
 //! Reads files as editors save them. The proxy uses this, too.
 
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// The limit of each file. It is enough for about 100,000 licences.
+const MAX_FILE_MIB: u64 = 16;
+
 /// The byte order mark. It is invisible, and is not white space.
 pub const MARK: char = '\u{feff}';
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as Windows PowerShell saves it. The marks of UTF-8
-/// and the line ends stay.
+/// The content of a file. A larger one than the limit is an error.
+pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    read_all(File::open(path)?)
+}
+
+/// Like [`read_file`] for any source, such as standard input.
+pub fn read_all(source: impl Read) -> io::Result<Vec<u8>> {
+    let (mut source, mut bytes) = (source.take((MAX_FILE_MIB << 20) + 1), Vec::new());
+    source.read_to_end(&mut bytes)?;
+    if source.limit() == 0 {
+        return Err(io::Error::other(format!("it has more than {MAX_FILE_MIB} MiB")));
+    }
+    Ok(bytes)
+}
+
+/// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as Windows PowerShell saves it. The mark is removed.
 pub fn decode(bytes: &[u8]) -> Option<String> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
     // UTF-16 without a mark, and UTF-32, would be read as text with NUL between its characters.
-    text.filter(|text| !text.contains('\0'))
+    (!is_malformed && !text.contains('\0')).then(|| text.into_owned())
 }
 
 /// The content of a PEM file as UTF-8, without marks and indentation, and with each section on its own lines.
@@ -44,14 +61,15 @@ pub fn is_cut_off(bytes: &[u8]) -> bool {
     count("-----BEGIN ") > count("-----END ") || pem.lines().next_back().is_some_and(is_open)
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_source_may_have_the_limit_and_no_more() {
+        assert_eq!(read_all(io::repeat(0).take(16 << 20)).unwrap().len(), 16 << 20);
+        assert_eq!(read_all(io::repeat(0)).unwrap_err().to_string(), "it has more than 16 MiB");
+    }
 
     #[test]
     fn each_cut_within_a_section_is_noticed() {

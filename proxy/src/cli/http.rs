@@ -69,7 +69,7 @@ pub(super) fn refusal(client: &HttpClient, response: &HttpResponse, answer: Valu
 
 /// Reads the file that was given with this flag.
 pub(super) fn read_file(flag: &str, path: Option<&PathBuf>) -> Result<Option<Vec<u8>>, Failure> {
-    let content = config::read_file(&|path| std::fs::read(path), path);
+    let content = config::read_file(&config::text::read_file, path);
     Ok(content.map_err(|problem| format!("--{flag}: {problem}"))?)
 }
 

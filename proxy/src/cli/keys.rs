@@ -8,7 +8,7 @@
 //! Evermind's own client, so that scripts for it still work. After an error the exit code is 1, while
 //! Evermind's `delete` exits with 0.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,9 +30,8 @@ use crate::identity::{Endings, Identity, Revocations, Secrets, Store, Verified, 
 /// Reads an API key from the argument, or from standard input if that is `-`.
 fn read_key(mut key: String) -> Result<String> {
     if key == "-" {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().read_to_end(&mut bytes).map_err(|error| error.to_string());
-        let decoded = read.and_then(|_| config::text::decode(&bytes));
+        let read = config::text::read_all(std::io::stdin()).map_err(|error| error.to_string());
+        let decoded = read.and_then(|bytes| config::text::decode(&bytes));
         key = decoded.map_err(|problem| format!("standard input can't be read: {problem}"))?;
     }
     Ok(config::text::trim(&key).to_owned())

@@ -4,8 +4,6 @@
 
 mod text;
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -24,8 +22,6 @@ use crate::millis::millis_up;
 
 /// Time for the proxy's response.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Far more than the samples of all groups.
-const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 const PATH: &str = "/insights";
 
 #[derive(Args)]
@@ -135,17 +131,12 @@ fn is_report(json: &Value) -> bool {
 }
 
 fn read(file: &Path) -> Result<(Value, Report), String> {
-    let unreadable = |error: io::Error| format!("it can't be read: {error}");
-    let source: Box<dyn Read> = if file == Path::new("-") {
-        Box::new(io::stdin())
+    let read = if file == Path::new("-") {
+        config::text::read_all(std::io::stdin())
     } else {
-        Box::new(File::open(file).map_err(unreadable)?)
+        config::text::read_file(file)
     };
-    let mut bytes = Vec::new();
-    source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    if bytes.len() as u64 > MAX_FILE_BYTES {
-        return Err(format!("it has more than {MAX_FILE_BYTES} bytes"));
-    }
+    let bytes = read.map_err(|error| format!("it can't be read: {error}"))?;
     parse(&config::text::decode(&bytes)?)
         .map_err(|problem| format!("it is not a copy of {PATH} of the admin listener: {problem}"))
 }

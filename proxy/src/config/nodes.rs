@@ -13,7 +13,7 @@ use everlock::observer::{Event, Observer};
 use everlock::{ConfigError, NodeTls, Redlock, RedlockBuilder};
 
 use super::sources::{ReadFile, Wrong, read_file};
-use super::{lists, parse, time};
+use super::{lists, parse, text, time};
 
 /// The node timeout of the `cluster` commands. It is enough for any distance on Earth.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(1);
@@ -106,7 +106,7 @@ impl NodeAccess {
     /// Like [`NodeAccess::load`] for a command. The error contains all problems.
     pub(crate) fn checked(mut self) -> Result<Self, String> {
         self.node = self.node.iter().flat_map(|urls| lists::items(urls)).collect();
-        let problems = self.load(&|path| std::fs::read(path)).into_iter();
+        let problems = self.load(&text::read_file).into_iter();
         let problems = problems.map(|(flag, problem)| match flag {
             "node" => problem,
             _ => format!("--{flag}: {problem}"),

@@ -58,15 +58,8 @@ where
 pub(super) fn size(least: usize, most: usize) -> impl Parser<usize> {
     move |text: &str| {
         let text = trim(text);
-        let digits = text.trim_end_matches(|char: char| !char.is_ascii_digit());
-        let unit = match text[digits.len()..].trim_start().to_ascii_lowercase().as_str() {
-            "" | "b" => Some(1),
-            "kib" | "kb" | "k" | "ki" => Some(1024),
-            "mib" | "mb" | "m" | "mi" => Some(1024 * 1024),
-            _ => None,
-        };
-        let bytes =
-            unit.and_then(|unit| digits.replace('_', "").parse::<usize>().ok()?.checked_mul(unit));
+        let bytes = parse_size::Config::new().with_binary().parse_size(text).ok();
+        let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok());
         let bytes = bytes.filter(|bytes| (least..=most).contains(bytes));
         bytes.ok_or_else(|| {
             format!("{text:?} is out of bounds: it takes {least} to {most} bytes, written 16384 or 16KiB")
@@ -155,10 +148,12 @@ mod tests {
         {
             assert_eq!(size(1, 2_000_000)(text), Ok(bytes), "{text}");
         }
-        for text in ["2 KiB", "2kb", "2K", " 2_048\r"] {
+        for text in ["2 KiB", "2kb", "2K", "2Ki", " 2_048\r"] {
             assert_eq!(size(1, 2_000_000)(text), Ok(2048), "{text}");
         }
-        for text in ["", "KiB", "-1", "1.5KiB", "99999999999999999999MiB", "2kg"] {
+        assert_eq!(size(1, 1 << 31)("16k"), Ok(16_384));
+        assert_eq!(size(1, 1 << 31)("1.5GB"), Ok(3 << 29));
+        for text in ["", "KiB", "-1", "1,5KiB", "99999999999999999999MiB", "2kg"] {
             assert!(size(1, 2_000_000)(text).is_err(), "{text}");
         }
     }

@@ -349,9 +349,7 @@ fn read_secret(
 ) -> Result<Option<String>, String> {
     match (path, variable) {
         (Some(_), Some(_)) => Err(format!("can't be combined with variable {name}")),
-        (Some(_), None) => {
-            read_file(files, path)?.as_deref().map(text::decode_with_marks).transpose()
-        }
+        (Some(_), None) => read_file(files, path)?.as_deref().map(text::decode_secrets).transpose(),
         (None, variable) => Ok(variable),
     }
 }
@@ -364,7 +362,7 @@ pub(crate) fn command_secret(
 ) -> Result<Option<String>, String> {
     let variable = std::env::var(name).ok();
     let variable = variable.filter(|text| !text.trim().is_empty());
-    read_secret(&|path| std::fs::read(path), path, name, variable)
+    read_secret(&text::read_file, path, name, variable)
         .map_err(|problem| format!("--{flag}: {problem}"))
 }
 

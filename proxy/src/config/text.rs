@@ -3,10 +3,11 @@
 //! Invariant: no error contains a part of the text, since it may be a secret.
 
 pub(super) use everlock::internal::text::MARK;
+pub(crate) use everlock::internal::text::{read_all, read_file};
 
 /// The text of a file, without the byte order mark at its beginning. Line ends are not changed, unless all are CR.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    decode_with_marks(bytes).map(|text| with_line_feeds(text.trim_start_matches(MARK)))
+    decode_secrets(bytes).map(|text| with_line_feeds(text.trim_start_matches(MARK)))
 }
 
 /// Replaces the line ends of a text that has only CR between its lines.
@@ -14,10 +15,11 @@ pub(super) fn with_line_feeds(text: &str) -> String {
     if trim(text).contains('\n') { text.to_owned() } else { text.replace('\r', "\n") }
 }
 
-/// Like [`decode`], but keeps the marks of UTF-8.
-pub(super) fn decode_with_marks(bytes: &[u8]) -> Result<String, String> {
+/// Like [`decode`], but keeps the line ends and a mark of UTF-8, with which API keys may have been signed.
+pub(super) fn decode_secrets(bytes: &[u8]) -> Result<String, String> {
     let text = everlock::internal::text::decode(bytes);
-    text.ok_or_else(|| "it is not UTF-8 text: save the file as UTF-8".to_owned())
+    let text = text.ok_or("it is not UTF-8 text: save the file as UTF-8")?;
+    Ok(if bytes.starts_with(MARK.to_string().as_bytes()) { format!("{MARK}{text}") } else { text })
 }
 
 /// Removes white space and byte order marks from both ends. A variable has a mark if it was set from a file.

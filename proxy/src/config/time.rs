@@ -2,33 +2,15 @@
 
 use std::time::Duration;
 
-use everlock::internal::mistakes::with_units;
-
 use super::parse::Parser;
 use super::text::trim;
 
 const MONTHS: &str = "M means months: write m for minutes";
 
-/// Parses a duration. Its units may have capitals, but then `M` is refused, since it may mean minutes.
+/// Parses a duration.
 pub(crate) fn any_duration(text: &str) -> Result<Duration, String> {
-    let in_lower_case = || humantime::parse_duration(&trim(text).to_lowercase()).ok();
-    match humantime::parse_duration(trim(text)) {
-        Ok(parsed) => Ok(parsed),
-        Err(_) if has_capital_m(text) => Err(format!("{text:?} is not a duration ({MONTHS})")),
-        Err(_) => in_lower_case().ok_or_else(|| {
-            without_unit(text, |_| true)
-                .unwrap_or_else(|| format!("{text:?} is not a duration, write 3s or 250ms"))
-        }),
-    }
-}
-
-/// The problem of an invalid duration that lacks only its unit. It offers the units with which the duration `fits`.
-fn without_unit(text: &str, fits: impl Fn(Duration) -> bool) -> Option<String> {
-    let forms = Some(with_units(trim(text))).filter(|forms| !forms.is_empty())?;
-    let forms = forms.into_iter().filter_map(|(form, time)| fits(time).then_some(form));
-    let forms = forms.collect::<Vec<_>>().join(" or ");
-    let write = if forms.is_empty() { "" } else { ": write " };
-    Some(format!("{text:?} is not a duration, since it lacks a unit{write}{forms}"))
+    humantime::parse_duration(trim(text))
+        .map_err(|error| format!("{text:?} is not a duration like 3s or 250ms: {error}"))
 }
 
 /// Returns a parser of durations within these bounds.
@@ -41,10 +23,7 @@ pub(crate) fn duration(least: Duration, most: Duration) -> impl Parser<Duration>
                 Err(format!("{text} is out of bounds ({MONTHS}): {bounds}"))
             }
             Ok(_) => Err(format!("{text} is out of bounds: {bounds}")),
-            Err(problem) => match without_unit(text, |time| (least..=most).contains(&time)) {
-                Some(problem) => Err(format!("{problem}; {bounds}")),
-                None => Err(format!("{problem}: {bounds}")),
-            },
+            Err(problem) => Err(format!("{problem}; {bounds}")),
         }
     }
 }
@@ -77,23 +56,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_offered_the_units_that_fit_its_bounds() {
+    fn errors_name_the_cause_and_the_bounds() {
         let parse = duration(Duration::from_millis(100), Duration::from_mins(1));
-        for (text, advice) in [("45", ": write 45s;"), ("500", ": write 500ms;"), ("90", ";")] {
+        for (text, cause) in [("45", "unit needed"), ("45S", "unknown time unit \"S\"")] {
             let problem = parse(text).unwrap_err();
-            assert!(problem.contains(&format!("lacks a unit{advice} it takes")), "{problem}");
+            assert!(problem.contains(cause) && problem.ends_with("100ms to 1m"), "{problem}");
         }
     }
 
     #[test]
-    fn units_may_have_capitals_but_m_is_never_minutes_in_silence() {
-        for text in ["90s", "90S", " 1 Minute 30 SEC\r", "1.5m", "90000MS"] {
+    fn a_capital_m_is_never_months_in_silence() {
+        for text in ["90s", " 1 minute 30 sec\r", "1.5m", "90000ms"] {
             assert_eq!(any_duration(text), Ok(Duration::from_secs(90)), "{text}");
             assert_eq!(months_warning(text), None, "{text}");
         }
         assert!(months_warning("1M").unwrap().starts_with("1M is 30days 10h"));
         assert_eq!(months_warning("1month"), None);
-        for text in ["1M30S", "5M", "1h 30M"] {
+        for text in ["1M30s", "5M", "1h 30M"] {
             let problem = duration(Duration::ZERO, Duration::from_hours(2))(text).unwrap_err();
             assert!(problem.contains(MONTHS), "{problem}");
         }

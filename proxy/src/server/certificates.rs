@@ -48,7 +48,8 @@ async fn reload(tls: ServerTls, sender: watch::Sender<Arc<ServerConfig>>, mut ha
         };
         let files = Arc::clone(&files);
         // File systems may hang, so the read has its own thread.
-        let reading = tokio::task::spawn_blocking(move || files.read(&|path| std::fs::read(path)));
+        let reading =
+            tokio::task::spawn_blocking(move || files.read(&crate::config::text::read_file));
         let Ok(content) = reading.await else {
             continue;
         };

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::NodeTls;
-use crate::config::text::{CUT_OFF, is_cut_off};
+use crate::config::text::{CUT_OFF, is_cut_off, read_file};
 use crate::error::ConfigError;
 
 /// Files that change together. Their paths are absolute.
@@ -49,7 +49,9 @@ impl Files {
     }
 
     fn read(&self) -> Content {
-        let read = |path| fs::read(path).map_err(|error| format!("a file can't be read: {error}"));
+        let read = |path: &PathBuf| {
+            read_file(path).map_err(|error| format!("a file can't be read: {error}"))
+        };
         self.paths().iter().map(read).collect()
     }
 

@@ -6,8 +6,6 @@
 //! Invariant: no request waits for the file system.
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +24,6 @@ use crate::config::{any_duration, months_warning, text, toml_problem};
 use crate::identity::Identity;
 
 const READ_EVERY: Duration = Duration::from_secs(2);
-/// Enough for about 100,000 licences.
-const MAX_FILE_BYTES: usize = 16 * 1024 * 1024;
 /// The digits of a hash that are the reference of its licence. API keys contain them.
 const REFERENCE_CHARS: usize = 32;
 
@@ -169,12 +165,7 @@ fn hash(key: &str) -> String {
 
 fn read(path: &Path) -> Reading {
     let unread = |problem: String| format!("{} can't be read: {problem}", path.display());
-    let mut bytes = Vec::new();
-    let limit = u64::try_from(MAX_FILE_BYTES + 1).unwrap_or(u64::MAX);
-    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
-    if read.map_err(|error| unread(error.to_string()))? > MAX_FILE_BYTES {
-        return Err(unread(format!("it has more than {MAX_FILE_BYTES} bytes")));
-    }
+    let bytes = text::read_file(path).map_err(|error| unread(error.to_string()))?;
     text::decode(&bytes).map(Arc::from).map_err(unread)
 }
 

@@ -71,7 +71,7 @@ async fn months_cause_a_warning() {
     let commands = [
         ("lock k --min-hold 1M -- true", 0, "warning: --min-hold 1M is 30days 10h"),
         ("lock other --lease 5M -- true", 2, "M means months: write m for minutes"),
-        ("lock other --lease 30S --if-held Skip -- echo ran", 0, "ran"),
+        ("lock other --lease 30s --if-held Skip -- echo ran", 0, "ran"),
     ];
     expect(&Bench::start(Mode::Nodes).await, &commands).await;
 }

@@ -122,7 +122,7 @@ async fn each_outcome_has_its_own_exit_code() {
 async fn errors_name_the_invalid_flag_and_its_bounds() {
     refused(&[
         ("acquire k --lease 5ms", "--lease <TIME>': 5ms is out of bounds: it takes 10ms to"),
-        ("acquire k --wait soon", "--wait <TIME>': \"soon\" is not a duration, write 3s or 250ms"),
+        ("acquire k --wait soon", "--wait <TIME>': \"soon\" is not a duration like 3s or 250ms"),
         ("acquire k --retry-delay 2h", "--retry-delay"),
         ("extend k --uuid u --lease 0s", "--lease <TIME>': 0s is out of bounds: it takes 10ms to"),
         ("extend k --lease 1s", "--uuid"),

@@ -84,6 +84,29 @@ async fn commands_take_nodes_with_spaces_between_them() {
 }
 
 #[tokio::test]
+async fn a_file_beyond_the_limit_is_refused() {
+    let (dir, tls, down) = (TempDir::new("large"), TlsFiles::make(), ReservedPort::take());
+    let large = dir.path().join("large");
+    std::fs::File::create(&large).unwrap().set_len((16 << 20) + 1).unwrap();
+    for line in [
+        "serve --config FILE",
+        "serve --dev --tls-cert FILE --tls-key KEY",
+        "keys issue --identity a --api-key-secret-file FILE",
+        "status k --base-url https://DOWN --api-key-file FILE",
+        "health --url https://DOWN --ca FILE",
+        "cluster status --node rediss://DOWN --node-ca FILE",
+        "cluster status --node rediss://DOWN?ssl_ca_certs=FILE",
+        "cluster status --node redis://DOWN --node-password-file FILE",
+    ] {
+        let line = line.replace("DOWN", &down.addr().to_string());
+        let line = line.replace("KEY", tls.key().to_str().unwrap());
+        let line = line.replace("FILE", large.to_str().unwrap());
+        let (status, output) = run(&words(&line), &[]).await;
+        assert!(!status.success() && output.contains("more than 16 MiB"), "{line}: {output}");
+    }
+}
+
+#[tokio::test]
 async fn ipv4_and_ipv6_can_share_a_port() {
     for addresses in [&["0.0.0.0", "[::]"][..], &["[::]", "127.0.0.1"], &["[::]"]] {
         let port = ReservedPort::take();

@@ -58,7 +58,8 @@ impl TlsFiles {
     /// Reads the files, and adds them to the certificates that all nodes have.
     pub(crate) fn added_to(&self, common: &NodeTls) -> Result<NodeTls, String> {
         let read = |name: &str, path: &String| {
-            std::fs::read(path).map_err(|error| format!("the URL's {name} can't be read: {error}"))
+            crate::config::text::read_file(path.as_ref())
+                .map_err(|error| format!("the URL's {name} can't be read: {error}"))
         };
         let mut tls = common.clone();
         if let Some(path) = &self.ca {
