@@ -26,7 +26,6 @@ mod serve;
 mod signals;
 mod status;
 mod steps;
-mod suggestions;
 mod tune;
 mod waiting;
 
@@ -200,8 +199,7 @@ pub fn run() -> ExitCode {
     }
     let mut command = command();
     let matches = command.try_get_matches_from_mut(std::env::args_os());
-    let matches =
-        matches.unwrap_or_else(|error| output::exit_with(&suggestions::add(error, &command)));
+    let matches = matches.unwrap_or_else(|error| output::exit_with(&error));
     if wants_json(&matches) {
         output::use_json();
     }

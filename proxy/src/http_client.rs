@@ -5,8 +5,6 @@
 //!
 //! The variables `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY` apply, except to loopback addresses.
 
-mod forward_proxy;
-
 use std::error::Error as StdError;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,12 +24,8 @@ use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use thiserror::Error;
 
-use self::forward_proxy::ForwardProxy;
-
 /// The default limit for the body of a response.
 const MAX_BODY: usize = 256 * 1024;
-/// What hyper-util says if it can't connect to the forward proxy for a tunnel. The type of that error is private.
-const NO_TUNNEL: &str = "failed to create underlying connection";
 
 /// The TLS configuration of a client that trusts the authorities in this PEM, or the public ones.
 pub(crate) fn client_tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
@@ -95,7 +89,8 @@ pub(crate) struct HttpClient {
     /// The path of each request is appended to it.
     base: String,
     is_insecure: bool,
-    forward_proxy: Option<ForwardProxy>,
+    /// Whether the server is on this machine, so that requests pass no forward proxy.
+    is_local: bool,
     /// The token in the header `Authorization` of all requests.
     pub(crate) token: Option<String>,
     /// The limit for the body of a response.
@@ -131,7 +126,7 @@ impl HttpClient {
             url: base.to_owned(),
             base: url.as_str().trim_end_matches('/').to_owned(),
             is_insecure: url.scheme() == "http" && !is_local,
-            forward_proxy: ForwardProxy::of(url.as_str()).filter(|_| !is_local),
+            is_local,
             token: None,
             max_body: MAX_BODY,
         })
@@ -147,14 +142,10 @@ impl HttpClient {
         self.is_insecure
     }
 
-    /// Adds the forward proxy to the message of a failure that it may have caused.
+    /// Adds a hint to the message of a failure that a forward proxy may have caused.
     pub(crate) fn with_forward_proxy(&self, message: String) -> String {
-        match &self.forward_proxy {
-            Some(ForwardProxy { name, remedy }) => {
-                format!("{message}. The request went to {name}: {remedy}")
-            }
-            None => message,
-        }
+        let hint = "a forward proxy in HTTP_PROXY, HTTPS_PROXY or ALL_PROXY may be the cause; NO_PROXY avoids it";
+        if self.is_local { message } else { format!("{message} ({hint})") }
     }
 
     /// Sends one request, without retries. If the future is dropped, the server may still execute the
@@ -190,21 +181,13 @@ impl HttpClient {
 
     fn failure(&self, error: &reqwest::Error) -> HttpError {
         let causes = std::iter::successors(Some(error as &dyn StdError), |&error| error.source());
-        let causes: Vec<_> = causes.map(ToString::to_string).collect();
         // The first cause is clear, such as "connection refused".
-        let first = causes.last().map_or("", String::as_str);
-        let (url, is_unsent) = (&self.url, error.is_connect());
-        // With https://, a connection includes the tunnel and the handshake with the server.
-        let is_before_server = is_unsent
-            && (self.base.starts_with("http:") || causes.iter().any(|it| it.contains(NO_TUNNEL)));
-        let message = match (&self.forward_proxy, certificate_remedy(first)) {
-            (Some(ForwardProxy { name, remedy }), _) if is_before_server => {
-                format!("{name} can't be reached: {first}. It is set for {url}: {remedy}")
-            }
-            (_, Some(remedy)) => format!("{url} does not answer: {first}; {remedy}"),
-            (_, None) => self.error("unavailable", first).message,
+        let first = causes.last().map(ToString::to_string).unwrap_or_default();
+        let message = match certificate_remedy(&first) {
+            Some(remedy) => format!("{} does not answer: {first}; {remedy}", self.url),
+            None => self.error("unavailable", &first).message,
         };
-        HttpError { code: "unavailable", is_unsent, message }
+        HttpError { code: "unavailable", is_unsent: error.is_connect(), message }
     }
 
     fn error(&self, code: &'static str, reason: &str) -> HttpError {

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::{Bench, MODES, Mode};
-use crate::support::{refused, words};
+use crate::support::words;
 
 /// Runs each command, and compares its exit code and a part of its output.
 async fn expect(bench: &Bench, commands: &[(&str, i32, &str)]) {
@@ -74,9 +74,4 @@ async fn months_cause_a_warning() {
         ("lock other --lease 30s --if-held Skip -- echo ran", 0, "ran"),
     ];
     expect(&Bench::start(Mode::Nodes).await, &commands).await;
-}
-
-#[tokio::test]
-async fn a_command_without_its_group_is_suggested() {
-    refused(&[("init", "'cluster init'"), ("issue --identity a", "'keys issue'")]).await;
 }

@@ -11,7 +11,6 @@ async fn a_mistyped_command_line_leads_to_the_right_form() {
     let server = RedisServer::start();
     let url = server.url() + "?init=test";
     let job = Job::on(&url).await;
-    says("Command: --redis", &format!("lock job --redis {url} -- true")).await;
     let said = says("Command: --url redis://", &format!("lock job --url {url} -- true")).await;
     job.excludes(&format!("{} {url}", said.advice(0)), &[]).await;
 

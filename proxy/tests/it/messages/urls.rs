@@ -61,7 +61,7 @@ async fn a_time_without_a_unit_is_shown_with_one() {
     let job = Job::on(&url).await;
     let line = format!("lock job --node {url} --lease 9 -- true");
     let said = says("Command: a time without a unit", &line).await;
-    let lease = said.text.split("for example ").nth(1).unwrap().split(' ').next().unwrap();
+    let lease = said.0.split("for example ").nth(1).unwrap().split(' ').next().unwrap();
     succeeds(&format!("lock other --node {url} --lease {lease} -- true")).await;
     job.excludes_on(&url).await;
     for (line, env) in [
