@@ -86,9 +86,8 @@ pub enum Error {
     /// The lock was held, and its validity has ended.
     #[error("the lock was lost: its validity ended{}", cause_of_loss())]
     Lost,
-    /// The owner has the lock with a later step than the request has named. This is for the proxy, and not part of the
-    /// stable interface.
-    #[doc(hidden)]
+    /// The owner has the lock with a later step than the request has named. Only requests to the proxy name
+    /// steps.
     #[error("the lock was extended or acquired again after this step")]
     StepOutdated {
         /// The present step.
@@ -289,8 +288,8 @@ pub enum ConfigError {
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
         "Redis is not initialised: it is new, or has lost its data. For one server, add `?init=30s` to the URL (with & \
-         after another parameter, and before any #), or its earlier maximum lease if longer; a pool needs \
-         `node_pool_with_url`. For several, run `everlock cluster init --unattended` with their earlier limits. If \
+         after another parameter, and before any #), or its earlier maximum lease if longer. \
+         For several, run `everlock cluster init --unattended` with their earlier limits. If \
          nothing has ever locked on your one server, `?init=test&prefix=test:` skips the first pause"
     )]
     NotInitialised,
@@ -384,9 +383,8 @@ impl ConfigError {
     }
 
     /// The end of the error for a time above the maximum lease. It does not advise a higher maximum, which would shut out
-    /// the clients whose URL has the present one. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
-    pub fn remedy_for_too_long(field: &str) -> &'static str {
+    /// the clients whose URL has the present one. This is for the proxy.
+    pub(crate) fn remedy_for_too_long(field: &str) -> &'static str {
         if field.starts_with("min") {
             "; only a plain lock, on nodes of format 3 or later, can have a longer minimum hold"
         } else {

@@ -4,17 +4,15 @@
 //! can't be sent. Late replies are still handled.
 
 mod client_node;
-pub mod memory;
+pub(crate) mod memory;
 mod receiver;
 mod recovery;
-pub mod redis;
+pub(crate) mod redis;
 mod subscribers;
 mod unanswered;
 
-#[allow(deprecated, reason = "old names")]
-pub use crate::compat::deprecated::node::{Ballot, BallotReader, Listening, ReplySlot};
 pub use crate::core::members::admission::Admission;
-pub use crate::subscription::Subscription;
+pub(crate) use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
 pub(crate) use receiver::Purpose;
 pub use receiver::{ReplyReceiver, ReplySender};
@@ -22,19 +20,12 @@ pub(crate) use recovery::RecoveryClient;
 pub use recovery::{RecoveryReply, RecoveryRequest};
 pub use subscribers::OnRelease;
 
-/// A node with injected faults, as earlier releases had it.
-#[cfg(feature = "test-util")]
-pub mod faulty {
-    pub use crate::compat::deprecated::faulty::{DEFAULT_SILENCE, FaultyNode, Mishap, Odds, Plan};
-}
-
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::compat::command::Command;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::marker::{MarkerCommand, MarkerState};
@@ -46,10 +37,6 @@ use crate::core::vote::Fault;
 pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;
 
 mod sealed {
-    /// An operation, which other crates can neither name nor read.
-    #[derive(Debug)]
-    pub struct Sealed(pub(crate) super::Op);
-
     /// A node's marker and time at the end of a check, and when the client asked for these and got them.
     #[derive(Clone, Debug)]
     pub struct Checked {
@@ -64,7 +51,7 @@ mod sealed {
         }
     }
 }
-pub(crate) use sealed::{Checked, Sealed};
+pub(crate) use sealed::Checked;
 
 /// One independent server that votes.
 pub trait Node: Send + Sync + fmt::Debug {
@@ -74,14 +61,7 @@ pub trait Node: Send + Sync + fmt::Debug {
     /// Submits a command, without waiting for the reply. It is sent even if the caller stops waiting. If it
     /// can't be sent before `not_after`, it fails. `sender` is always answered, possibly within this call.
     /// Commands of one caller for the same lock reach the node in order.
-    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender);
-
-    /// Submits an operation, like [`submit`](Self::submit). The client calls only this. Its own nodes execute the
-    /// operation directly, and others get it as a command.
-    #[doc(hidden)]
-    fn submit_op(&self, op: Sealed, not_after: Moment, sender: ReplySender) {
-        self.submit(op.0.into(), not_after, sender);
-    }
+    fn submit(&self, op: Op, not_after: Moment, sender: ReplySender);
 
     /// Reads or changes the node's marker.
     ///
@@ -118,51 +98,43 @@ pub trait Node: Send + Sync + fmt::Debug {
     }
 
     /// The result of the last check, which spares a new client one round trip. Only Redis nodes have it.
-    #[doc(hidden)]
     fn take_checked(&self) -> Option<Checked> {
         None
     }
 
     /// The look-up that an acquire would have to wait for now, or a renewal for this lease. It begins when the future is
     /// polled. The future fails if the server is silent.
-    #[doc(hidden)]
     fn due_look_up(&self, now: Moment, renews_for: Option<Duration>) -> Option<NodeFuture<'_, ()>> {
         let _ = (now, renews_for);
         None
     }
 
     /// Whether submitted commands wait for a connection, or for its first check.
-    #[doc(hidden)]
     fn is_connecting(&self) -> bool {
         false
     }
 
     /// Whether holders must not reclaim their locks now, since an old primary may still grant them.
-    #[doc(hidden)]
     fn forbids_reclaims(&self) -> bool {
         false
     }
 
     /// Whether its server keeps the waiting lists of locks, and can call this client.
-    #[doc(hidden)]
     fn has_waiting_lists(&self) -> bool {
         false
     }
 
     /// The cause and the remedy, if the caller's own set-up makes its requests time out.
-    #[doc(hidden)]
     fn timeout_advice(&self) -> Option<&'static str> {
         None
     }
 
     /// Direct access to the server, for upgrades and waiting lists. Only Redis nodes have it. Other nodes keep their format.
-    #[doc(hidden)]
     fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
         Box::pin(async { Ok(None) })
     }
 
     /// Access to the server for the proxy's own data. Only Redis nodes have it.
-    #[doc(hidden)]
     fn data(&self) -> Option<crate::node::redis::DataNode> {
         None
     }

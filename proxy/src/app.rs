@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock::cluster::LONGEST_MAX_LEASE;
+use everlock::internal::LONGEST_MAX_LEASE;
+use everlock::internal::prelude::*;
 use everlock::observer::{Event, Observer, Trace};
-use everlock::{ConfigError, Readiness, Redlock, Resource};
+use everlock::operator::Readiness;
+use everlock::{ConfigError, Redlock, Resource};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

@@ -39,6 +39,7 @@ pub(crate) use self::sources::{
 };
 pub use self::sources::{ReadFile, ShownSetting, Sources};
 pub(crate) use self::time::{any_duration, duration, months_warning, shown};
+use everlock::internal::prelude::*;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -194,7 +195,7 @@ impl Settings {
     ///
     /// All problems, each with its source.
     pub fn read(sources: Sources) -> Result<Self, Problems> {
-        Self::read_with(sources, &|path| std::fs::read(path))
+        Self::read_with(sources, &text::read_file)
     }
 
     /// Like [`Settings::read`], with another function to read files.

@@ -15,7 +15,6 @@ use crate::core::op::Op;
 use crate::core::time::Moment;
 use crate::core::vote::{Fault, Vote, majority};
 use crate::error::ConfigError;
-use crate::node::Sealed;
 use crate::node::{Node, ReplyReceiver};
 
 /// The status of one node.
@@ -62,7 +61,7 @@ pub(super) async fn extension_problem(node: &dyn Node) -> Option<String> {
 
 impl Cluster {
     /// The present status of each node. Like each client, this guards nodes that may have lost data.
-    pub async fn status(&self) -> Vec<NodeStatus> {
+    pub(crate) async fn status(&self) -> Vec<NodeStatus> {
         match self.own_groups().await {
             Ok(groups) => join_all(groups.iter().map(Self::status_group)).await.concat(),
             Err(error) => self.unknown_nodes(&error),
@@ -82,7 +81,7 @@ impl Cluster {
 
     /// Like [`Cluster::status`], with this timeout for each response, but it does not compare the nodes'
     /// generations. Without a quorum, it also waits a few seconds for connections.
-    pub async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
+    pub(crate) async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
         match self.own_groups().await {
             Ok(groups) => {
                 join_all(groups.iter().map(|group| group.status_within_group(time))).await.concat()
@@ -138,7 +137,7 @@ impl Cluster {
     async fn write_fault(&self, node: &dyn Node, time: Duration) -> Option<Fault> {
         let mut receiver = ReplyReceiver::new();
         let not_after = self.clock().now() + time;
-        node.submit_op(Sealed(Op::Ping), not_after, receiver.sender(0));
+        node.submit(Op::Ping, not_after, receiver.sender(0));
         match within(time, async { Ok(receiver.next().await.1.vote) }).await {
             Ok(Vote::Failed(fault)) | Err(fault) => Some(fault),
             Ok(_) => None,

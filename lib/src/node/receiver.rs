@@ -179,7 +179,9 @@ pub(crate) enum Purpose {
 
 impl ReplySender {
     /// The sender for a caller that expects the vote for its own token.
-    pub(super) const fn with_own_token(mut self) -> Self {
+    #[cfg(feature = "test-util")]
+    #[must_use]
+    pub const fn with_own_token(mut self) -> Self {
         self.may_share_token = false;
         self
     }
@@ -217,7 +219,6 @@ impl ReplySender {
     /// A sender for a node that this one wraps. `then` gets that node's reply, and a function that passes a
     /// reply on to a sender, together with the parts that [`Reply`] has no fields for.
     #[cfg(feature = "test-util")]
-    #[doc(hidden)]
     pub fn relay(then: impl FnOnce(Reply, PassOn) + Send + 'static) -> Self {
         let then = Mutex::new(Some(then));
         let receiver = ReplyReceiver::with_late_details(move |(_, reply, details)| {

@@ -40,7 +40,6 @@ pub(crate) use self::connect::dns_delay::{LONGEST_DNS_DELAY, timeout_beside_dns}
 pub(crate) use self::connect::link::{Connect, from_function};
 #[cfg(feature = "test-util")]
 pub(crate) use self::connect::listener::Listener;
-#[doc(hidden)]
 pub use self::data::DataNode;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};
 pub(crate) use self::locate::sentinel::Asker;
@@ -59,13 +58,12 @@ use super::{
     Subscription,
 };
 use crate::clock::Moment;
-use crate::compat::command::Command;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
+use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind};
-use crate::node::Sealed;
 
 /// The most commands that wait for one node. Further ones fail with [`FaultKind::Backlog`].
 const MAX_WAITING: usize = 8_192;
@@ -75,7 +73,7 @@ const RESERVED: usize = 4_096;
 /// A node on a Redis server.
 #[derive(derive_more::Debug)]
 #[debug("RedisNode({id})")]
-pub struct RedisNode {
+pub(crate) struct RedisNode {
     id: NodeId,
     requests: mpsc::Sender<QueuedOp>,
     /// The number of checks that were asked for.
@@ -173,11 +171,7 @@ impl Node for RedisNode {
         &self.id
     }
 
-    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
-        self.submit_op(Sealed(command.into()), not_after, sender.with_own_token());
-    }
-
-    fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {
+    fn submit(&self, op: Op, not_after: Moment, sender: ReplySender) {
         if op.acquires() && self.requests.capacity() <= RESERVED {
             return sender.fail(Fault::unsent(FaultKind::Backlog, ""));
         }

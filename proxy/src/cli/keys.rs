@@ -8,13 +8,14 @@
 //! Evermind's own client, so that scripts for it still work. After an error the exit code is 1, while
 //! Evermind's `delete` exits with 0.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::internal::prelude::*;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -29,9 +30,8 @@ use crate::identity::{Endings, Identity, Revocations, Secrets, Store, Verified, 
 /// Reads an API key from the argument, or from standard input if that is `-`.
 fn read_key(mut key: String) -> Result<String> {
     if key == "-" {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().read_to_end(&mut bytes).map_err(|error| error.to_string());
-        let decoded = read.and_then(|_| config::text::decode(&bytes));
+        let read = config::text::read_all(std::io::stdin()).map_err(|error| error.to_string());
+        let decoded = read.and_then(|bytes| config::text::decode(&bytes));
         key = decoded.map_err(|problem| format!("standard input can't be read: {problem}"))?;
     }
     Ok(config::text::trim(&key).to_owned())
@@ -186,8 +186,7 @@ const NO_LICENCE: &str =
 pub(super) struct CreateArgs {
     /// The licence key
     #[arg(long = "licenceKey", short = 'l', visible_alias = "licence-key")]
-    #[arg(alias = "license-key", alias = "licenseKey", value_name = "KEY")]
-    #[arg(env = "EVERMIND_LICENCE_KEY")]
+    #[arg(value_name = "KEY", env = "EVERMIND_LICENCE_KEY")]
     licence_key: Option<String>,
     #[command(flatten)]
     proxy: ProxyArgs,

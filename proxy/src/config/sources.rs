@@ -16,7 +16,6 @@ use serde::Serialize;
 use super::file::SettingsFile;
 use super::redacted::{self, REDACTED};
 use super::{COMMAND, CONFIG, Problems, lists, parse, quotes, text, time};
-use crate::deprecated::settings::IGNORED_VARIABLES;
 
 /// The variables with secrets. A blank one counts as not set.
 pub(crate) const SECRETS_ENV: &str = "EVERLOCK_API_KEY_SECRETS";
@@ -280,10 +279,11 @@ impl<'a> Reader<'a> {
             .chain(quoted)
             .collect();
         warnings.extend_from_slice(&self.warnings);
-        for (name, reason) in IGNORED_VARIABLES {
-            if self.sources.variable(name).is_some() {
-                warnings.push(format!("variable {name} is ignored: {reason}"));
-            }
+        if self.sources.variable("EVERLOCK_PREFIX").is_some() {
+            warnings.push(format!(
+                "variable EVERLOCK_PREFIX is ignored: it is for clients, which put it before each \
+                 key. The first part of all keys on the nodes is {GLOBAL_PREFIX_ENV}"
+            ));
         }
         let is_set = self.sources.env.iter().any(|(name, _)| name == GLOBAL_PREFIX_ENV);
         if is_set && !self.is_given("global-prefix") {
@@ -349,9 +349,7 @@ fn read_secret(
 ) -> Result<Option<String>, String> {
     match (path, variable) {
         (Some(_), Some(_)) => Err(format!("can't be combined with variable {name}")),
-        (Some(_), None) => {
-            read_file(files, path)?.as_deref().map(text::decode_with_marks).transpose()
-        }
+        (Some(_), None) => read_file(files, path)?.as_deref().map(text::decode_secrets).transpose(),
         (None, variable) => Ok(variable),
     }
 }
@@ -364,7 +362,7 @@ pub(crate) fn command_secret(
 ) -> Result<Option<String>, String> {
     let variable = std::env::var(name).ok();
     let variable = variable.filter(|text| !text.trim().is_empty());
-    read_secret(&|path| std::fs::read(path), path, name, variable)
+    read_secret(&text::read_file, path, name, variable)
         .map_err(|problem| format!("--{flag}: {problem}"))
 }
 

@@ -95,7 +95,7 @@ export interface AcquireOptions extends Abortable {
   readonly permits?: number | undefined;
   /** Whether to share the lock with others that use `shared`, but not with a writer. */
   readonly shared?: boolean | undefined;
-  /** Only writers on nodes of format 2 need this. It limits `minHold` to the maximum lease. */
+  /** Marks a writer, which needs no option. It limits `minHold` to the maximum lease. */
   readonly exclusive?: boolean | undefined;
   /** How many of the `permits` to take, all or none. By default one. */
   readonly take?: number | undefined;
@@ -109,8 +109,8 @@ export interface AcquireOptions extends Abortable {
   readonly step?: string | undefined;
   /**
    * Milliseconds for which the lock stays after it was acquired, at least, even if it is released
-   * earlier or the process dies. Default 0, at most 31 days. With `permits`, `shared` and `exclusive`, and
-   * on nodes of format 2, the lease is raised to this time instead.
+   * earlier or the process dies. Default 0, at most 31 days. With `permits`, `shared` and `exclusive`,
+   * the lease is raised to this time instead.
    *
    * Use it for a job that several machines start at about the same time, and that must run once.
    */
@@ -236,7 +236,7 @@ export interface Acquired {
   permitNumbers?: number[];
   /** Milliseconds for which the lock is valid, counted from the response. */
   validity: number;
-  /** For the next extension, release, upgrade or downgrade. Servers of earlier releases send none. */
+  /** For the next extension, release, upgrade or downgrade. Evermind's own servers send none. */
   step?: string;
   /** On a single node: for each extension. */
   receipt?: string;
@@ -285,7 +285,7 @@ export interface Extended {
   message: null;
   /** Milliseconds for which the lock is valid, counted from the response. */
   validity: number;
-  /** For the next request for this lock. Servers of earlier releases send none. */
+  /** For the next request for this lock. Evermind's own servers send none. */
   step?: string;
   /** See {@link Acquired.renewWithin}. The last response decides. */
   renewWithin?: number;
@@ -349,7 +349,7 @@ export interface StatusResponse {
   readonly leftovers?: readonly Leftover[];
   /**
    * Milliseconds for which new locks are paused because Redis has lost its data. A holder may then exist although none
-   * is shown. Only in the pause; servers of earlier releases send none.
+   * is shown. Only in the pause.
    */
   readonly pausedFor?: number;
   /** With `pausedFor`: a sentence that explains the pause to people. */

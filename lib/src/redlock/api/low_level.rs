@@ -187,21 +187,11 @@ impl Redlock {
         acquiring.await.map(Tentative::take)
     }
 
-    /// Makes one attempt to acquire a lock that nothing renews or releases, like [`Redlock::acquire`] without retries.
-    ///
-    /// **Low-level.** Prefer [`Mutex::try_lock`](crate::sync::Mutex::try_lock).
-    pub async fn try_acquire<R>(&self, resource: R, options: AcquireOptions) -> Result<Grant, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        self.acquire(resource, options.retries(0)).await
-    }
-
     /// Acquires several locks that nothing renews or releases, all or none.
     ///
     /// **Low-level.** With the grant, you extend and release all of them.
     ///
-    /// It takes 1 to [`MAX_TOGETHER`](crate::config::MAX_TOGETHER) names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
+    /// It takes 1 to 100 names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
     /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the
     /// background.
     pub async fn acquire_all<R>(
@@ -266,12 +256,12 @@ impl Redlock {
     ///
     /// Begin each extension at most this long after the last one began, also if that has failed. Otherwise the lock can
     /// get a second holder when the node loses its data. Guards and leases do this by themselves.
-    pub fn renew_within(&self, validity: Duration) -> Option<Duration> {
+    pub(crate) fn renew_within(&self, validity: Duration) -> Option<Duration> {
         self.client.renew_within(validity)
     }
 
     /// The part of this lease that is reserved for clock drift. The validity is shorter by that much.
-    pub fn drift_of(&self, lease: Duration) -> Duration {
+    pub(crate) fn drift_of(&self, lease: Duration) -> Duration {
         self.client.drift_of(lease)
     }
 }

@@ -15,7 +15,6 @@ use crate::clock::RuntimeClock;
 use crate::cluster::{
     Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
 };
-use crate::compat::deprecated::events::with_old_events;
 use crate::config::process_note::ProcessNote;
 use crate::config::{
     DEFAULT_NODE_TIMEOUT, DEFAULT_PATIENCE, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT,
@@ -62,7 +61,8 @@ impl RedlockBuilder {
     ///
     /// Must be called within a tokio runtime. The connections run on
     /// [a thread of the library](crate#runtimes-and-blocking-work), so a client in a `static` can be used in several
-    /// runtimes, such as those of `#[tokio::test]` functions. Other [`nodes`](Self::nodes) may end with the runtime.
+    /// runtimes, such as those of `#[tokio::test]` functions. Those of
+    /// [`node_connections`](Self::node_connections) may end with the runtime.
     pub async fn connect(self) -> Result<Redlock, ConfigError> {
         match self.library_runtime() {
             #[cfg(feature = "metrics")]
@@ -234,7 +234,7 @@ impl RedlockBuilder {
             process_note: ProcessNote::new(self.process_note, self.has_own_clock),
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),
-            observer: self.observer.clone().map(with_old_events),
+            observer: self.observer.clone(),
             background: Background::new(
                 self.runner(application),
                 self.network.is_none() && self.sources.iter().all(Source::survives),

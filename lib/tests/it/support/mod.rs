@@ -15,9 +15,8 @@ pub(crate) mod requests;
 use std::ops::Range;
 
 use everlock::cluster::Cluster;
-use everlock::entropy::SystemEntropy;
-use everlock::node::memory::MemoryNode;
-use everlock::protocol::NodeState;
+use everlock::internal::SystemEntropy;
+use everlock::testing::{MemoryNode, NodeState};
 pub(crate) use everlock_testkit::hosted;
 use everlock_testkit::nodes::conformance::release;
 
@@ -186,7 +185,7 @@ impl World {
     /// The length of the queue of the lock `r` on each node.
     pub(crate) fn queue_lengths(&self) -> Vec<u32> {
         let resource = Resource::new("r").unwrap();
-        let queue = Command::Queue { resource };
+        let queue = Op::CountQueue { lock: resource };
         let length = |node: &Arc<MemoryNode>| match node.apply(&queue).vote {
             Vote::Queue { length } => length,
             other => panic!("{other:?}"),

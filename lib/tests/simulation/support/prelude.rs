@@ -7,12 +7,14 @@ pub(crate) use std::sync::{Arc, Mutex, OnceLock};
 pub(crate) use std::time::Duration;
 
 pub(crate) use everlock::clock::{Clock, Moment, WallTime};
-pub(crate) use everlock::node::Node;
-pub(crate) use everlock::node::memory::MemoryNode;
-pub(crate) use everlock::protocol::{Call, Command, Entry, NewLease, NodeState};
+pub(crate) use everlock::internal::NewLease;
+pub(crate) use everlock::protocol::Vote;
+pub(crate) use everlock::testing::prelude::*;
+pub(crate) use everlock::testing::{
+    AcquireMode, Call, Entry, MemoryNode, Node, NodeState, Op, Reply,
+};
 pub(crate) use everlock::{
-    AcquireOptions, Error, FencingToken, Grant, Guard, Held, OwnerId, Redlock, Reply, Resource,
-    Vote,
+    AcquireOptions, Error, FencingToken, Grant, Guard, Held, OwnerId, Redlock, Resource,
 };
 pub(crate) use everlock_testkit::Dice;
 pub(crate) use everlock_testkit::history::{History, Hold};

@@ -5,7 +5,9 @@
 
 use std::cell::{Cell, RefCell};
 
-use everlock::{OwnerId, Step};
+use everlock::OwnerId;
+use everlock::internal::prelude::*;
+use everlock::protocol::Step;
 
 use super::Failure;
 
@@ -54,7 +56,7 @@ impl Owner {
     }
 }
 
-/// The step in an error. Proxies of earlier releases send none.
+/// The step in an error.
 pub(super) fn step_of(failure: &Failure) -> Option<String> {
     failure.0["step"].as_str().map(str::to_owned)
 }

@@ -5,8 +5,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use everlock::cluster::{FORMAT, NodeUpgrade, Upgrade};
-use everlock::{Fault, FaultKind, NodeId};
+use everlock::NodeId;
+use everlock::cluster::{NodeUpgrade, Upgrade};
+use everlock::internal::FORMAT;
+use everlock::internal::prelude::*;
+use everlock::protocol::{Fault, FaultKind};
 use serde::Serialize;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::{Bench, MODES, Mode};
-use crate::support::{refused, words};
+use crate::support::words;
 
 /// Runs each command, and compares its exit code and a part of its output.
 async fn expect(bench: &Bench, commands: &[(&str, i32, &str)]) {
@@ -71,12 +71,7 @@ async fn months_cause_a_warning() {
     let commands = [
         ("lock k --min-hold 1M -- true", 0, "warning: --min-hold 1M is 30days 10h"),
         ("lock other --lease 5M -- true", 2, "M means months: write m for minutes"),
-        ("lock other --lease 30S --if-held Skip -- echo ran", 0, "ran"),
+        ("lock other --lease 30s --if-held Skip -- echo ran", 0, "ran"),
     ];
     expect(&Bench::start(Mode::Nodes).await, &commands).await;
-}
-
-#[tokio::test]
-async fn a_command_without_its_group_is_suggested() {
-    refused(&[("init", "'cluster init'"), ("issue --identity a", "'keys issue'")]).await;
 }

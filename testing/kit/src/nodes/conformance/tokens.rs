@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
-use everlock::protocol::HEADROOM;
-use everlock::{FencingToken, Vote};
+use everlock::FencingToken;
+use everlock::protocol::Vote;
+use everlock::testing::HEADROOM;
+use everlock::testing::prelude::*;
 
 use super::{Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, SLACK, fenced, leased, plain};
 
