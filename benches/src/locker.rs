@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use everlock::testing::prelude::*;
 use everlock::{AcquireOptions, Held, Redlock, RedlockBuilder};
 use rslock::LockManager;
 use serde::{Deserialize, Serialize};
@@ -58,9 +57,7 @@ pub async fn connect_patiently(urls: Vec<String>) -> Redlock {
 
 async fn open(builder: RedlockBuilder) -> Redlock {
     let builder = builder.initialise(None);
-    let redlock = builder.connect().await.expect("the nodes can be opened");
-    assert!(redlock.keeps_minimums(), "the nodes have format 3");
-    redlock
+    builder.connect().await.expect("the nodes can be opened")
 }
 
 impl Locker {

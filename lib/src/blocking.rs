@@ -66,7 +66,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        RwLock { handle: Handle::new(&self.0.client, name) }
+        RwLock { handle: Handle::new(&self.0.client, name).with_readers() }
     }
 
     /// Like [`crate::Redlock::semaphore`].

@@ -1,7 +1,6 @@
 //! Initialises, repairs, moves and upgrades the nodes of a cluster, and reports their status.
 
 mod admissions;
-mod compat;
 mod gaps;
 mod hidden;
 mod initialising;
@@ -55,9 +54,9 @@ pub struct Cluster {
     maintenance: Arc<Maintenance>,
     /// The groups of a Redis Cluster. Then the cluster has no nodes of its own.
     slot_groups: Option<Arc<SlotGroups>>,
-    /// The format of a new cluster, unless the operator chooses one.
-    default_format: u32,
-    /// Whether servers that may evict keys need format 3.
+    /// Whether it is a single server that is no part of a Redis Cluster. Only that can have reclaims.
+    is_single_server: bool,
+    /// Whether its clients refuse servers that may evict any key.
     refuses_eviction: bool,
     /// The parameter `init` of a single node's URL.
     url_init: Option<Init>,
@@ -67,13 +66,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster of these nodes. By default, it initialises them with format 2.
+    /// The cluster of these nodes.
     pub(crate) fn of(
         nodes: Vec<Arc<dyn Node>>,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Self {
-        Self::new(nodes, clock, entropy, None, 2)
+        Self::new(nodes, clock, entropy, None)
     }
 
     pub(crate) fn new(
@@ -81,13 +80,13 @@ impl Cluster {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
         observer: Option<Arc<dyn Observer>>,
-        default_format: u32,
     ) -> Self {
+        let is_single_server = nodes.len() == 1;
         let maintenance = Maintenance::new(nodes, clock, entropy, observer, STEP_TIMEOUT);
         Self {
             maintenance: Arc::new(maintenance),
             slot_groups: None,
-            default_format,
+            is_single_server,
             refuses_eviction: false,
             url_init: None,
             prefix_mistake: None,
@@ -97,7 +96,7 @@ impl Cluster {
 
     pub(crate) fn of_slots(groups: SlotGroups, opener: &Opener) -> Self {
         let Environment { clock, entropy, .. } = opener.environment.clone();
-        let without_nodes = Self::new(Vec::new(), clock, entropy, None, opener.format);
+        let without_nodes = Self::new(Vec::new(), clock, entropy, None);
         Self { slot_groups: Some(Arc::new(groups)), ..without_nodes }
     }
 

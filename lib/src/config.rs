@@ -48,7 +48,7 @@ pub const MAX_RETRIES: u32 = 100_000;
 pub(crate) const DEFAULT_DELAY: Duration = Duration::from_millis(200);
 /// The default jitter. It spreads the attempts of waiters that started at the same time.
 pub(crate) const DEFAULT_JITTER: Duration = Duration::from_millis(100);
-/// The highest number of permits of a lock, and of its readers. Nodes of format 2 have at most 100.
+/// The highest number of permits of a lock, and of its readers.
 pub const MAX_PERMITS: u32 = MOST_PERMITS as u32;
 /// The highest number of locks that one request acquires together.
 pub const MAX_TOGETHER: usize = 100;
@@ -115,7 +115,7 @@ pub struct AcquireOptions {
     ///
     /// Use it for a job that several machines start at about the same time, and that must run once.
     ///
-    /// With permits, `shared` or `exclusive`, and on nodes of format 2, the limit is the cluster's maximum lease.
+    /// With permits, `shared` or `exclusive`,  the limit is the cluster's maximum lease.
     /// After an earlier release, the lock then stays until its lease ends, if that is later.
     pub(crate) min_hold: Duration,
     /// Whether the nodes keep the minimum hold also without a guard.
@@ -135,9 +135,6 @@ pub struct AcquireOptions {
     ///
     /// A request without this option waits until no permit is held, and no new ones are given out meanwhile.
     ///
-    /// On nodes of format 2, all clients must use the same number, and only an [`exclusive`](Self::exclusive)
-    /// request waits for permits.
-    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -153,9 +150,9 @@ pub struct AcquireOptions {
     pub(crate) permits: Option<u32>,
     /// How many of the [`permits`](Self::permits) the request takes, all or none. By default one.
     pub(crate) take: u32,
-    /// For writers on nodes of format 2: waits until no owner holds the lock with [`shared`](Self::shared) or
-    /// [`permits`](Self::permits). New requests of others wait until the lock is released. From format 3 on,
-    /// a plain lock does the same, except that it ignores permits from before the upgrade.
+    /// Acquires the lock as a writer: waits until no owner holds it with [`shared`](Self::shared) or
+    /// [`permits`](Self::permits). New requests of others wait until the lock is released. A plain lock does the same, but
+    /// ignores permits that `everlock cluster upgrade` has not converted.
     ///
     /// ```
     /// # async fn example(redlock: everlock::Redlock) -> Result<(), everlock::Error> {

@@ -386,7 +386,7 @@ impl ConfigError {
     /// the clients whose URL has the present one. This is for the proxy.
     pub(crate) fn remedy_for_too_long(field: &str) -> &'static str {
         if field.starts_with("min") {
-            "; only a plain lock, on nodes of format 3 or later, can have a longer minimum hold"
+            "; only a plain lock can have a longer minimum hold"
         } else {
             "; ask for less: a lease need not cover the work, since it is renewed"
         }

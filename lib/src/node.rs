@@ -6,7 +6,7 @@
 mod client_node;
 pub(crate) mod memory;
 mod receiver;
-mod recovery;
+pub(crate) mod recovery;
 pub(crate) mod redis;
 mod subscribers;
 mod unanswered;
@@ -90,8 +90,7 @@ pub trait Node: Send + Sync + fmt::Debug {
         Subscription::none()
     }
 
-    /// Executes a request of format 3, which adds generations and rebuilds. A node that wraps another one may pass
-    /// it on, if it also passes on the senders of [`submit`](Self::submit). Other nodes stay on format 2.
+    /// Executes a request for the marker, a rebuild or a list.
     fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
         let _ = request;
         Box::pin(async { Ok(RecoveryReply(recovery::Response::Unsupported)) })
@@ -129,7 +128,7 @@ pub trait Node: Send + Sync + fmt::Debug {
         None
     }
 
-    /// Direct access to the server, for upgrades and waiting lists. Only Redis nodes have it. Other nodes keep their format.
+    /// Direct access to the server, for upgrades and waiting lists. Only Redis nodes have it.
     fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
         Box::pin(async { Ok(None) })
     }

@@ -6,8 +6,6 @@ mod attempt;
 mod background;
 mod builder;
 mod client;
-mod compat;
-mod format;
 mod gate;
 mod grant;
 mod holding;
@@ -22,7 +20,6 @@ mod waiting;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -114,8 +111,6 @@ pub(crate) struct Inner {
     releases: Arc<Gate>,
     /// Bounds the releases of grants, which must not wait behind those.
     grant_releases: Arc<Gate>,
-    /// Whether a reply has shown an upgrade that the maintenance may not know yet.
-    has_seen_format_3: AtomicBool,
 }
 
 impl Deref for Inner {

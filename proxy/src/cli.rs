@@ -223,7 +223,7 @@ impl Commands {
         match self {
             Self::Lock(args) => args.run(matches).await,
             Self::Acquire(args) => Box::pin(with_field("acquired", args.acquire(matches))).await,
-            Self::Extend(args) => with_field("extended", args.extend(matches)).await,
+            Self::Extend(args) => with_field("extended", Box::pin(args.extend(matches))).await,
             Self::Release(args) => with_field("released", Box::pin(args.release(matches))).await,
             Self::Status(args) => args.status(matches).await,
             Self::List(args) => args.run(matches).await,

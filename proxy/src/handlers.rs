@@ -194,7 +194,6 @@ pub(crate) async fn acquire(
 ) -> Handled {
     let (mut config, options) = check_acquire(app, caller, request)?;
     if config.is_reader {
-        // While the nodes have format 2, the client may send this number to a proxy of an earlier release.
         config.permits = Some(app.redlock.max_permits());
     }
     // Each further key counts like another request.
@@ -255,7 +254,7 @@ fn check_acquire(
     request: Box<AcquireRequest>,
 ) -> Result<(Config, AcquireOptions), Problem> {
     let max_wait = caller.max_wait(app.limits.max_wait);
-    request.on(&app.redlock).check(max_wait, caller.max_lease(app.max_lease()))
+    request.check(max_wait, caller.max_lease(app.max_lease()))
 }
 
 fn refused(app: &App, config: Config, error: &Error) -> Handled {

@@ -85,7 +85,7 @@ impl RwLock {
 
     /// Blocks until the lock is acquired for writing.
     pub fn write(&self) -> Result<RwLockWriteGuard, Error> {
-        lock(&self.handle, Want::Writer).map(RwLockWriteGuard)
+        lock(&self.handle, Want::Whole).map(RwLockWriteGuard)
     }
 
     /// Blocks until the lock is acquired for reading, with the right to become the writer.
@@ -104,7 +104,7 @@ impl RwLock {
     ///
     /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
-        Ok(try_lock(&self.handle, Want::Writer)?.map(RwLockWriteGuard))
+        Ok(try_lock(&self.handle, Want::Whole)?.map(RwLockWriteGuard))
     }
 
     /// Runs `work` as a reader. A loss is an error, as for [`crate::sync::Mutex::with_lock`].
@@ -114,7 +114,7 @@ impl RwLock {
 
     /// Runs `work` as the writer, like [`with_read`](Self::with_read).
     pub fn with_write<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
-        lock(&self.handle, Want::Writer)?.run(work)
+        lock(&self.handle, Want::Whole)?.run(work)
     }
 }
 

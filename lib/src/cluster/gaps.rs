@@ -29,9 +29,7 @@ impl Cluster {
         let mut rebuilt = BTreeSet::new();
         loop {
             let overview = self.repair_group(within).await?;
-            let has_peers =
-                self.nodes().len() > 2 && overview.nodes.iter().all(|node| node.format > Some(2));
-            if !overview.is_complete() || !has_peers {
+            if !overview.is_complete() || self.nodes().len() <= 2 {
                 return Ok(overview);
             }
             let Some(node) = self.lagging().await?.difference(&rebuilt).next().copied() else {
@@ -40,10 +38,8 @@ impl Cluster {
             let mut markers = self.maintenance.round().await;
             let renew = |all: Markers<'_>, one: usize| {
                 let is_due = one == node && (0..all.0.len()).all(|any| all.votes(any));
-                let generation = Some(all.0[one].as_ref()?.generations()?.own);
-                let settings = all.settings()?.clone();
-                (is_due && all.peers(one).is_some())
-                    .then_some(Change::Renew { generation, settings })
+                let generation = all.0[one].as_ref()?.generations()?.own;
+                (is_due && all.peers(one).is_some()).then_some(Change::Renew { generation })
             };
             self.maintenance.change(&mut markers, renew).await;
             if markers[node].is_none() || Markers(&markers).votes(node) {

@@ -11,10 +11,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
-use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT, within};
-use crate::core::members::admission::unfit_for_format_2;
+use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT};
 use crate::core::members::init::Init;
 use crate::core::members::init::PrefixMistake;
 use crate::core::members::marker::change::Change;
@@ -76,12 +73,9 @@ impl Cluster {
             return Err(ConfigError::NoNodes);
         }
         let options = options.with_url(self.url_init)?;
-        options.check_format(options.format.unwrap_or(self.default_format))?;
-        if options.format == Some(4) && self.nodes().len() > 1 {
-            return Err(ConfigError::out_of_bounds("format", &4, "2 or 3 with several nodes"));
-        }
-        if options.format > Some(self.default_format) {
-            self.require_support().await?;
+        options.check_shape()?;
+        if let Some(format) = options.format {
+            self.check_format(format)?;
         }
         let (max_lease, _) = options.limits.resolve((DEFAULT_MAX_LEASE, DEFAULT_MAX_LEASE))?;
         let (started, quorum) = (self.clock().now(), majority(self.nodes().len()));
@@ -150,9 +144,6 @@ impl Cluster {
                     let lowest =
                         clusters.min_by_key(|cluster| &cluster.id).unwrap_or(&proposal).clone();
                     agree_on_lease(&lowest, options.max_lease())?;
-                    if options.format.unwrap_or(self.default_format) == 2 && self.refuses_eviction {
-                        self.require_no_eviction().await?;
-                    }
                     self.prepare(&lowest, &mut markers).await?;
                 }
             }
@@ -162,27 +153,6 @@ impl Cluster {
                 return Err(ConfigError::CannotInitialise { problem: problem.to_owned() });
             }
         }
-    }
-
-    /// Fails if an application's own node only knows format 2.
-    async fn require_support(&self) -> Result<(), ConfigError> {
-        let all = (0..self.nodes().len()).map(|node| self.maintenance.client(node).is_supported());
-        if join_all(all).await.contains(&Ok(false)) {
-            let bounds = "2 with these implementations of `Node`";
-            return Err(ConfigError::out_of_bounds("format", &3, bounds));
-        }
-        Ok(())
-    }
-
-    /// Fails if a server may evict keys, which format 2 would not notice.
-    async fn require_no_eviction(&self) -> Result<(), ConfigError> {
-        let all = self.nodes().iter().map(async |node| {
-            let facts = within(STEP_TIMEOUT, node.facts()).await.ok()?;
-            Some((node.id().clone(), unfit_for_format_2(&facts)?))
-        });
-        let nodes: Vec<_> = join_all(all).await.into_iter().flatten().collect();
-        let need = "new nodes are initialised only if all of them can be used";
-        if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
     }
 
     /// Gives the clocks their first baselines, and begins the waits of guarded nodes.
@@ -250,31 +220,24 @@ impl Cluster {
         // All clients see the same nonces, but their lists of nodes may have other orders.
         let mut order: Vec<_> = (0..nonces.len()).collect();
         order.sort_by_key(|node| &nonces[*node]);
-        let mut settings = None;
-        if options.format.unwrap_or(self.default_format) > 2 {
-            let (max_lease, wait) =
-                options.limits.resolve((cluster.max_lease, cluster.max_lease))?;
-            let addresses = order.iter().map(|node| self.maintenance.address(*node)).collect();
-            let new = ClusterSettings::new(max_lease, wait, addresses);
-            let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
-            settings = Some(match options.format {
-                Some(4) if options.unattended && !self.url_init.is_some_and(Init::has_pause) => {
-                    new.in_format_4_unattended(now)
-                }
-                Some(4) => new.in_format_4(),
-                _ => new,
-            });
-        }
+        let (max_lease, wait) = options.limits.resolve((cluster.max_lease, cluster.max_lease))?;
+        let addresses = order.iter().map(|node| self.maintenance.address(*node)).collect();
+        let new = ClusterSettings::new(max_lease, wait, addresses);
+        let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
+        let settings = match options.format.unwrap_or(self.highest_format()) {
+            4 if options.unattended && !self.url_init.is_some_and(Init::has_pause) => {
+                new.in_format_4_unattended(now)
+            }
+            4 => new.in_format_4(),
+            _ => new,
+        };
         if options.unattended || self.may_have_evicted_marker(markers).await {
-            self.guard(cluster, settings, markers).await;
+            self.guard(cluster, Some(settings), markers).await;
             return Ok(Vec::new());
         }
-        let activate = |(node, nonce): (usize, String)| match &settings {
-            Some(settings) => {
-                let position = order.iter().position(|ordered| *ordered == node).unwrap_or(node);
-                Change::Activate { nonce, position, settings: settings.clone() }
-            }
-            None => Change::Command(MarkerCommand::Activate { nonce }),
+        let activate = |(node, nonce): (usize, String)| {
+            let position = order.iter().position(|ordered| *ordered == node).unwrap_or(node);
+            Change::Activate { nonce, position, settings: settings.clone() }
         };
         let changes: Vec<_> = nonces.into_iter().enumerate().map(activate).collect();
         self.maintenance.change(markers, |_, node| changes.get(node).cloned()).await;

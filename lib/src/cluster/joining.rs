@@ -7,7 +7,7 @@
 use super::{Admissions, Cluster};
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
-use crate::core::members::marker::{ClusterInfo, DataLoss, MarkerCommand, NotVoting};
+use crate::core::members::marker::{ClusterInfo, DataLoss, NotVoting};
 use crate::core::members::recovery::Markers;
 use crate::core::members::settings::ClusterSettings;
 use crate::core::time::median;
@@ -67,10 +67,7 @@ impl Cluster {
             let reason = all.0[node].as_ref()?.not_voting()?;
             let loss =
                 DataLoss { cluster: cluster.clone(), started: None, durable: false, nodes_time };
-            let change = match all.settings().or(settings.as_ref()) {
-                Some(settings) => Change::Guard(loss, settings.clone()),
-                None => Change::Command(MarkerCommand::Guard(loss)),
-            };
+            let change = Change::Guard(loss, all.settings().or(settings.as_ref())?.clone());
             matches!(reason, NotVoting::Unmarked | NotVoting::Prepared).then_some(change)
         };
         self.maintenance.change(markers, guard).await;

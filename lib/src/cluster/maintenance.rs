@@ -21,7 +21,7 @@ use crate::core::members::marker::stored::Marked;
 use crate::core::members::marker::{MarkerCommand, NotVoting};
 use crate::core::members::recovery::Markers;
 use crate::core::members::servers::Servers;
-use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD, address_hash};
+use crate::core::members::settings::{ClusterSettings, address_hash};
 use crate::core::names::NodeId;
 use crate::core::time::{median, micros};
 use crate::core::vote::{Fault, Vote, majority};
@@ -45,9 +45,8 @@ pub(crate) struct Maintenance {
     timeout: Duration,
     clocks: Mutex<ClockMonitor>,
     memory: Mutex<Memory>,
-    /// The maximum lease and the allowed lead of a token, in microseconds. Zero until they are known.
+    /// The maximum lease in microseconds. Zero until it is known.
     max_lease: AtomicU64,
-    token_lead: AtomicU64,
     /// Whether the last round has found a node that does not vote, and has enough peers for a rebuild.
     awaits_rebuild: AtomicBool,
     /// Whether a node has answered since then that it waits.
@@ -90,7 +89,7 @@ impl Maintenance {
         timeout: Duration,
     ) -> Self {
         let clocks = Mutex::new(ClockMonitor::new(majority(nodes.len())));
-        let (max_lease, token_lead) = (AtomicU64::new(0), AtomicU64::new(0));
+        let max_lease = AtomicU64::new(0);
         let memory = Mutex::default();
         let awaits_rebuild = AtomicBool::new(false);
         Self {
@@ -102,7 +101,6 @@ impl Maintenance {
             clocks,
             memory,
             max_lease,
-            token_lead,
             awaits_rebuild,
             has_met_wait: AtomicBool::new(false),
             nodes_read: AtomicUsize::new(usize::MAX),
@@ -117,25 +115,14 @@ impl Maintenance {
         }
     }
 
-    /// How far a token may be ahead of the clocks; `None` if that is the maximum lease.
-    pub(crate) fn token_lead(&self) -> Option<Duration> {
-        let lead = self.token_lead.load(Ordering::Relaxed);
-        (lead > 0).then(|| Duration::from_micros(lead))
-    }
-
-    /// Whether a quorum of nodes has named the cluster, and it has format 2.
-    pub(crate) fn has_format_2(&self) -> bool {
-        self.max_lease.load(Ordering::Acquire) > 0 && self.token_lead().is_none()
-    }
-
     /// The newest settings that the rounds have shown.
     pub(crate) fn settings(&self) -> Option<ClusterSettings> {
         self.memory.lock().settings.clone()
     }
 
-    /// Whether the newest settings that the rounds have shown are of format 4.
-    pub(crate) fn has_format_4(&self) -> bool {
-        self.memory.lock().settings.as_ref().is_some_and(|settings| settings.format() == 4)
+    /// Whether the newest settings that the rounds have shown have reclaims.
+    pub(crate) fn has_reclaims(&self) -> bool {
+        self.memory.lock().settings.as_ref().is_some_and(ClusterSettings::has_reclaims)
     }
 
     /// Whether the last round has shown a node that can be rebuilt, or a later vote one that waits.
@@ -248,10 +235,6 @@ impl Maintenance {
         }
         let settings = self.remember(&markers);
         if let Some(settings) = &settings {
-            // A node that an upgrade has left out would lose its vote with the next new generation.
-            if Markers(&markers).is_upgraded() {
-                self.upgrade(&mut markers, 0..self.nodes.len(), settings).await;
-            }
             self.renew(&mut markers, settings).await;
         }
         let update = |node: usize| Some(Change::Command(MarkerCommand::Clock(updates[node]?)));
@@ -355,7 +338,7 @@ impl Maintenance {
         }
     }
 
-    /// Notes the settings and positions in the markers. Returns the settings, unless the cluster has format 2.
+    /// Notes the settings and positions in the markers. Returns the settings, unless no node is active.
     fn remember(&self, markers: &[Option<Marked>]) -> Option<ClusterSettings> {
         let mut memory = self.memory.lock();
         let named = markers.iter().flatten().filter_map(Marked::marker);
@@ -368,24 +351,10 @@ impl Maintenance {
             if named.count() >= majority(markers.len()) {
                 let settings = memory.settings.as_ref();
                 let max_lease = settings.map_or(cluster.max_lease, |settings| settings.max_lease);
-                self.token_lead
-                    .store(settings.map_or(0, |_| micros(TOKEN_LEAD)), Ordering::Relaxed);
-                self.max_lease.store(micros(max_lease), Ordering::Release);
+                self.max_lease.store(micros(max_lease), Ordering::Relaxed);
             }
         }
         memory.settings.clone()
-    }
-
-    /// Brings the `chosen` nodes from format 2 to format 3, without their index.
-    pub(super) async fn upgrade(
-        &self,
-        markers: &mut [Option<Marked>],
-        chosen: impl Iterator<Item = usize>,
-        settings: &ClusterSettings,
-    ) {
-        let addresses: Vec<_> = (0..self.nodes.len()).map(|node| self.address(node)).collect();
-        let changes = Markers(markers).upgrades(chosen, &addresses, settings);
-        self.change(markers, |_, node| changes[node].clone()).await;
     }
 
     /// Treats replaced servers as ones that have lost data, if their addresses lead to them again.

@@ -120,7 +120,7 @@ impl Move {
         Self { shape: self.shape.group_size(size), ..self }
     }
 
-    /// Whether to move a single node of format 4 although it waits after a loss of data. The new nodes get the rest of
+    /// Whether to move a single node with reclaims although it waits after a loss of data. The new nodes get the rest of
     /// the wait, and extend no lock meanwhile. By default, such a move is refused.
     pub fn end_holders(self, ends_holders: bool) -> Self {
         Self { ends_holders, ..self }
@@ -216,8 +216,9 @@ impl Move {
         let sources = sources.await?;
         (self.progress)(MoveStep::Retired);
         let (old, mut settings) = (survey.source()?.clone(), survey.settings()?);
-        if self.new.nodes().len() != 1 {
-            // Format 4 is only for a single server.
+        if self.new.is_single_server {
+            settings = settings.in_format_4();
+        } else {
             settings.old_discovery_end = None;
         }
         let claim = self.old.maintenance.entropy.bits();

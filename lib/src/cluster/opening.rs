@@ -29,8 +29,6 @@ pub(crate) struct Opener {
     pub(crate) environment: Environment,
     /// The application's observer, without the events of earlier releases.
     pub(crate) observer: Option<Arc<dyn Observer>>,
-    /// The format of a new cluster.
-    pub(crate) format: u32,
 }
 
 impl Opener {
@@ -49,9 +47,8 @@ impl Opener {
         let nodes =
             (0..count).map(|index| Ok(ClientNode::wrap(node(index, &context)?, &environment)));
         let nodes = nodes.collect::<Result<_, ConfigError>>()?;
-        let mut cluster = Cluster::new(nodes, clock, entropy, self.observer.clone(), self.format);
-        // An application's own nodes decide that themselves.
-        cluster.refuses_eviction = !environment.settings.allow_eviction && self.format > 2;
+        let mut cluster = Cluster::new(nodes, clock, entropy, self.observer.clone());
+        cluster.refuses_eviction = !environment.settings.allow_eviction;
         cluster.url_init = environment.settings.init;
         cluster.prefix_mistake = environment.settings.prefix_mistake;
         cluster.connect_time = connect_time(environment.settings.node_timeout);

@@ -92,7 +92,7 @@ impl Cluster {
             });
         }
         let mut markers = self.maintenance.round().await;
-        self.require_format_3(&markers, false)?;
+        self.require_settings(&markers, false)?;
         let resume = |all: Markers<'_>, node: usize| {
             let generation = all.0[node].as_ref()?.generations()?.own;
             (!all.votes(node) && all.peers(node).is_none()).then_some(Change::Resume { generation })
@@ -114,10 +114,9 @@ impl Cluster {
     async fn restored_group(&self) -> Result<Overview, ConfigError> {
         let seen = self.members().await;
         let mut markers = self.maintenance.round().await;
-        let settings = self.require_format_3(&markers, true)?;
+        self.require_settings(&markers, true)?;
         let renew = |all: Markers<'_>, node: usize| {
-            let generation = Some(all.0[node].as_ref()?.generations()?.own);
-            Some(Change::Renew { generation, settings: settings.clone() })
+            Some(Change::Renew { generation: all.0[node].as_ref()?.generations()?.own })
         };
         self.maintenance.change(&mut markers, renew).await;
         let is_lost = |marked: &Marked| marked.recovery().is_some_and(|it| it.numbered().is_none());
@@ -144,7 +143,7 @@ impl Cluster {
     async fn set_group(&self, limits: Limits) -> Result<Overview, ConfigError> {
         let seen = self.members().await;
         let mut markers = self.maintenance.round().await;
-        let present = self.require_format_3(&markers, true)?;
+        let present = self.require_settings(&markers, true)?;
         let (max_lease, wait) = limits.resolve((present.max_lease, present.recovery_wait))?;
         if (max_lease, wait) != (present.max_lease, present.recovery_wait) {
             let nonce = u32::try_from(self.maintenance.entropy.bits() >> 32).unwrap_or_default();
@@ -177,8 +176,8 @@ impl Cluster {
         if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
     }
 
-    /// The settings, if the nodes that answer have format 3, and `all` do if that is needed.
-    fn require_format_3(
+    /// The settings, if the nodes that answer are active, and `all` are if that is needed.
+    fn require_settings(
         &self,
         markers: &[Option<Marked>],
         all: bool,
@@ -188,7 +187,7 @@ impl Cluster {
             let id = self.nodes()[node].id().clone();
             let problem = match (marked, away.iter().find(|(away, _)| *away == id)) {
                 (Some(marked), _) if marked.recovery().is_some() => return None,
-                (Some(_), _) => "it has format 2: run `everlock cluster upgrade`".to_owned(),
+                (Some(_), _) => "it is not initialised".to_owned(),
                 (None, _) if !all && markers.iter().any(Option::is_some) => return None,
                 (None, Some((_, fault))) => fault.to_string(),
                 (None, None) => "it does not answer".to_owned(),

@@ -6,7 +6,7 @@ use derive_setters::Setters;
 
 use crate::core::members::init::Init;
 use crate::core::members::layout::Shape;
-use crate::core::members::marker::{DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE};
+use crate::core::members::marker::{DEFAULT_MAX_LEASE, MIN_MAX_LEASE};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::error::ConfigError;
 
@@ -50,8 +50,8 @@ impl Limits {
 pub struct InitOptions {
     /// The limits of the cluster.
     pub(crate) limits: Limits,
-    /// The format of the nodes, 2 to 4. Format 2 has no rebuilds, but older clients can use it. Format 4 is for a single
-    /// node, whose holders then keep their locks if it loses its data; release 0.3.0 can't use it. The default is 3.
+    /// The format of the nodes. A single server gets 4, with which its holders keep their locks if it loses its data, unless
+    /// this is 3. All other clusters have 3.
     pub(super) format: Option<u32>,
     /// Whether the new cluster begins with the recovery wait. Nodes that have all lost their data look like new
     /// ones, so programs and deployment files that initialise them at each start need this.
@@ -121,9 +121,8 @@ impl InitOptions {
         if self.keep_limits { None } else { self.limits.max_lease }
     }
 
-    /// Fails unless a cluster of this format can have these limits.
-    pub(super) fn check_format(&self, format: u32) -> Result<(), ConfigError> {
-        ConfigError::check_number("format", format, 2..=4)?;
+    /// Fails if the options are for a Redis Cluster.
+    pub(super) fn check_shape(&self) -> Result<(), ConfigError> {
         let shape = [("groups", self.groups), ("group size", self.group_size)];
         if let Some((field, Some(value))) = shape.into_iter().find(|(_, value)| value.is_some()) {
             return Err(ConfigError::out_of_bounds(
@@ -132,15 +131,7 @@ impl InitOptions {
                 "a value only with redis+cluster://",
             ));
         }
-        if format > 2 {
-            return Ok(());
-        }
-        if let Some(wait) = self.limits.recovery_wait {
-            let wait = format!("{} ms", wait.as_millis());
-            return Err(ConfigError::out_of_bounds("recovery wait", &wait, "no value in format 2"));
-        }
-        let max_lease = self.limits.max_lease.unwrap_or(MAX_MAX_LEASE);
-        ConfigError::check("maximum lease", max_lease, MIN_MAX_LEASE..=MAX_MAX_LEASE)
+        Ok(())
     }
 }
 

@@ -18,7 +18,7 @@ use crate::error::ConfigError;
 pub struct Overview {
     /// The longest lease that clients may ask for.
     pub max_lease: Duration,
-    /// How long a node waits after a loss of data if it can't be rebuilt. In format 2 it is the maximum lease.
+    /// How long a node waits after a loss of data if it can't be rebuilt.
     pub recovery_wait: Duration,
     /// How much longer a node waits that loses its data now. After the recovery wait was shortened, earlier leases
     /// still rely on the old one. This time runs down to zero.
@@ -158,7 +158,8 @@ impl Cluster {
                     Recovery::Away(fault.unwrap_or(Fault::maybe_executed(FaultKind::Timeout, "")))
                 }
             };
-            let format = marked.as_ref().and_then(|marked| Some(marked.stored.as_ref()?.format()));
+            let format =
+                marked.as_ref().and_then(|marked| Some(marked.recovery()?.settings.format()));
             let record = marked.as_ref().and_then(Marked::recovery).map(|it| it.evictions);
             let evicts = record.is_some_and(|it| it.is_watched && it.counters.evicted_keys > 0);
             NodeOverview { id, group: 0, format, recovery, evicts }
@@ -186,7 +187,6 @@ fn recovery(all: Markers<'_>, node: usize, marked: &Marked, failure: Option<&Fau
         Some(NotVoting::Guarded(left)) if has_begun && marked.has_baseline() => Some(left),
         _ => None,
     };
-    let is_upgraded = |other: &Marked| other.recovery().is_some_and(|it| it.is_indexed);
     let reason = if let Some(fault) = failure {
         format!("its rebuild failed: {fault}")
     } else if all.is_outdated(node) {
@@ -195,8 +195,6 @@ fn recovery(all: Markers<'_>, node: usize, marked: &Marked, failure: Option<&Fau
         "its wait begins once a quorum of nodes answers, and their clocks agree".to_owned()
     } else if all.peers(node).is_some() && marked.recovery().is_some() {
         "running clients rebuild it, and so does `everlock cluster repair`".to_owned()
-    } else if !all.0.iter().flatten().all(is_upgraded) {
-        "a rebuild needs format 3: run `everlock cluster upgrade`".to_owned()
     } else {
         let why = if all.0.len() == 1 {
             "it is the only node"

@@ -105,9 +105,11 @@ impl SlotGroups {
         let ids: Vec<_> = groups.iter().flatten().map(Endpoint::id).collect();
         self.opener.report(&ids, layout.group_size());
         let open = |group: &Vec<Endpoint>| {
-            self.opener.open(group.len(), |index, context| {
+            let mut opened = self.opener.open(group.len(), |index, context| {
                 Ok(Arc::new(RedisNode::new(group[index].clone(), index, context)))
-            })
+            })?;
+            opened.cluster.is_single_server = false;
+            Ok(opened)
         };
         groups.iter().map(open).collect()
     }

@@ -1,4 +1,4 @@
-//! Brings nodes of an earlier format to the current one.
+//! Brings nodes of an earlier format to the current one. No other module knows those formats, and clients refuse them.
 //!
 //! All nodes are read first, and [`plan`] decides whether the upgrade may begin. Then all of them are upgraded at
 //! the same time, which keeps the time without a quorum short.
@@ -6,25 +6,35 @@
 //! Invariant: each node keeps its locks, tokens and guards. So any two quorums still share a node that refuses a
 //! second holder or a lower token, whichever nodes are upgraded.
 
+pub(crate) mod format1;
+mod format2;
+mod permits;
 mod plan;
+pub(crate) mod raw;
+mod steps;
+mod stored;
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use self::raw::Converted;
+use self::stored::Stored;
 use super::{Cluster, STEP_TIMEOUT, within};
 use crate::core::members::admission::unfit;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::marker::change::Change;
 use crate::core::names::NodeId;
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
-use crate::node::redis::format::{self, Converted, Server, Stored};
+use crate::node::redis::format::{self, Server};
 use crate::node::{Node, RecoveryClient};
 
 /// The newest format that any number of nodes can have. It rises with later versions. A single node can also have
 /// format 4.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = format::OLDEST;
 /// The newest format that this version reads. This is for the proxy.
 pub const NEWEST_FORMAT: u32 = format::FORMAT;
 
@@ -77,55 +87,37 @@ struct Found {
     stored: Stored,
     /// The data that the upgrade would convert.
     counted: Converted,
+    /// The highest token that has counted, if the node has an earlier format.
+    highest: Option<FencingToken>,
+    /// The clock of a Redis server.
+    time: WallTime,
 }
 
 impl Cluster {
-    /// Brings all nodes to the current format, with their settings, held locks, tokens and guards.
-    /// It is safe to call this while clients of any version run, by several processes at once, and again
-    /// after a crash. If the future is dropped, the next call continues.
-    /// Clients of the earlier format can't use upgraded nodes.
+    /// Brings all nodes to the current format, and a single server to format 4, with their settings, held locks, permits,
+    /// tokens and guards. It is safe to call this while clients run, by several processes at once, and again after a crash. If
+    /// the future is dropped, the next call continues.
     ///
     /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
     /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
     /// `SCAN` and `ZSCAN`.
     pub async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to(FORMAT).await
+        self.upgrade_to(self.highest_format()).await
     }
 
     /// Like [`Cluster::upgrade`], to this format: 3, or 4 for a single node. A later format stays.
     ///
-    /// In format 4, holders keep their locks through most restarts. **Programs of release 0.3.0 can't use it.**
+    /// In format 4, holders keep their locks through most restarts.
     pub async fn upgrade_to(&self, format: u32) -> Result<Upgrade, ConfigError> {
-        self.check_target(format)?;
+        self.check_format(format)?;
         if let Some(groups) = &self.slot_groups {
             return groups.upgrade().await;
         }
-        let (cluster, found) = self.survey().await?;
-        let outcomes = found.into_iter().map(|found| async {
-            let mut found = found?;
-            if let (Some(server), Stored::Marked(from, marker)) = (&mut found.server, &found.stored)
-            {
-                found.counted = server.upgrade(*from, &marker.cluster.id).await?;
-            }
-            Ok(found)
-        });
-        let mut found: Vec<Result<Found, Fault>> = join_all(outcomes).await;
-        let is_old =
-            |found: &Found| matches!(found.stored, Stored::Marked(from, _) if from < FORMAT);
-        let old: Vec<_> =
-            (0..found.len()).filter(|node| found[*node].as_ref().is_ok_and(is_old)).collect();
-        for (node, indexed) in old.iter().zip(self.upgrade_format_2(&old).await) {
-            match (indexed, &mut found[*node]) {
-                (Err(fault), found) => *found = Err(fault),
-                (Ok(locks), Ok(Found { stored: Stored::Marked(2, _), counted, .. })) => {
-                    counted.locks = locks;
-                }
-                _ => {}
-            }
-        }
+        let (cluster, mut found) = self.survey().await?;
+        Box::pin(self.convert(&cluster, &mut found)).await;
         if format == NEWEST_FORMAT
             && matches!(found[..], [Ok(Found { stored: Stored::Marked(..NEWEST_FORMAT, _), .. })])
-            && let Err(fault) = self.upgrade_format_3().await
+            && let Err(fault) = self.add_reclaims().await
         {
             found[0] = Err(fault);
         }
@@ -137,12 +129,12 @@ impl Cluster {
     /// Returns what [`Cluster::upgrade`] would do now, and upgrades nothing. Like each client, this guards nodes
     /// of the current format that may have lost data.
     pub async fn upgrade_dry_run(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to_dry_run(FORMAT).await
+        self.upgrade_to_dry_run(self.highest_format()).await
     }
 
     /// Like [`Cluster::upgrade_dry_run`], for [`Cluster::upgrade_to`].
     pub async fn upgrade_to_dry_run(&self, format: u32) -> Result<Upgrade, ConfigError> {
-        self.check_target(format)?;
+        self.check_format(format)?;
         if let Some(groups) = &self.slot_groups {
             return groups.upgrade().await;
         }
@@ -150,8 +142,13 @@ impl Cluster {
         Ok(self.outcome(cluster, found, format))
     }
 
-    fn check_target(&self, format: u32) -> Result<(), ConfigError> {
-        if format == FORMAT || format == NEWEST_FORMAT && self.nodes().len() == 1 {
+    /// The format that a new cluster of these nodes gets, and that an upgrade leads to.
+    pub(super) const fn highest_format(&self) -> u32 {
+        if self.is_single_server { NEWEST_FORMAT } else { FORMAT }
+    }
+
+    pub(super) fn check_format(&self, format: u32) -> Result<(), ConfigError> {
+        if (FORMAT..=self.highest_format()).contains(&format) {
             return Ok(());
         }
         let bounds = "3, or 4 for a single server that is no Redis Cluster";
@@ -167,9 +164,10 @@ impl Cluster {
             (node.id(), found)
         });
         let (cluster, faults) = plan::decide(&seen.collect::<Vec<_>>())?;
-        let found = found.into_iter().zip(faults);
-        let cluster = self.with_present_limit(cluster).await;
-        Ok((cluster, found.map(|(found, fault)| fault.map_or(found, Err)).collect()))
+        let mut found: Vec<_> =
+            found.into_iter().zip(faults).map(|(found, fault)| fault.map_or(found, Err)).collect();
+        steps::check_tokens(&mut found);
+        Ok((self.with_present_limit(cluster).await, found))
     }
 
     /// A marker names its cluster with the first maximum lease, which `cluster set` may have changed.
@@ -206,12 +204,18 @@ impl Cluster {
 
     /// Guards the empty nodes now. Otherwise a client of the earlier format could give them that format.
     async fn add_empty_nodes(&self, upgrade: &mut Upgrade) {
+        // Without an active node, this would begin a new cluster.
+        let has_active = upgrade
+            .nodes
+            .iter()
+            .any(|(_, it)| matches!(it, NodeUpgrade::Upgraded { .. } | NodeUpgrade::Current));
         let nodes = upgrade.nodes.iter_mut();
         let empty: Vec<_> = nodes.filter(|(_, outcome)| *outcome == NodeUpgrade::Empty).collect();
         if empty.is_empty() {
             return;
         }
-        let initialised = self.init(None).await;
+        let initialised =
+            if has_active { self.init(None).await } else { Err(ConfigError::NotInitialised) };
         for (node, outcome) in empty {
             let fault = match &initialised {
                 Ok(done) => done.away.iter().find(|(away, _)| away == node).map(|it| it.1.clone()),
@@ -224,25 +228,36 @@ impl Cluster {
 
 /// Reads all data that the upgrade needs. So a missing permission shows while the node still votes.
 async fn read(node: &dyn Node, connect_time: Duration) -> Result<Found, Fault> {
-    let mut server = within(connect_time, node.server()).await?;
+    let server = within(connect_time, node.server()).await?;
     let facts = within(STEP_TIMEOUT, node.facts()).await?;
     // A node that may evict keys can be upgraded. Each client decides whether it uses the node.
     if let Some(problem) = unfit(&facts, true) {
         return Err(Fault::unsent(FaultKind::Unsuitable, problem));
     }
-    let stored = if let Some(server) = &mut server {
-        server.stored().await?
-    } else {
+    let (counted, time) = (Converted::default(), WallTime::default());
+    let Some(mut server) = server else {
         let client = RecoveryClient { node, timeout: STEP_TIMEOUT, run_id: None };
-        if !client.is_supported().await? {
-            let problem = "this implementation of `Node` only knows format 2";
-            return Err(Fault::unsent(FaultKind::Unsuitable, problem));
+        let stored = client.mark(Change::READ).await?.stored.map_or(Stored::Empty, Stored::current);
+        return Ok(Found {
+            server: None,
+            run_id: facts.run_id,
+            stored,
+            counted,
+            highest: None,
+            time,
+        });
+    };
+    let stored = Stored::read(&mut server.0).await?;
+    let (time, mut counted, mut highest) = (raw::time(&mut server.0).await?, counted, None);
+    if let Stored::Marked(from @ ..FORMAT, marker) = &stored {
+        raw::try_scans(&mut server.0).await?;
+        let most = format2::most(marker, time);
+        // An interrupted step from format 1 has moved some of the tokens.
+        highest = Some(format2::highest_token(&mut server, most).await?);
+        if *from == 1 {
+            let (all, of_fences) = format1::count(&mut server.0, most).await?;
+            (counted, highest) = (all, highest.max(Some(of_fences)));
         }
-        client.mark(Change::READ).await?.stored.map_or(Stored::Empty, Stored::of)
-    };
-    let counted = match (&mut server, &stored) {
-        (Some(server), Stored::Marked(from, _)) => server.count(*from).await?,
-        _ => Converted::default(),
-    };
-    Ok(Found { server, run_id: facts.run_id, stored, counted })
+    }
+    Ok(Found { server: Some(server), run_id: facts.run_id, stored, counted, highest, time })
 }

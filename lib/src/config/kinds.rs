@@ -11,7 +11,7 @@ pub(crate) enum Conversion {
 
 impl AcquireOptions {
     /// For readers: up to 10,000 owners with this option hold the lock at the same time. It is the same as
-    /// that number of [`permits`](Self::permits). On nodes of format 2, there are 100.
+    /// that number of [`permits`](Self::permits).
     #[must_use]
     pub fn shared(self) -> Self {
         self.permits(MAX_PERMITS)

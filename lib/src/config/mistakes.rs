@@ -20,7 +20,7 @@ pub const NO_CLIENT_CERTIFICATE: &str =
 
 /// The error for empty nodes, if there are several or the user is an operator.
 pub const NEEDS_CLUSTER_INIT: &str = "Redis is not initialised: it is new, or has lost its data. Run `everlock cluster \
-    init --unattended` with all nodes, and with their earlier --max-lease, --recovery-wait and --format. New locks then \
+    init --unattended` with all nodes, and with their earlier --max-lease and --recovery-wait. New locks then \
     pause once, by default for five minutes. If nothing has ever locked there, `everlock cluster init` has no pause";
 
 /// The error for empty nodes with these URLs. The advice that is safe after a loss of data comes first.
@@ -52,8 +52,8 @@ pub(crate) fn evicted(policy: &str) -> String {
     format!(
         "Redis is not initialised: it was full, and has evicted keys under maxmemory-policy {policy}, so it probably \
          has lost its data. Set `maxmemory-policy volatile-lru` or noeviction, which keep everlock's own keys. Then run \
-         `everlock cluster init --unattended` with all nodes, and with their earlier --max-lease, --recovery-wait and \
-         --format. New locks then pause once, by default for five minutes"
+         `everlock cluster init --unattended` with all nodes, and with their earlier --max-lease and --recovery-wait. \
+         New locks then pause once, by default for five minutes"
     )
 }
 

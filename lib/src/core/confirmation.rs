@@ -23,10 +23,10 @@ use crate::core::validity::Drift;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) discovery_time: Duration,
-    /// Without the margin for clock drift. Zero in format 2.
+    /// Without the margin for clock drift.
     pub(crate) recovery_wait: Duration,
     pub(crate) has_peers: bool,
-    pub(crate) has_format_4: bool,
+    pub(crate) has_reclaims: bool,
 }
 
 impl Terms {
@@ -37,7 +37,7 @@ impl Terms {
             discovery_time: stored.discovery_time().saturating_sub(age),
             recovery_wait: wait.saturating_sub(drift.of(wait)),
             has_peers: stored.marker.cluster.nodes > 1,
-            has_format_4: stored.format() == 4,
+            has_reclaims: stored.has_reclaims(),
         }
     }
 }
@@ -63,7 +63,7 @@ impl Confirmation {
             discovery_time: discovery_time(Duration::MAX),
             recovery_wait: Duration::ZERO,
             has_peers: false,
-            has_format_4: false,
+            has_reclaims: false,
         };
         Self { terms, replicates: false, found_at, is_failing: false, peers_agreed_at: None }
     }
@@ -141,7 +141,7 @@ mod tests {
             discovery_time: Duration::from_secs(15),
             recovery_wait: Duration::from_mins(1),
             has_peers: true,
-            has_format_4: false,
+            has_reclaims: false,
         };
         for (is_failing, agreed, now, lease) in [
             (true, Some(20), 20, 25),

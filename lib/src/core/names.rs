@@ -93,12 +93,6 @@ impl Resource {
         Self(format!("{}~{process:016x}", self.0).into())
     }
 
-    /// The key of a permit of format 2, or that of their number.
-    pub(crate) fn old_permit(&self, number: Option<u16>) -> Result<Self, InvalidName> {
-        let suffix = number.map_or_else(|| "~permits".to_owned(), |it| format!("~permit{it}"));
-        Self::new(self.companion(&suffix))
-    }
-
     /// Whether the key is one of everlock's own, which no lock can have.
     pub(crate) fn is_reserved(&self) -> bool {
         let first = self.0.split(':').next().unwrap_or_default();

@@ -85,7 +85,20 @@ impl NodeState {
         }
     }
 
-    /// The marker of either format.
+    /// The text of the marker, as a server stores it.
+    #[cfg(feature = "test-util")]
+    pub fn marker_text(&self) -> Option<String> {
+        self.marker.as_ref().map(ToString::to_string)
+    }
+
+    /// The same data with the marker that has this text.
+    #[cfg(feature = "test-util")]
+    #[must_use]
+    pub fn with_marker_text(self, text: &str) -> Self {
+        Self { marker: StoredMarker::parse(text).map(Box::new), ..self }
+    }
+
+    /// The whole marker.
     pub(crate) fn stored_marker(&self) -> Option<&StoredMarker> {
         self.marker.as_deref()
     }
@@ -117,7 +130,7 @@ impl NodeState {
         self.change(now, &run, Change::Command(command)).map(|stored| stored.to_public(&run, now))
     }
 
-    /// Reads or changes the marker of either format.
+    /// Reads or changes the whole marker.
     pub(crate) fn change(
         &mut self,
         now: WallTime,
@@ -296,6 +309,8 @@ impl NodeState {
                 entry = lock.entry.held_at(round_id.number());
             }
             expires = expires.max(lock.expires);
+        } else if !plain && let Some(refusal) = self.unconverted(resource, now) {
+            return reading.guarded(false).unwrap_or(refusal);
         }
         let floor = (!plain).then(|| {
             self.tokens.lower_if_too_high(resource, reading);
@@ -304,9 +319,6 @@ impl NodeState {
         let is_highest = self.tokens.raise(resource, *token);
         if is_highest || entry == Entry::Call(*round_id) {
             self.set(resource, entry, owner, expires);
-        }
-        if is_highest && !plain && !self.stale.admits(resource, *round_id, *token) {
-            return reading.taken(*token, false, Some(*token));
         }
         reading.taken(*token, is_highest, floor.filter(|_| !is_highest))
     }
@@ -352,14 +364,10 @@ impl NodeState {
 
     /// The same rules as in `repair.lua`.
     fn copy(&mut self, reading: &Reading<'_>, resource: &Resource, mut copy: Lock) -> Vote {
-        let base = match reading.marker {
-            None => FencingToken::MAX,
-            Some(StoredMarker { marker, recovery: None }) => marker.floor_base,
-            Some(_) => FencingToken::ZERO,
-        };
+        let is_active = reading.marker.is_some_and(|stored| stored.recovery.is_some());
         let holder = tombstone::HolderId::of_lock(copy.owner.as_str());
         let released = self.tombstones.released_up_to(resource, holder, reading.time);
-        if base.as_u64().max(released) >= copy.entry.number() {
+        if !is_active || released >= copy.entry.number() {
             return Vote::Absent;
         }
         if let Some(lock) = self.lock(resource, reading.time) {

@@ -12,8 +12,6 @@ use super::token::FencingToken;
 
 /// The highest number of permits or readers.
 pub(crate) const MOST_PERMITS: u16 = 10_000;
-/// The highest number of permits in format 2, where each is a lock of its own.
-pub(crate) const MOST_OLD_PERMITS: u16 = 100;
 /// The permit of the one reader that may upgrade. It is also the total of all readers.
 pub(crate) const UPGRADABLE_PERMIT: u16 = MOST_PERMITS + 1;
 
@@ -152,9 +150,6 @@ pub struct Take {
     pub(crate) access: Access,
     /// The node chooses the first free permits from this one on, and then from the lowest.
     pub(crate) start: u16,
-    /// For a reader: before that, the node looks among the first 100 permits in the same way, from this one on. Clients
-    /// of earlier releases read with a total of 100, and could not join readers with higher permits.
-    pub(crate) low_start: Option<u16>,
     /// The permits that the owner has on other nodes. The node gives it these, or none.
     pub(crate) taken: Option<Vec<u16>>,
     /// Whether a quorum has given those permits to an earlier round, whose token was too low. The token of this round is
@@ -168,8 +163,6 @@ pub struct Take {
     pub(crate) adopts: bool,
     /// The [step](super::holding::step) that an upgrade or a downgrade follows. The node converts no later lock of the owner.
     pub(crate) follows: Option<u64>,
-    /// Whether the node looks for permits of format 2. Otherwise it refuses the round if there may be any.
-    pub(crate) counts_old_permits: bool,
 }
 
 impl Take {
@@ -218,14 +211,12 @@ mod tests {
             let take = Take {
                 access: Access::Read,
                 start: 1,
-                low_start: None,
                 is_above_floors: taken.is_some(),
                 taken,
                 priority: 0,
                 is_downgrade: false,
                 adopts: false,
                 follows: None,
-                counts_old_permits: false,
             };
             assert_eq!(take.token(number, floor.map(FencingToken::new)).as_u64(), token);
         }

@@ -6,3 +6,4 @@ pub(crate) mod heir;
 pub(crate) mod minimum;
 pub(crate) mod revocation;
 pub(crate) mod stale;
+pub(crate) mod unconverted;

@@ -1,16 +1,14 @@
 //! The kinds of locks that a request can ask for, and which of them can be held at the same time.
 
-use super::shared::{Access, MOST_OLD_PERMITS, MOST_PERMITS};
+use super::shared::{Access, MOST_PERMITS};
 
 /// What a request asks for. [`Access`] is the entry that the nodes store for it.
 ///
 /// A conversion `follows` the step with this sequence number, if its caller has named one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Want {
-    /// A plain lock. It waits for all entries, but ignores permits of format 2.
+    /// A plain lock, which is also the write lock. It waits for all entries.
     Whole,
-    /// A plain lock that also waits for permits of format 2.
-    Writer,
     /// The lock together with any number of other readers.
     Read,
     /// The lock together with plain readers. It excludes its own kind, so it takes turns, as a writer does.
@@ -25,8 +23,8 @@ pub(crate) enum Want {
 }
 
 impl Want {
-    /// What a caller means by these numbers. The interfaces of all releases define a reader as one permit of the
-    /// highest total, and this is the only place that knows it.
+    /// What a caller means by these numbers. The interfaces define a reader as one permit of the highest total,
+    /// and this is the only place that knows it.
     pub(crate) const fn permits(count: u32, total: u32) -> Self {
         if count == 1 && total == MOST_PERMITS as u32 {
             Self::Read
@@ -39,23 +37,13 @@ impl Want {
     pub(crate) fn access(self) -> Option<Access> {
         let short = |number: u32| u16::try_from(number).unwrap_or_default();
         match self {
-            Self::Whole | Self::Writer => None,
+            Self::Whole => None,
             Self::Read | Self::Downgrade { .. } => Some(Access::Read),
             Self::UpgradableRead => Some(Access::UpgradableRead),
             Self::Permits { count, total } => {
                 Some(Access::Permits { count: short(count), total: short(total) })
             }
             Self::Upgrade { .. } => Some(Access::Upgrade),
-        }
-    }
-
-    /// The number of permits that stand for it in format 2; `None` if that format has no such permit.
-    pub(crate) fn old_permits(self) -> Option<u32> {
-        let most = MOST_OLD_PERMITS.into();
-        match self {
-            Self::Read => Some(most),
-            Self::Permits { count: 1, total } if total <= most => Some(total),
-            _ => None,
         }
     }
 
@@ -66,7 +54,7 @@ impl Want {
 
     /// Whether it needs all of the lock.
     pub(crate) const fn is_exclusive(self) -> bool {
-        matches!(self, Self::Whole | Self::Writer | Self::Upgrade { .. })
+        matches!(self, Self::Whole | Self::Upgrade { .. })
     }
 
     /// Whether it holds the lock together with any number of its kind, and so takes no turns.
@@ -80,7 +68,7 @@ impl Want {
         match self {
             Self::Read | Self::Downgrade { .. } | Self::UpgradableRead => other.is_plain_reader(),
             Self::Permits { total, .. } => total > 1 && other.total() > 1,
-            Self::Whole | Self::Writer | Self::Upgrade { .. } => false,
+            Self::Whole | Self::Upgrade { .. } => false,
         }
     }
 

@@ -128,7 +128,6 @@ methods! {
     fn current_pause(self: &Self) -> impl Future<Output = Option<Pause>>;
     fn sweep_leftovers(self: &Self, prefix: &str);
     fn has_reclaims(self: &Self) -> bool;
-    fn keeps_minimums(self: &Self) -> bool;
     fn queued_attempts(self: &Self) -> usize;
     fn data_nodes(self: &Self) -> Vec<DataNode>;
     fn now(self: &Self) -> Moment;

@@ -67,9 +67,7 @@ impl State {
     fn recover(&mut self, request: Request, subscribers: &Subscribers, now: WallTime) -> Response {
         match request {
             Request::Mark(change) => Response::Marked(Box::new(self.mark(change, now))),
-            Request::Scan(_) | Request::Index(_) => {
-                Response::Page { names: self.node.held_names(now), next: 0 }
-            }
+            Request::Scan(_) => Response::Page { names: self.node.held_names(now), next: 0 },
             Request::Read(names) => {
                 Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
             }

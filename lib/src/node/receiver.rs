@@ -178,11 +178,11 @@ pub(crate) enum Purpose {
 }
 
 impl ReplySender {
-    /// The sender for a caller that expects the vote for its own token.
+    /// The sender for a caller that expects the vote for its own token, and judges each node alone.
     #[cfg(feature = "test-util")]
     #[must_use]
     pub const fn with_own_token(mut self) -> Self {
-        self.may_share_token = false;
+        (self.may_share_token, self.checks_generations) = (false, true);
         self
     }
 
@@ -210,7 +210,7 @@ impl ReplySender {
     pub(crate) fn reply_with(mut self, mut reply: Reply, details: Details) {
         let counts = matches!(reply.vote, Vote::Granted | Vote::Extended { .. });
         if details.generations.is_some() && counts && !self.checks_generations {
-            let why = "it has format 3, which another implementation of `Node` can't pass on";
+            let why = "its vote does not count, since the caller does not compare generations";
             reply.vote = Vote::Failed(Fault::maybe_executed(FaultKind::Unsuitable, why));
         }
         self.deliver(reply, details);

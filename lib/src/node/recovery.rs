@@ -1,4 +1,4 @@
-//! The requests of format 3: changes of the marker, the steps of a rebuild, and the reads of a list.
+//! The requests beside those for locks: changes of the marker, the steps of a rebuild, and the reads of a list.
 //!
 //! Their content is private, so that the format can change. A node that wraps another one passes them on.
 
@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::Node;
 use crate::clock::Moment;
-use crate::core::members::marker::MarkerCommand;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::names::Resource;
@@ -49,8 +48,6 @@ pub(crate) enum Request {
     Mark(Change),
     /// Lists the next held locks. The cursor is zero for the first ones.
     Scan(u64),
-    /// Adds the next held locks of the whole server to the index, after an upgrade.
-    Index(u64),
     Read(Arc<[Resource]>),
     /// Like `Scan`, for the keys that begin with `start`.
     Find {
@@ -86,7 +83,7 @@ pub(crate) enum Request {
 
 #[derive(Debug)]
 pub(crate) enum Response {
-    /// The node only knows format 2.
+    /// The node has no answer to this request.
     Unsupported,
     Marked(Box<Marked>),
     /// The next cursor is zero at the end.
@@ -100,7 +97,7 @@ pub(crate) enum Response {
     Done(bool),
 }
 
-/// Sends the requests of format 3 to one node, each with a timeout.
+/// Sends these requests to one node, each with a timeout.
 #[derive(Clone, Copy)]
 pub(crate) struct RecoveryClient<'a> {
     pub(crate) node: &'a dyn Node,
@@ -120,22 +117,12 @@ impl RecoveryClient<'_> {
         Ok(self.within(self.node.recover(request)).await?.0)
     }
 
-    /// Whether the node can have format 3.
-    pub(crate) async fn is_supported(self) -> Result<bool, Fault> {
-        Ok(!matches!(self.send(Request::Mark(Change::READ)).await?, Response::Unsupported))
-    }
-
-    /// Reads or changes the marker, also of a node that only knows format 2.
+    /// Reads or changes the marker.
     pub(crate) async fn mark(self, change: Change) -> Result<Marked, Fault> {
-        match (self.send(Request::Mark(change.clone())).await?, change) {
-            (Response::Marked(marked), _) => Ok(*marked),
-            (Response::Unsupported, Change::Command(command)) => self.mark_format_2(command).await,
+        match self.send(Request::Mark(change)).await? {
+            Response::Marked(marked) => Ok(*marked),
             _ => Err(unsupported()),
         }
-    }
-
-    async fn mark_format_2(self, command: MarkerCommand) -> Result<Marked, Fault> {
-        self.within(self.node.mark(command)).await.map(Marked::from)
     }
 
     /// The names of some held locks, and the next cursor unless these are the last.
@@ -168,16 +155,6 @@ impl RecoveryClient<'_> {
             Response::Surveyed(locks) if locks.len() == names.len() => Ok(locks),
             _ => Err(unsupported()),
         }
-    }
-
-    /// Adds the names of all held locks to the index. Returns their number.
-    pub(crate) async fn index(self) -> Result<u64, Fault> {
-        let (mut cursor, mut locks) = (Some(0), 0);
-        while let Some(next) = cursor {
-            let (names, next) = self.page(Request::Index(next)).await?;
-            (cursor, locks) = (next, locks + names.len() as u64);
-        }
-        Ok(locks)
     }
 
     async fn page(self, request: Request) -> Result<(Vec<Resource>, Option<u64>), Fault> {
@@ -235,5 +212,8 @@ impl RecoveryClient<'_> {
 }
 
 fn unsupported() -> Fault {
-    Fault::unsent(FaultKind::Unsuitable, "this implementation of `Node` only knows format 2")
+    Fault::unsent(
+        FaultKind::Unsuitable,
+        "this implementation of `Node` does not answer such a request",
+    )
 }

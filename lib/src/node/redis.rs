@@ -7,15 +7,14 @@
 //! reconnects by itself.
 
 mod client_context;
-mod codec;
-mod compat;
+pub(crate) mod codec;
 mod connect;
 mod data;
 pub(crate) mod format;
 mod inspect;
 mod locate;
 mod ops;
-mod scripts;
+pub(crate) mod scripts;
 mod session;
 mod url;
 
@@ -200,7 +199,6 @@ impl Node for RedisNode {
                     Response::Marked(Box::new(marked))
                 }
                 Request::Scan(cursor) => connection.scan(cursor).await?,
-                Request::Index(cursor) => connection.index(cursor).await?,
                 Request::Read(names) => connection.read(&names).await?,
                 Request::Find { start, cursor } => connection.find(&start, cursor).await?,
                 Request::Lacking(names) => connection.lacking(&names).await?,

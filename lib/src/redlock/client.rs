@@ -63,9 +63,4 @@ impl Client {
     pub(super) fn drift_of(&self, lease: Duration) -> Duration {
         self.inner.settings.drift.of(lease)
     }
-
-    /// Whether the nodes of all groups keep minimum holds.
-    pub(super) fn keeps_minimums(&self) -> bool {
-        !self.groups.iter().any(|group| group.has_format_2())
-    }
 }

@@ -66,14 +66,11 @@ impl Grant {
     }
 
     /// One grant for several locks, which are extended and released together. They are valid for as long as
-    /// all of them are. `limit` is extended too, and never released.
-    pub(super) fn of_all(self, others: &[Self], limit: Option<(LockRef, Moment)>) -> Self {
+    /// all of them are.
+    pub(super) fn of_all(self, others: &[Self]) -> Self {
         let grants = || std::iter::once(&self).chain(others);
-        let ends = grants().map(Self::valid_until);
-        let until = ends.chain(limit.as_ref().map(|(_, until)| *until)).min();
-        let locks = grants().map(|grant| Part::granted(grant.into(), grant.number));
-        let limit = limit.map(|(held, _)| Part::kept(held));
-        let parts = locks.chain(limit).collect();
+        let until = grants().map(Self::valid_until).min();
+        let parts = grants().map(|grant| Part::granted(grant.into(), grant.number)).collect();
         let tokens = grants().map(|grant| (grant.resource.clone(), grant.token));
         Self {
             validity: Validity::new(until.unwrap_or_default(), 0),
@@ -100,10 +97,7 @@ impl Grant {
 
     /// The numbers of all permits, if the request has [taken](crate::AcquireOptions::take) several.
     pub fn permits(&self) -> Vec<u32> {
-        match &self.share {
-            Some(permits) => permits.numbers.iter().copied().map(u32::from).collect(),
-            None => self.permit.into_iter().collect(),
-        }
+        self.share.iter().flat_map(|permits| &permits.numbers).copied().map(u32::from).collect()
     }
 
     /// The name of the lock, without the client's global prefix and identity.

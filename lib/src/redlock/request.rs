@@ -65,10 +65,6 @@ pub(super) struct Request {
     priority: OnceLock<u64>,
     /// Set once an attempt has shown that later readers or permits could starve the request.
     pub(super) limit_for_others: OnceLock<u16>,
-    /// Whether a node has reported that permits of format 2 may be held.
-    pub(super) counts_old_permits: AtomicBool,
-    /// Whether nodes have given a round different permits.
-    had_other_permits: AtomicBool,
     /// The rounds of its downgrade that a node may have executed. No undo restores the writer there, so the caller must
     /// not get a refusal.
     conversions: AtomicU32,
@@ -104,8 +100,6 @@ impl Request {
             changed: Notify::new(),
             priority: OnceLock::new(),
             limit_for_others: OnceLock::new(),
-            counts_old_permits: AtomicBool::new(false),
-            had_other_permits: AtomicBool::new(false),
             conversions: AtomicU32::new(0),
             spec,
         })

@@ -1,7 +1,6 @@
 //! Readers and permits, upgrades and downgrades, and writers that wait for all of them.
 //!
-//! In format 3, each holder has an entry on the nodes (`core/shared.rs`), and a writer is a plain lock. In format 2,
-//! each permit is a lock of its own (`compat/permits.rs`). Such permits stay valid after an upgrade.
+//! Each holder has an entry on the nodes (`core/shared.rs`), and a writer is a plain lock.
 
 pub(crate) mod freed_permits;
 pub(crate) mod pace;
@@ -19,7 +18,7 @@ use crate::core::want::Want;
 use crate::error::Error;
 
 impl Client {
-    /// Acquires the entry of a reader, of permits or of a conversion. A node must have shown format 3.
+    /// Acquires the entry of a reader, of permits or of a conversion.
     pub(super) async fn acquire_entry(&self, names: Names, spec: Spec) -> Result<Tentative, Error> {
         let group = self.group(&names.1);
         let (key, want) = (names.1.clone(), spec.want);
@@ -35,19 +34,14 @@ impl Client {
             }
             (acquired, _) => acquired?,
         };
-        let (group, has_old_permits) = (Arc::clone(group), acquired.has_old_permits);
-        Ok(Tentative::from(acquired).then(move |grant| {
-            if has_old_permits {
-                group.release_old_permits(grant);
+        let group = Arc::clone(group);
+        Ok(Tentative::from(acquired).then(move |grant| match want {
+            Want::Upgrade { replaces_reader: true, .. } => group.replace_reader(grant),
+            Want::Downgrade { follows } => {
+                let up_to = follows.map_or(grant.number, |step| step.min(grant.number));
+                group.release_exclusive(&grant.whole(), Some(up_to));
             }
-            match want {
-                Want::Upgrade { replaces_reader: true, .. } => group.replace_reader(grant),
-                Want::Downgrade { follows } => {
-                    let up_to = follows.map_or(grant.number, |step| step.min(grant.number));
-                    group.release_exclusive(&grant.whole(), Some(up_to));
-                }
-                _ => {}
-            }
+            _ => {}
         }))
     }
 }

@@ -30,6 +30,9 @@ use crate::error::ConfigError;
 #[derive(Clone)]
 pub(crate) struct Spec {
     pub(crate) want: Want,
+    /// Whether the caller has asked for the whole lock as a writer, so that the name may have readers or permits. Its rounds
+    /// use the script, which also finds [unconverted](crate::core::stored::unconverted) ones.
+    pub(crate) is_writer: bool,
     /// The owner id that the caller has chosen. Without one, each request gets a new one.
     pub(crate) owner: Option<OwnerId>,
     /// The note of a new owner id.
@@ -102,6 +105,7 @@ impl Spec {
     pub(crate) fn new(want: Want, lease: Duration) -> Self {
         Self {
             want,
+            is_writer: false,
             owner: None,
             note: None,
             lease,
@@ -120,10 +124,15 @@ impl Spec {
         }
     }
 
+    /// Whether it is for a lock that has no readers or permits.
+    pub(super) fn is_plain(&self) -> bool {
+        self.want == Want::Whole && !self.is_writer
+    }
+
     /// The same for a section of `with_lock`, if sections can pass such a lock on. They share one owner id, and each
     /// ends when its work does. A time limit needs a request of its own, since a lock that is passed on keeps its lease.
     pub(super) fn for_section(mut self) -> Self {
-        let is_plain = self.want == Want::Whole && self.minimum == Minimum::None;
+        let is_plain = self.is_plain() && self.minimum == Minimum::None;
         if is_plain && self.owner.is_none() && !self.fifo && self.time_limit.is_none() {
             self.role = Role::Section;
         }

@@ -19,6 +19,8 @@ pub(crate) struct Handle {
     name: Result<Resource, Error>,
     /// The names of the locks that are acquired together with it.
     also: Vec<Result<Resource, Error>>,
+    /// Whether it is the handle of a lock with readers, whose whole lock is the write lock.
+    has_readers: bool,
     pub(crate) settings: Settings,
 }
 
@@ -43,6 +45,7 @@ impl Handle {
             client: client.clone(),
             name: name.try_into().map_err(Into::into),
             also: Vec::new(),
+            has_readers: false,
             settings: Settings {
                 lease: None,
                 max_wait: Duration::MAX,
@@ -53,6 +56,11 @@ impl Handle {
                 note: None,
             },
         }
+    }
+
+    /// The handle of a lock with readers and writers.
+    pub(crate) fn with_readers(self) -> Self {
+        Self { has_readers: true, ..self }
     }
 
     pub(crate) fn add_name<R>(&mut self, name: R)
@@ -107,6 +115,7 @@ impl Handle {
         let minimum = Minimum::checked(settings.min_hold)?;
         let lease = checked_lease(settings.lease, self.client.lease_limit())?;
         Ok(Spec {
+            is_writer: self.has_readers && want == Want::Whole,
             note: settings.note.clone(),
             minimum,
             max_hold: settings.max_hold,

@@ -74,7 +74,7 @@ impl RwLock {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn write(&self) -> Result<RwLockWriteGuard, Error> {
-        self.handle.lock(Want::Writer).await.map(RwLockWriteGuard)
+        self.handle.lock(Want::Whole).await.map(RwLockWriteGuard)
     }
 
     /// Waits until the lock is acquired for reading, with the right to become the writer. Only one reader has that.
@@ -132,7 +132,7 @@ impl RwLock {
     ///
     /// If the future is dropped, nothing stays held.
     pub async fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
-        Ok(self.handle.try_lock(Want::Writer).await?.map(RwLockWriteGuard))
+        Ok(self.handle.try_lock(Want::Whole).await?.map(RwLockWriteGuard))
     }
 
     /// Runs `work` as a reader. A loss is an error, as for [`Mutex::with_lock`](super::Mutex::with_lock).
@@ -162,6 +162,6 @@ impl RwLock {
     ///
     /// If the future is dropped, so is the work, and the lock is released in the background.
     pub async fn with_write<T>(&self, work: impl AsyncFnOnce(Held) -> T) -> Result<T, Error> {
-        self.handle.run(Want::Writer, work).await
+        self.handle.run(Want::Whole, work).await
     }
 }

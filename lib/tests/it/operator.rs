@@ -5,3 +5,4 @@ pub(crate) mod forcing;
 pub(crate) mod listing;
 pub(crate) mod revoking;
 pub(crate) mod status;
+mod upgrading;

@@ -1,10 +1,10 @@
 //! Hazard: readers or permits that are refused although there is room, or that hold a lock beside a writer.
 
 mod conversions;
-mod formats;
 mod newest;
 pub(crate) mod permits;
 mod strays;
+mod unconverted;
 mod waiters;
 
 use std::collections::BTreeSet;

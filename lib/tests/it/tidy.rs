@@ -79,7 +79,9 @@ fn the_core_has_no_dependencies() {
 #[test]
 fn each_dependency_is_used_only_where_it_belongs() {
     let redis = "redis:: deadpool_redis";
-    absent("src", redis, "src/node/redis src/redlock/builder src/internal/prelude.rs src/lib.rs");
+    let users =
+        "src/node/redis src/cluster/upgrade src/redlock/builder src/internal/prelude.rs src/lib.rs";
+    absent("src", redis, users);
     absent("src/node", "crate::redlock", "");
     let clocks = "Instant::now SystemTime clock_gettime elapsed()";
     absent("src", clocks, "src/clock.rs");
@@ -113,9 +115,9 @@ fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
 fn all_requests_go_through_one_entrance() {
     let entrance = "src/redlock/acquire/entrance.rs";
     absent("src/redlock", "Request::new( Reported::begin( .acquire_several(", entrance);
-    let ways = ".acquire_entry( .acquire_writer( .acquire_old_writer( .acquire_old_permit(";
-    absent("src", ways, &format!("{entrance} src/redlock/compat.rs"));
-    let parts = "src/redlock/acquire/several.rs src/redlock/shared.rs src/redlock/compat";
+    let ways = ".acquire_entry(";
+    absent("src", ways, entrance);
+    let parts = "src/redlock/acquire/several.rs src/redlock/shared.rs";
     absent("src", ".acquire_key(", &format!("{entrance} {parts}"));
 }
 

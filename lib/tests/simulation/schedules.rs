@@ -34,7 +34,7 @@ const EVENTS: &str = "reordered, connected in the weather, client paused, client
     left to expire, guard held, guard lost, granted in turn while others waited, crowd, crowd in a queue, \
     handed on, section done, member cancelled, member paused, client died in a crowd, permit held, \
     all permits held, permit refused, permit cancelled, permit extended, reader upgraded, downgraded, share kept, \
-    Two, Three, Upgraded, Random, Rolling, Minority, upgraded, rebuilt, rebuilt with a lock, \
+    Random, Rolling, Minority, rebuilt, rebuilt with a lock, \
     rebuilt while the old server answers, old server answered, all nodes emptied in turn, \
     recovery request failed, kept by a guard, kept by its name, kept without renewals, failed after a grant, \
     granted beside a stale key";

@@ -10,7 +10,7 @@ use everlock::internal::{
     QueuePlace, SHORTEST_DELAY,
 };
 use everlock::protocol::Step;
-use everlock::{AcquireOptions, OwnerId, Redlock};
+use everlock::{AcquireOptions, OwnerId};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
@@ -80,7 +80,7 @@ pub(crate) struct AcquireRequest {
     /// same as 10000 `permits`.
     #[schema(default = false)]
     shared: Option<bool>,
-    /// Only writers on nodes of format 2 need this. It limits `minHold` to the maximum lease.
+    /// Acquire the lock as a writer. A plain lock also waits for all readers. It limits `minHold` to the maximum lease.
     #[schema(default = false)]
     exclusive: Option<bool>,
     /// How many of the `permits` to take, all or none.
@@ -121,18 +121,9 @@ pub(crate) struct AcquireRequest {
     acquired: Option<IgnoredAny>,
     #[schema(ignore, value_type = Option<bool>)]
     extended: Option<IgnoredAny>,
-    /// Whether the nodes keep no minimum holds.
-    #[serde(skip)]
-    #[schema(ignore)]
-    has_format_2: bool,
 }
 
 impl AcquireRequest {
-    /// The request for the nodes of this client.
-    pub(crate) fn on(self, redlock: &Redlock) -> Self {
-        Self { has_format_2: self.min_hold.is_some() && !redlock.keeps_minimums(), ..self }
-    }
-
     /// Checks the request against the bounds of its fields, and returns the options for the library. A
     /// deployment may set lower maxima.
     pub(crate) fn check(
@@ -196,7 +187,7 @@ impl AcquireRequest {
         if upgrade && self.min_hold.is_some() {
             return Err(Problem::invalid("minHold can't be combined with upgrade"));
         }
-        config.add_min_hold(self.min_hold, self.has_format_2, max_lease)?;
+        config.add_min_hold(self.min_hold, max_lease)?;
         let mut options = AcquireOptions::new()
             .lease(Duration::from_millis(config.lease))
             .delay(Duration::from_millis(config.retry_delay))
@@ -332,18 +323,9 @@ pub(crate) struct Config {
 
 impl Config {
     /// Adds the minimum hold. If the nodes can't keep it, the lease covers it.
-    fn add_min_hold(
-        &mut self,
-        given: Option<Number>,
-        has_format_2: bool,
-        max_lease: u64,
-    ) -> Result<(), Problem> {
-        if has_format_2 || self.permits.is_some() || self.exclusive {
-            let field = if has_format_2 {
-                "minHold in format 2"
-            } else {
-                "minHold with permits, shared or exclusive"
-            };
+    fn add_min_hold(&mut self, given: Option<Number>, max_lease: u64) -> Result<(), Problem> {
+        if self.permits.is_some() || self.exclusive {
+            let field = "minHold with permits, shared or exclusive";
             self.lease = self.lease.max(lease_time(field, given, 0..=max_lease)?.unwrap_or(0));
         } else {
             let min_hold = integer("minHold", given, 0..=millis(MAX_MIN_HOLD))?;

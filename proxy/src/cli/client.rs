@@ -76,7 +76,7 @@ pub(super) struct RetryArgs {
     /// Wait in a queue: first in, first out, among all clients that use --fifo
     #[arg(long)]
     fifo: bool,
-    /// Only for writers on nodes of format 2: elsewhere, a plain lock also waits for all readers. Limits
+    /// Acquire the lock as a writer; a plain lock also waits for all readers. Limits
     /// --min-hold to the maximum lease
     #[arg(long, conflicts_with_all = ["also", "permits", "shared"])]
     exclusive: bool,

@@ -1,7 +1,7 @@
 //! Hazard: the library fails under faults of its connections, on nodes that the other plans don't have.
 //!
-//! These nodes have clocks that drift by up to 0.4 %, and every other seed has format 2. That format lacks a part of the
-//! API, so only applications take turns. `EVERLOCK_APPLICATION_SEEDS` is the number of seeds.
+//! These nodes have clocks that drift by up to 0.4 %, and only applications take turns.
+//! `EVERLOCK_APPLICATION_SEEDS` is the number of seeds.
 
 use everlock_testkit::Dice;
 use everlock_testkit::history::{Ceiling, Kind};
@@ -15,10 +15,6 @@ const SEEDS: u64 = 8;
 
 fn draw(seed: u64) -> Plan {
     let (dice, mut plan) = (&Dice::stream(seed, 8), Plan::draw(seed));
-    if seed.is_multiple_of(2) {
-        // No client rebuilds such a node, so it waits for the maximum lease after a restart.
-        (plan.has_format_2, plan.max_lease) = (true, 20_000);
-    }
     plan.nodes.iter_mut().for_each(|place| place.fast = dice.either_way(4_000));
     plan.faults.retain(|fault| !fault.is_load());
     plan.add_applications(dice);
@@ -28,7 +24,7 @@ fn draw(seed: u64) -> Plan {
 }
 
 #[test]
-fn guards_keep_their_promises_on_drifting_clocks_and_in_format_2() {
+fn guards_keep_their_promises_on_drifting_clocks() {
     match number_in("EVERLOCK_SEED") {
         Some(seed) => replay(&draw(seed)),
         None => explore(number_in("EVERLOCK_APPLICATION_SEEDS").unwrap_or(SEEDS)),

@@ -150,8 +150,6 @@ pub(crate) struct Plan {
     pub(crate) nodes: Vec<Place>,
     /// Whether the servers of a quorum sync each write.
     pub(crate) is_durable: bool,
-    /// Otherwise a quorum has format 3, and a single node format 4.
-    pub(crate) has_format_2: bool,
     /// No plan draws this: it must fail a run.
     pub(crate) flaw: Option<Flaw>,
     /// The proxies, and then the applications. Each has its own client of the library.

@@ -107,8 +107,7 @@ fn a_release_wakes_a_waiter_in_another_process() {
     });
 }
 
-/// Such a client does not know the node's format yet, so it first looks for a reader of format 2. A second outage then
-/// keeps it from looking for the entry. After `NotHeld`, its caller would not repeat the release.
+/// A second outage comes during the release. After `NotHeld`, its caller would not repeat that.
 #[test]
 fn a_client_that_has_started_in_an_outage_does_not_deny_a_reader() {
     let release_with_cut_after = async |millis: u32| {

@@ -154,13 +154,8 @@ fn setups(plan: &Plan, notes: &Notes) -> Vec<Setup> {
 }
 
 async fn initialise(plan: &Plan, servers: &Servers) {
-    let format = match plan.nodes.len() {
-        _ if plan.has_format_2 => 2,
-        1 => 4,
-        _ => 3,
-    };
     let operator = servers.operator(servers.all());
-    operator.init_with(init_options(plan.max_lease).format(format)).await.unwrap();
+    operator.init_with(init_options(plan.max_lease)).await.unwrap();
     if plan.eviction_policy().starts_with("allkeys") {
         // A cache begins with the pause.
         operator.resume().await.unwrap();

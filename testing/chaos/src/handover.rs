@@ -39,7 +39,7 @@ struct Pass<'a> {
 }
 
 pub(crate) async fn run(options: RunOptions, names: u64) -> ExitCode {
-    println!("chaos: handover of {names} names, format {}", options.format());
+    println!("chaos: handover of {names} names");
     options.programs.announce();
     let nodes = tokio::task::spawn_blocking(|| RedisCluster::start(FEW_NODES)).await.unwrap();
     let init = options.init_options();

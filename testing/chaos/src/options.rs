@@ -53,19 +53,16 @@ pub(crate) struct RunOptions {
     pub(crate) majority: bool,
     #[command(flatten)]
     pub(crate) programs: Programs,
-    /// The format of the nodes; by default the highest that all programs serve. Format 2 gets no failovers
-    #[arg(long, value_parser = clap::value_parser!(u32).range(2..=3))]
-    format: Option<u32>,
     /// Kills one of three nodes without persistence every five seconds and starts it again, this many
     /// times, in place of the other faults
     #[arg(
         long,
         value_name = "RESTARTS",
-        conflicts_with_all = ["seconds", "majority", "format"]
+        conflicts_with_all = ["seconds", "majority"]
     )]
     pub(crate) rolling: Option<u64>,
     /// Fails over this deployment, one node at a time, in place of the other faults
-    #[arg(long, conflicts_with_all = ["rolling", "majority", "format"])]
+    #[arg(long, conflicts_with_all = ["rolling", "majority"])]
     pub(crate) on: Option<Deployment>,
     /// With --on: ends after this many faults, however long they take
     #[arg(long, value_name = "N", requires = "on", conflicts_with = "seconds")]
@@ -80,7 +77,7 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "HOW", requires = "on", conflicts_with_all = ["seconds", "faults"])]
     pub(crate) add_primary: Option<Resharding>,
     /// Runs three proxies behind HAProxy, with the whole API, the SDK and `everlock lock` as clients
-    #[arg(long, conflicts_with_all = ["majority", "format", "rolling", "on", "handover", "short_rivals", "light"])]
+    #[arg(long, conflicts_with_all = ["majority", "rolling", "on", "handover", "short_rivals", "light"])]
     pub(crate) balanced: bool,
     /// With --balanced: the number of nodes, 1 or 3. A single node has format 4, and faults of its own
     #[arg(long, value_name = "N", default_value_t = 3, requires = "balanced")]
@@ -99,7 +96,7 @@ pub(crate) struct RunOptions {
         long,
         value_name = "NAMES",
         value_parser = clap::value_parser!(u64).range(1..),
-        conflicts_with_all = ["seconds", "majority", "format", "rolling", "on"]
+        conflicts_with_all = ["seconds", "majority", "rolling", "on"]
     )]
     pub(crate) handover: Option<u64>,
     /// Rivals of long holds ask with a lease of one second first, so the key of a killed rival ends soon
@@ -111,10 +108,6 @@ pub(crate) struct RunOptions {
 }
 
 impl RunOptions {
-    pub(crate) fn format(&self) -> u32 {
-        self.format.unwrap_or(self.programs.format())
-    }
-
     /// The schedule by which lost locks are judged. Failovers and restarts in turn may lose none, even without a rest.
     pub(crate) fn schedule(&self) -> Schedule {
         if self.one_at_a_time || self.expects_availability() {
@@ -134,11 +127,6 @@ impl RunOptions {
         }
         if self.pause.is_some() && !self.has_one_primary() {
             return Err("--pause needs --on one-primary");
-        }
-        if self.format() > self.programs.format()
-            || self.format() < 3 && (self.expects_availability() || self.balanced)
-        {
-            return Err("this run needs format 3, which the other program does not serve");
         }
         Ok(())
     }
@@ -206,7 +194,7 @@ impl RunOptions {
         } else {
             LONG_LEASE
         };
-        InitOptions::new().format(self.format()).limits(Limits::new().max_lease(max_lease))
+        InitOptions::new().limits(Limits::new().max_lease(max_lease))
     }
 }
 
@@ -226,7 +214,7 @@ impl fmt::Display for RunOptions {
                 write!(f, " behind HAProxy, on one node, {}", self.schedule())
             }
             None if self.balanced => write!(f, " behind HAProxy, {}", self.schedule()),
-            None => write!(f, ", format {}", self.format()),
+            None => Ok(()),
         }
     }
 }

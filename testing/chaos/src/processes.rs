@@ -117,8 +117,6 @@ impl Launcher {
                         (false, _) => 20,
                     },
                     short_rivals: self.options.short_rivals,
-                    // Releases of format 2 don't copy locks to the nodes that lack them.
-                    has_holders: self.options.programs.format() > 2 || matches!(api, Api::Library),
                     takes_free_names: self.options.takes_free_names(),
                     long_lease: self.options.long_lease(),
                     node_timeout: self.options.node_timeout.map(Duration::from_millis),

@@ -26,8 +26,6 @@ pub(crate) struct Programs {
 #[derive(Clone, Debug)]
 struct Program {
     path: PathBuf,
-    /// The highest format of nodes that it serves.
-    format: u32,
 }
 
 impl Programs {
@@ -52,11 +50,6 @@ impl Programs {
         self.program.is_some() || self.mixed_with.is_some()
     }
 
-    /// The highest format that all programs serve.
-    pub(crate) fn format(&self) -> u32 {
-        self.program.iter().chain(&self.mixed_with).map(|it| it.format).min().unwrap_or(3)
-    }
-
     pub(crate) fn announce(&self) {
         if let Some(program) = self.replacement() {
             println!("chaos: the program is {}", program.path.display());
@@ -68,7 +61,7 @@ impl Programs {
 }
 
 impl Program {
-    /// Asks the program before the run begins. The option `--format` came with format 3.
+    /// Asks the program before the run begins.
     fn parse(path: &str) -> Result<Self, String> {
         let path = fs::canonicalize(path).map_err(|error| error.to_string())?;
         let help = Command::new(&path).args(["cluster", "init", "--help"]).output();
@@ -76,8 +69,7 @@ impl Program {
         if !help.status.success() {
             return Err("it has no command `cluster init`: give the path of `everlock`".to_owned());
         }
-        let has_formats = String::from_utf8_lossy(&help.stdout).contains("--format");
-        Ok(Self { path, format: if has_formats { 3 } else { 2 } })
+        Ok(Self { path })
     }
 }
 

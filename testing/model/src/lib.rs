@@ -5,15 +5,14 @@
 //! leaves out, such as time.
 //!
 //! [`node`] has the rules of one node. `tests/node.rs` compares them with those of the library.
-//! Three models explore the rules: [`locks`] (P1 and P4), [`tokens`] (P2) and [`tickets`] (P5). [`permits`]
-//! builds on the first one. Any two
+//! Three models explore the rules: [`locks`] (P1 and P4), [`tokens`] (P2) and [`tickets`] (P5). Any two
 //! quorums share a node, so P1, P2 and P4 hold if every single node keeps them. So the models explore one
 //! node in depth, and assume any replies of the other nodes.
 //!
 //! [`generations`] and [`rebuild`] explore how a node that lost its data copies the locks of its peers.
 //! They need all nodes: three are explored completely, and more by random walks. [`settings`] explores
 //! changes of the maximum lease and the recovery wait, and [`evictions`] servers that delete locks.
-//! [`shares`] and [`share_tokens`] explore the readers and permits of format 3.
+//! [`shares`] and [`share_tokens`] explore the readers and permits, and [`permits`] those from before an upgrade.
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`reclaims`] explores holders that keep their locks while a single node waits.
 //! [`revocations`] explores how an operator ends a stuck lock.

@@ -1,128 +1,119 @@
-//! The model of locks with permits, and of exclusive owners that wait until no permit is held.
+//! The model of a permit from before an upgrade, which has no entry yet.
 //!
-//! **Each lock is atomic here.** [`locks`](super::locks) shows that an ordinary lock has at most one holder
-//! within its validity. This model builds on that: the gate, each permit, and the lock with the number of permits
-//! are such locks. Any of them may expire at any time, also while its holder is suspended. Requests may arrive
-//! late.
+//! The permit is a lock of its own, and so is its *sign*. Each is on a quorum, but not always on the same one. The holder may
+//! go on renewing both, as a client of 0.9.0 does, and never looks at an entry. The upgrade reads the nodes, gives the permit
+//! an entry, and marks the sign. It may end after any step. A rival asks for the write lock or for a conflicting entry.
 
 use stateright::{Model, Property};
 
-/// The number of clients.
-pub const CLIENTS: usize = 3;
-/// The highest number of permits.
-const PERMITS: usize = 2;
+const NODES: usize = 3;
+const QUORUM: usize = 2;
+/// The lease of the permit, in ticks.
+const LEASE: u8 = 2;
+const END: u8 = 4;
 
-/// The name of P1 for exclusive owners in the output.
-pub const EXCLUSIVE: &str = "P1: no permit is held while the lock is exclusive";
-/// The name of the promise on the number of holders.
-pub const LIMITED: &str = "there are no more holders than permits";
+/// The name of P1 in the output.
+pub const EXCLUSIVE: &str = "P1: no rival holds the lock beside the permit";
 
 /// The configuration of the model.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Config {
-    /// The number of permits that each client uses, 1 or 2. Zero makes the client an exclusive owner.
-    pub permits: [usize; CLIENTS],
     /// The rules.
     pub rules: Rules,
 }
 
 rules! {
-    /// An exclusive owner waits until each permit was free once.
-    waits_for_permits,
-    /// A permit counts only if the gate is still valid when the client has it.
-    checks_gate,
-    /// A client acquires the lock with the number of permits, too.
-    agrees,
-    /// That lock is extended with each permit.
-    extends_limit,
+    /// A node refuses the rival while it has a sign without a mark.
+    refuses_unconverted,
+    /// A renewal of the sign removes the mark.
+    renewal_unmarks,
+    /// The upgrade converts the permits that it has read on a quorum, and not only those of each node.
+    reads_quorum,
+    /// An entry lasts as long as the node's sign, and not only as long as the permit.
+    entry_outlasts_sign,
 }
 
+/// The ticks at which the keys of one node end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum Phase {
-    #[default]
-    Idle,
-    AtGate,
-    /// The request for this permit is on its way.
-    Asked(usize),
-    /// The nodes have granted the permit.
-    Granted(usize),
-    /// The client has also acquired the lock with the number of permits.
-    Agreed(usize),
-    Holding(usize),
-    /// An exclusive owner has found so many permits free.
-    Waiting(usize),
-    Exclusive,
-    Done,
+struct Node {
+    permit: u8,
+    sign: u8,
+    entry: u8,
+    is_marked: bool,
+    has_rival: bool,
+    /// The end of the permit when the upgrade read it.
+    read: Option<u8>,
 }
 
+/// A renewal that is under way: the end that it asks for, and the nodes that have extended each key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Client {
-    phase: Phase,
-    has_gate: bool,
-    has_permit: bool,
+struct Renewal {
+    until: u8,
+    permit: [bool; NODES],
+    sign: [bool; NODES],
 }
 
 /// A state of the model.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
-    clients: [Client; CLIENTS],
-    /// The holders of the locks on the nodes.
-    gate: Option<usize>,
-    permits: [Option<usize>; PERMITS],
-    /// The owner of the lock with the number of permits.
-    limit: Option<usize>,
+    now: u8,
+    nodes: [Node; NODES],
+    renewal: Option<Renewal>,
 }
 
 /// A step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// A client acquires the gate.
-    TakeGate(usize),
-    /// The lease of the gate ends.
-    GateExpires,
-    /// A client requests a permit.
-    Ask(usize, usize),
-    /// The nodes execute a client's request.
-    Execute(usize),
-    /// The lease of a permit ends.
-    PermitExpires(usize),
-    /// A client acquires or extends the lock with the number of permits.
-    Agree(usize),
-    /// The lease of that lock ends.
-    LimitExpires,
-    /// A client takes its permit, and releases the gate.
-    Take(usize),
-    /// An exclusive owner finds the next permit free, or has found all.
-    Pass(usize),
-    /// A client releases what it has.
-    Release(usize),
+    /// Time passes.
+    Tick,
+    /// The holder sends its renewal.
+    Renew,
+    /// A node extends the permit.
+    ExtendPermit(usize),
+    /// A node extends the sign.
+    ExtendSign(usize),
+    /// The upgrade reads a node.
+    Read(usize),
+    /// The upgrade converts the permit on a node.
+    Convert(usize),
+    /// A node grants the rival's request.
+    Grant(usize),
+}
+
+fn is_quorum(nodes: impl IntoIterator<Item = bool>) -> bool {
+    nodes.into_iter().filter(|it| *it).count() >= QUORUM
 }
 
 impl State {
-    fn release(&mut self, client: usize) {
-        self.leave_gate(client);
-        for holder in &mut self.permits {
-            *holder = holder.filter(|holder| *holder != client);
+    /// Whether the holder may rely on its permit. A renewal by name counts also if it ends after the first lease.
+    fn is_held(&self) -> bool {
+        let counts =
+            |it: Renewal| is_quorum(it.permit) && is_quorum(it.sign) && self.now < it.until;
+        self.now < LEASE || self.renewal.is_some_and(counts)
+    }
+
+    fn has_rival(&self) -> bool {
+        is_quorum(self.nodes.map(|node| node.has_rival))
+    }
+}
+
+impl Config {
+    fn convert(self, state: &mut State, index: usize) -> Option<()> {
+        let (now, read) = (state.now, state.nodes.map(|node| node.read));
+        let node = &mut state.nodes[index];
+        let permit = if self.rules.reads_quorum {
+            read.into_iter().flatten().max().filter(|_| is_quorum(read.map(|it| it.is_some())))?
+        } else {
+            node.read?
+        };
+        if permit > 0 {
+            // The entry would conflict with the rival's lock.
+            (!node.has_rival).then_some(())?;
+            let sign = if self.rules.entry_outlasts_sign { node.sign } else { 0 };
+            node.entry = node.entry.max(permit).max(sign);
         }
-        self.clients[client] = Client { phase: Phase::Done, ..Client::default() };
-    }
-
-    fn leave_gate(&mut self, client: usize) {
-        self.gate = self.gate.filter(|holder| *holder != client);
-        self.clients[client].has_gate = false;
-    }
-
-    /// The clients that rely on a permit.
-    fn holders(&self) -> impl Iterator<Item = usize> {
-        let clients = self.clients.iter().enumerate();
-        let holding =
-            |(_, one): &(usize, &Client)| matches!(one.phase, Phase::Holding(_)) && one.has_permit;
-        clients.filter(holding).map(|(client, _)| client)
-    }
-
-    fn is_exclusive(&self) -> bool {
-        let mut clients = self.clients.iter();
-        clients.any(|one| one.phase == Phase::Exclusive && one.has_gate)
+        node.is_marked = node.sign > now;
+        Some(())
     }
 }
 
@@ -130,131 +121,71 @@ impl Model for Config {
     type State = State;
     type Action = Action;
 
+    /// The permit lacks one node, and the sign lacks the same or another one. Other holders may have made the sign last longer.
     fn init_states(&self) -> Vec<State> {
-        vec![State::default()]
+        let state = |(lacking, sign): (usize, u8)| {
+            let mut nodes = [Node { permit: LEASE, sign, ..Node::default() }; NODES];
+            (nodes[0].permit, nodes[lacking].sign) = (0, 0);
+            State { nodes, ..State::default() }
+        };
+        [(0, LEASE), (1, LEASE), (0, LEASE + 1), (1, LEASE + 1)].map(state).into()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        for (client, one) in state.clients.iter().enumerate() {
-            let permits = self.permits[client];
-            match one.phase {
-                Phase::Idle if state.gate.is_none() => actions.push(Action::TakeGate(client)),
-                Phase::AtGate if permits > 0 => {
-                    actions.extend((0..permits).map(|permit| Action::Ask(client, permit)));
-                }
-                Phase::AtGate | Phase::Waiting(_) => actions.push(Action::Pass(client)),
-                Phase::Asked(_) => actions.push(Action::Execute(client)),
-                Phase::Granted(_) => actions.push(Action::Agree(client)),
-                Phase::Agreed(_) => actions.push(Action::Take(client)),
-                Phase::Holding(_) | Phase::Exclusive => actions.push(Action::Release(client)),
-                Phase::Idle | Phase::Done => {}
-            }
-        }
-        if state.gate.is_some() {
-            actions.push(Action::GateExpires);
-        }
-        let held = (0..PERMITS).filter(|permit| state.permits[*permit].is_some());
-        actions.extend(held.map(Action::PermitExpires));
-        // A permit is valid only as long as this lock is.
-        let is_needed = state
-            .clients
-            .iter()
-            .any(|one| matches!(one.phase, Phase::Agreed(_) | Phase::Holding(_)) && one.has_permit);
-        if state.limit.is_some() && !(is_needed && self.rules.extends_limit) {
-            actions.push(Action::LimitExpires);
-        }
+        actions.extend((state.now < END).then_some(Action::Tick));
+        actions.extend((state.renewal.is_none() && state.now < LEASE).then_some(Action::Renew));
+        let of_node = [
+            Action::ExtendPermit,
+            Action::ExtendSign,
+            Action::Read,
+            Action::Convert,
+            Action::Grant,
+        ];
+        actions.extend(of_node.into_iter().flat_map(|action| (0..NODES).map(action)));
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        let mut state = last.clone();
+        let (mut state, now) = (last.clone(), last.now);
         match action {
-            Action::TakeGate(client) => {
-                state.gate = Some(client);
-                state.clients[client].has_gate = true;
-                state.clients[client].phase = Phase::AtGate;
+            Action::Tick => state.now += 1,
+            Action::Renew => {
+                state.renewal = Some(Renewal { until: now + LEASE, ..Renewal::default() });
             }
-            Action::GateExpires => {
-                let holder = state.gate.take()?;
-                state.clients[holder].has_gate = false;
+            Action::ExtendPermit(index) => {
+                let (node, renewal) = (&mut state.nodes[index], state.renewal.as_mut()?);
+                (node.permit > now && !renewal.permit[index]).then_some(())?;
+                (node.permit, renewal.permit[index]) = (node.permit.max(renewal.until), true);
             }
-            Action::Ask(client, permit) => state.clients[client].phase = Phase::Asked(permit),
-            Action::Execute(client) => {
-                let Phase::Asked(permit) = state.clients[client].phase else {
-                    return None;
-                };
-                let one = &mut state.clients[client];
-                if state.permits[permit].is_none() {
-                    state.permits[permit] = Some(client);
-                    one.phase = Phase::Granted(permit);
-                    one.has_permit = true;
-                } else {
-                    one.phase = Phase::AtGate;
-                }
+            Action::ExtendSign(index) => {
+                let (node, renewal) = (&mut state.nodes[index], state.renewal.as_mut()?);
+                (node.sign > now && !renewal.sign[index]).then_some(())?;
+                (node.sign, renewal.sign[index]) = (node.sign.max(renewal.until), true);
+                node.is_marked &= !self.rules.renewal_unmarks;
             }
-            Action::PermitExpires(permit) => {
-                let holder = state.permits[permit].take()?;
-                state.clients[holder].has_permit = false;
+            Action::Read(index) => {
+                let node = &mut state.nodes[index];
+                node.read = node.read.or(Some(if node.permit > now { node.permit } else { 0 }));
             }
-            Action::Agree(client) => {
-                let Phase::Granted(permit) = state.clients[client].phase else {
-                    return None;
-                };
-                let count = self.permits[client];
-                if self.rules.agrees && state.limit.is_some_and(|limit| limit != count) {
-                    state.release(client);
-                } else {
-                    state.limit = Some(count);
-                    state.clients[client].phase = Phase::Agreed(permit);
-                }
+            Action::Convert(index) => self.convert(&mut state, index)?,
+            Action::Grant(index) => {
+                let node = &mut state.nodes[index];
+                let is_unconverted =
+                    node.sign > now && !node.is_marked && self.rules.refuses_unconverted;
+                node.has_rival |= node.entry <= now && !is_unconverted;
             }
-            Action::LimitExpires => state.limit = None,
-            Action::Take(client) => {
-                let one = state.clients[client];
-                let Phase::Agreed(permit) = one.phase else {
-                    return None;
-                };
-                if one.has_permit && (one.has_gate || !self.rules.checks_gate) {
-                    state.leave_gate(client);
-                    state.clients[client].phase = Phase::Holding(permit);
-                } else {
-                    state.release(client);
-                }
-            }
-            Action::Pass(client) => {
-                let passed = match state.clients[client].phase {
-                    Phase::Waiting(passed) => passed,
-                    _ => 0,
-                };
-                if passed == PERMITS || !self.rules.waits_for_permits {
-                    state.clients[client].phase = Phase::Exclusive;
-                } else if state.permits[passed].is_none() {
-                    state.clients[client].phase = Phase::Waiting(passed + 1);
-                } else {
-                    return None;
-                }
-            }
-            Action::Release(client) => state.release(client),
         }
-        Some(state)
+        (state != *last).then_some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let mut properties = vec![
-            Property::always(EXCLUSIVE, |_, state: &State| {
-                !state.is_exclusive() || state.holders().next().is_none()
+        vec![
+            Property::always(EXCLUSIVE, |_, state: &State| !(state.is_held() && state.has_rival())),
+            Property::sometimes("the rival holds the lock", |_, state: &State| state.has_rival()),
+            Property::sometimes("a renewal counts after a conversion", |_, state: &State| {
+                state.now >= LEASE
+                    && state.is_held()
+                    && state.nodes.iter().all(|node| node.entry > 0)
             }),
-            Property::always(LIMITED, |model: &Self, state: &State| {
-                let count = state.holders().count();
-                state.holders().all(|holder| count <= model.permits[holder])
-            }),
-            Property::sometimes("a permit is held", |_, state: &State| {
-                state.holders().next().is_some()
-            }),
-        ];
-        if self.permits.contains(&0) {
-            let is_exclusive = |_: &Self, state: &State| state.is_exclusive();
-            properties.push(Property::sometimes("the lock is exclusive", is_exclusive));
-        }
-        properties
+        ]
     }
 }

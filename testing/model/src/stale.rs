@@ -44,8 +44,8 @@ rules! {
     inherits,
     /// A grant overtakes only the key of an attempt, and no pinned one.
     only_attempts,
-    /// It overtakes none on a node that has accepted a higher token that was above its round's sequence number.
-    records_ahead,
+    /// No round for the whole lock has a token above its sequence number.
+    token_follows_number,
 }
 
 /// The configuration of the model.
@@ -72,9 +72,8 @@ struct Node {
     token: u8,
     cutoff: u8,
     floor_base: u8,
-    /// These two are only set if the holder deletes by its token.
+    /// This is only set if the holder deletes by its token.
     is_attempt: bool,
-    was_ahead: bool,
 }
 
 /// A round of the rival.
@@ -165,7 +164,6 @@ impl Config {
         }
         if self.by_token && value.is_some() {
             node.is_attempt = node.value == Value::Free;
-            node.was_ahead |= kind == Kind::Ahead && is_highest;
         }
         node.value = value.map_or(node.value, Value::Rival);
         value.is_some() && (is_highest || kind == Kind::Extension) && !is_cut_off && !is_old
@@ -174,9 +172,8 @@ impl Config {
     fn delete(self, state: &mut State, node: usize) -> Option<()> {
         let needed = if self.rules.needs_quorum { QUORUM } else { 1 };
         (state.confirmed.iter().filter(|it| **it).count() >= needed).then_some(())?;
-        let Node { value, is_attempt, was_ahead, .. } = &mut state.nodes[node];
-        let is_overtaken =
-            (*is_attempt || !self.rules.only_attempts) && !(*was_ahead && self.rules.records_ahead);
+        let Node { value, is_attempt, .. } = &mut state.nodes[node];
+        let is_overtaken = *is_attempt || !self.rules.only_attempts;
         (is_overtaken || !self.by_token).then_some(())?;
         (value.number()? <= state.cutoff || !self.rules.compares_numbers).then_some(())?;
         let inherits = matches!(value, Value::Placeholder(_)) && self.rules.inherits;
@@ -215,6 +212,12 @@ impl Model for Config {
         let mut states = Vec::new();
         for first in [Kind::Plain, Kind::Ahead] {
             for second in [Kind::Plain, Kind::Ahead, Kind::Extension] {
+                if self.by_token
+                    && self.rules.token_follows_number
+                    && [first, second].contains(&Kind::Ahead)
+                {
+                    continue;
+                }
                 states.extend([1, 2].map(|cutoff| State {
                     nodes: [Node::default(); NODES],
                     rounds: [first, second].map(round),

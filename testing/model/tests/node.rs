@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use everlock::clock::WallTime;
 use everlock::internal::{Entropy, NewLease};
-use everlock::protocol::{ClusterInfo, Vote};
-use everlock::testing::{ANY_TIME, AcquireMode, DataLoss, MarkerCommand, NodeState, Op, Turn};
+use everlock::protocol::Vote;
+use everlock::testing::{ANY_TIME, AcquireMode, NodeState, Op, Turn};
 use everlock::{FencingToken, OwnerId, Resource};
 use everlock_model::node::{
     Acquired, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, Repaired, RoundId,
@@ -51,36 +51,22 @@ struct Terms {
 impl Both {
     /// A node that lost its data, when the median of the nodes' clocks is `ahead` of its own.
     fn after_loss(now: Time, ahead: Time) -> Self {
-        let mut library = NodeState::default();
-        let guard = MarkerCommand::Guard(DataLoss {
-            cluster: ClusterInfo {
-                id: "cluster".to_owned(),
-                nodes: 3,
-                max_lease: Duration::from_micros(MAX_LEASE),
-            },
-            started: None,
-            durable: false,
-            nodes_time: Some(WallTime::from_micros(now + ahead)),
-        });
-        library.mark(WallTime::from_micros(now), RUN, guard);
-        Self {
-            now,
-            key: Key::default(),
-            tombstones: Default::default(),
-            marker: Marker::after_loss(now, now + ahead, MAX_LEASE, KEEP_FLOORS),
-            library,
-        }
+        let marker = Marker::after_loss(now, now + ahead, MAX_LEASE, KEEP_FLOORS);
+        let (highest, base, from, lease) =
+            (marker.highest_time, marker.floor_base, marker.voting_from, MAX_LEASE / 1_000);
+        // The baseline makes the lead of its tokens as long as the maximum lease.
+        let text = format!(
+            "3 {highest} 2000 {base} {from} - {RUN} 0 cluster 1 - -8000000:0:1 lost {lease} - 0 1 1 1 - 1 {lease} {lease} 0 1 0"
+        );
+        let library = NodeState::default().with_marker_text(&text);
+        Self { now, key: Key::default(), tombstones: Default::default(), marker, library }
     }
 
     fn check_marker(&self) {
         let marker = self.library.marker().unwrap();
-        let theirs = (
-            marker.voting_from.as_micros(),
-            marker.floor_base.as_u64(),
-            marker.highest_time.as_micros(),
-        );
+        let theirs = (marker.floor_base.as_u64(), marker.highest_time.as_micros());
         let own = &self.marker;
-        assert_eq!(theirs, (own.voting_from, own.floor_base, own.highest_time), "{marker:?}");
+        assert_eq!(theirs, (own.floor_base, own.highest_time), "{marker:?}");
     }
 
     /// Time has passed: floors are trimmed, and the highest time is raised.
@@ -206,7 +192,7 @@ impl Both {
             }
             6 => {
                 let (number, lease) = (terms.round_id.number, terms.lease);
-                match self.key.repair(now, marker.floor_base, owner, number, lease) {
+                match self.key.repair(now, 0, owner, number, lease) {
                     Repaired::Stored => Vote::Granted,
                     Repaired::Other => Vote::Exists,
                     Repaired::Refused => Vote::Absent,

@@ -36,7 +36,7 @@ pub(super) struct Survey<'a> {
 impl Move {
     pub(super) async fn survey(&self) -> Result<Survey<'_>, ConfigError> {
         if self.new.slot_groups.is_none() {
-            self.shape.check_format(3)?;
+            self.shape.check_shape()?;
         }
         let new = match self.new.own_groups().await {
             Err(ConfigError::NotInitialised) => &[],
@@ -75,13 +75,10 @@ async fn read_old(cluster: &Cluster) -> Side<'_> {
     }
     let named = || side.nodes.iter().flatten().filter_map(Staged::cluster);
     let largest = named().max_by_key(|one| named().filter(|other| other == one).count()).cloned();
-    side.exclude(|node| match (node.cluster(), node.marked.recovery()) {
+    side.exclude(|node| match node.cluster() {
         _ if node.is_prepared() => Some(AWAITS_MOVE.to_owned()),
-        (None, _) => Some("it is not initialised".to_owned()),
-        (Some(own), Some(recovery)) if recovery.is_indexed => {
-            mismatch(own, largest.as_ref(), cluster.nodes().len())
-        }
-        _ => Some("it has format 2: run `everlock cluster upgrade`".to_owned()),
+        None => Some("it is not initialised".to_owned()),
+        Some(own) => mismatch(own, largest.as_ref(), cluster.nodes().len()),
     });
     side
 }
@@ -126,7 +123,7 @@ impl Survey<'_> {
     fn check_holders(&self) -> Result<(), ConfigError> {
         let wait = self.sources()?[0].wait;
         let has_begun = self.members().any(|node| node.stage != Stage::Plain);
-        if wait.is_zero() || has_begun || self.settings()?.format() < 4 {
+        if wait.is_zero() || has_begun || !self.settings()?.has_reclaims() {
             return Ok(());
         }
         let problem = format!(
@@ -141,13 +138,11 @@ impl Survey<'_> {
         if let Some(side) = self.new.iter().find(|side| side.nodes.iter().any(Result::is_err)) {
             return side.failures("the locks have moved, and the new nodes must answer");
         }
-        let is_single = matches!(&self.new[..], [side] if side.nodes.len() == 1);
         let flags = self.settings().map_or_else(
             |_| String::new(),
             |old| {
                 let (lease, wait) = (old.max_lease.as_millis(), old.recovery_wait.as_millis());
-                let format = if is_single { old.format() } else { 3 };
-                format!(" --max-lease {lease}ms --recovery-wait {wait}ms --format {format}")
+                format!(" --max-lease {lease}ms --recovery-wait {wait}ms")
             },
         );
         let problem = format!(

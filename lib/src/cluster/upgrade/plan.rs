@@ -3,12 +3,13 @@
 //! Invariant: an upgrade begins only if it can reach a quorum of one cluster, and no node has a newer format.
 //! Otherwise it would take nodes from the old clients without giving the new ones a quorum.
 
+use super::stored::Stored;
 use crate::core::members::admission::mismatch;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
-use crate::node::redis::format::{Stored, newer};
+use crate::node::redis::format::newer;
 
 /// A node with the run id and the content of its server, or with the reason why these are not known.
 pub(super) type Seen<'a> = (&'a NodeId, Result<(&'a str, &'a Stored), &'a Fault>);
@@ -82,15 +83,14 @@ fn refusal(need: &'static str, nodes: &[Seen<'_>], faults: &[Option<Fault>]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::members::marker::stored::StoredMarker;
+    use crate::cluster::upgrade::format2;
 
     /// Decides for one node of each letter: `o`ld, `c`urrent, `n`ewer, `e`mpty, `d`own, of a `f`oreign cluster,
     /// `p`repared for a foreign cluster, or the `s`ame server as the first. Returns `x` for nodes that are left out.
     fn decided(letters: &str) -> Result<String, String> {
         let marked = |format, nonce: &str, id: &str| {
-            let marker = StoredMarker::parse(&format!("2 1 60000 0 0 {nonce} run 0 {id} 5 - - -"))
-                .unwrap()
-                .marker;
+            let marker =
+                format2::parse(&format!("2 1 60000 0 0 {nonce} run 0 {id} 5 - - -")).unwrap();
             Ok(Stored::Marked(format, Box::new(marker)))
         };
         let nodes = letters.char_indices().map(|(index, letter)| {

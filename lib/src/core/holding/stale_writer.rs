@@ -93,14 +93,12 @@ impl Blocked<'_> {
         let take = Take {
             access: if start == UPGRADABLE_PERMIT { Access::UpgradableRead } else { Access::Read },
             start,
-            low_start: None,
             taken: None,
             is_above_floors: false,
             priority: 0,
             is_downgrade: true,
             adopts: true,
             follows: Some(self.cutoff),
-            counts_old_permits: false,
         };
         Op::AcquireShare {
             lock: self.lock.clone(),

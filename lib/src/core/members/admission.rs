@@ -147,20 +147,10 @@ pub(crate) fn unfit_as_cache(
     let problem = if stores_identities {
         "which may evict deleted API keys and usage: set noeviction or volatile-lru, or use no API keys"
     } else {
-        state.stored.as_ref().filter(|it| it.marker.nonce.is_none() && it.format() < 4)?;
-        "which needs format 4: set volatile-lru, at least until `everlock cluster upgrade --format 4` has run"
+        state.stored.as_ref().filter(|it| it.marker.nonce.is_none() && !it.has_reclaims())?;
+        "which needs format 4: set volatile-lru, at least until `everlock cluster upgrade` has run"
     };
     Some(format!("maxmemory-policy is {policy}, {problem}"))
-}
-
-/// Why a server can't be a node of format 2, which does not notice evictions. `None` if it can.
-pub(crate) fn unfit_for_format_2(facts: &ServerFacts) -> Option<String> {
-    facts.evicts().map(|policy| {
-        format!(
-            "maxmemory-policy is {policy}, which may evict locks: set noeviction, or allow eviction; \
-             only format 3 notices evictions"
-        )
-    })
 }
 
 /// Why a client that does not allow eviction can't use a server that may evict locks. `None` if it can.
@@ -168,7 +158,6 @@ pub(crate) fn unfit_for_format_2(facts: &ServerFacts) -> Option<String> {
 pub(crate) fn unfit_by_eviction(
     facts: &ServerFacts,
     state: &Marked,
-    joins_format_2: bool,
     is_counted: bool,
 ) -> Option<String> {
     if facts.eviction.is_none() && !is_counted {
@@ -176,10 +165,6 @@ pub(crate) fn unfit_by_eviction(
                        evicted lock could not be noticed: use a server that reports them, or allow \
                        eviction if you know that it never evicts";
         return Some(problem.to_owned());
-    }
-    let active = state.stored.as_ref().filter(|stored| stored.marker.nonce.is_none());
-    if active.map_or(joins_format_2, |stored| stored.recovery.is_none()) {
-        return unfit_for_format_2(facts);
     }
     if let Some(policy) = facts.evicts().filter(|_| !is_counted) {
         return Some(format!(
@@ -190,7 +175,7 @@ pub(crate) fn unfit_by_eviction(
     let is_allowed = state.recovery()?.evictions.allowed_until > state.time;
     let problem = "it has evicted keys, which other clients allow: allow eviction here too, or stop \
                    those clients and wait for three minutes";
-    (is_allowed && active?.has_evicted(&state.run)).then(|| problem.to_owned())
+    (is_allowed && state.stored.as_ref()?.has_evicted(&state.run)).then(|| problem.to_owned())
 }
 
 /// Decides whether a server is used, by its marker. `known` is the client's cluster, if a quorum of nodes
@@ -209,7 +194,7 @@ pub fn admit(
     (admission, loss.map(MarkerCommand::Guard))
 }
 
-/// Like [`admit`], for a marker of either format.
+/// Like [`admit`], for a stored marker.
 pub(crate) fn admit_marked(
     facts: &ServerFacts,
     state: &Marked,
@@ -221,8 +206,7 @@ pub(crate) fn admit_marked(
     // A restart also resets the number of evictions.
     let may_evict =
         state.run.statistics.is_some_and(|it| !it.is_allowed && it.may_evict == Some(true));
-    let durable = facts.survives_restart()
-        && (facts.replicas == 0 && !may_evict || state.recovery().is_none());
+    let durable = facts.survives_restart() && facts.replicas == 0 && !may_evict;
     let guard = |cluster: &ClusterInfo| {
         // The server that it has its data from may have granted locks long after this one started.
         let loss = DataLoss { cluster: cluster.clone(), started: None, durable, nodes_time };
@@ -300,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn volatile_policies_need_format_3_and_the_others_must_be_allowed() {
+    fn policies_that_evict_any_key_must_be_allowed() {
         for policy in [
             "allkeys-lru",
             "allkeys-lfu",
@@ -313,8 +297,8 @@ mod tests {
         ] {
             let facts = facts(Some(policy));
             assert_eq!(unfit(&facts, false).is_none(), policy.starts_with("volatile"));
-            let problem = unfit(&facts, false).or_else(|| unfit_for_format_2(&facts)).unwrap();
-            assert!(problem.contains(policy) && problem.contains("noeviction"));
+            let names_both = |it: String| it.contains(policy) && it.contains("noeviction");
+            assert!(unfit(&facts, false).is_none_or(names_both));
             assert_eq!(unfit(&facts, true), None);
             assert!(facts.warnings()[0].contains(policy), "allowed, with a warning");
         }
@@ -328,8 +312,7 @@ mod tests {
     fn a_server_that_hides_its_run_id_or_its_evictions_is_unfit() {
         let volatile = facts(Some("volatile-lru"));
         let empty = MarkerState { time: WallTime::default(), run_id: "run".into(), marker: None };
-        let problem =
-            |is_counted| unfit_by_eviction(&volatile, &empty.clone().into(), false, is_counted);
+        let problem = |is_counted| unfit_by_eviction(&volatile, &empty.clone().into(), is_counted);
         assert_eq!(problem(true), None);
         assert!(problem(false).unwrap().contains("does not count evictions"));
         assert!(unfit(&ServerFacts::default(), true).unwrap().contains("no run id"));

@@ -18,7 +18,7 @@ pub(crate) const fn generation_at(now: WallTime) -> u64 {
 /// The generation of all nodes of a new or upgraded cluster.
 pub(crate) const FIRST_GENERATION: u64 = 0;
 
-/// A node's place in its cluster, and its knowledge of the others. Nodes of format 2 have none.
+/// A node's place in its cluster, and its knowledge of the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Generations {
     /// The node's position among the nodes of its cluster. It need not be the index in a client's configuration.
@@ -40,7 +40,7 @@ impl Generations {
         self.known.get(position).copied().unwrap_or(FIRST_GENERATION)
     }
 
-    /// Whether this node knows that the `other` one was replaced. A node of format 2 does not know its
+    /// Whether this node knows that the `other` one was replaced. A reply without generations shows no
     /// position, so any replacement may be its own.
     pub(crate) fn outdates(&self, other: Option<&Self>) -> bool {
         match other {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_format_2_counts_until_any_node_is_replaced() {
+    fn a_reply_without_generations_counts_until_any_node_is_replaced() {
         assert!(!Generations { position: 0, own: 0, known: vec![0; 3] }.outdates(None));
         assert!(Generations { position: 0, own: 0, known: vec![0, 0, 1] }.outdates(None));
     }

@@ -159,11 +159,10 @@ impl Init {
     /// The problem if the server has another recovery wait. After a loss of data, this client could shorten it.
     pub(crate) fn mismatch(self, stored: &StoredMarker) -> Option<String> {
         let wait = stored.settings().map_or_else(|| stored.max_lease(), |it| it.recovery_wait);
-        if self.has_pause() && stored.format() < 4 {
+        if self.has_pause() && !stored.has_reclaims() {
             return Some(format!(
-                "the URL has {self}, but the server has format {}, in which holders can't keep their locks \
-                 through a pause: run `everlock cluster upgrade --format 4`, or remove pause",
-                stored.format()
+                "the URL has {self}, but the server has format 3, in which holders can't keep their locks \
+                 through a pause: run `everlock cluster upgrade`, or remove pause"
             ));
         }
         let (own_lease, own_wait) = self.limits();
@@ -226,7 +225,7 @@ fn fitting(stored: &StoredMarker, wait: Duration) -> String {
         Some(Init::MaxLease(wait))
     } else {
         Init::with_pause(stored.max_lease(), wait + SHORT_DISCOVERY)
-            .filter(|_| stored.format() == 4)
+            .filter(|_| stored.has_reclaims())
     };
     init.map_or_else(
         || "remove init and any pause from the URL, since they can't state these limits".to_owned(),

@@ -27,13 +27,13 @@
 //!   another reason ([`admission`](super::admission)). Clients send it no commands. They don't ask a node for
 //!   locks either until a quorum of nodes names the same cluster.
 
+mod active_text;
 pub(crate) mod change;
 mod clock_behind;
 mod command;
 pub(crate) mod evictions;
 pub(crate) mod stored;
-mod text;
-mod text3;
+pub(crate) mod text;
 
 use std::time::Duration;
 
@@ -116,7 +116,7 @@ const CLOCK_BEHIND: Duration = Duration::from_secs(2);
 
 /// The shortest maximum lease a cluster can have.
 pub const MIN_MAX_LEASE: Duration = Duration::from_millis(100);
-/// The longest maximum lease a cluster of format 2 can have. Tokens may be this far ahead of a node's clock.
+/// The maximum lease that a client assumes while it does not know the cluster's.
 pub const MAX_MAX_LEASE: Duration = Duration::from_hours(12);
 /// The maximum lease of a new cluster, if none is given.
 pub const DEFAULT_MAX_LEASE: Duration = Duration::from_mins(5);

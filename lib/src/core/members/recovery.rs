@@ -1,4 +1,4 @@
-//! Decides the next step for nodes of format 3 that have lost data, from the markers of all nodes.
+//! Decides the next step for nodes that have lost data, from the markers of all nodes.
 //!
 //! Any client takes these steps, in this order: *renew* a server that was replaced and is back, *number* one that
 //! has lost data, *announce* its generation, begin its *wait*, and *rebuild* it from its peers.
@@ -27,7 +27,7 @@ impl<'a> Markers<'a> {
         majority(self.0.len())
     }
 
-    /// The settings with the highest version; `None` if no node has format 3.
+    /// The settings with the highest version; `None` if no node is active.
     pub(crate) fn settings(self) -> Option<&'a ClusterSettings> {
         self.answered().filter_map(|(_, marked)| Some(&marked.recovery()?.settings)).max()
     }
@@ -42,13 +42,10 @@ impl<'a> Markers<'a> {
     /// Whether another node knows that this server was replaced, or is its twin.
     pub(crate) fn is_outdated(self, node: usize) -> bool {
         let Some(marked) = &self.0[node] else { return false };
-        let own = marked.generations();
-        if own.is_none() && marked.stored.as_ref().is_none_or(|stored| stored.recovery.is_some()) {
-            return false;
-        }
+        let Some(own) = marked.generations() else { return false };
         self.answered().any(|(index, other)| {
-            let is_twin = |other: &Generations| own.is_some_and(|own| other.is_twin_of(own));
-            other.recovery().is_some_and(|other| other.generations.outdates(own))
+            let is_twin = |other: &Generations| other.is_twin_of(own);
+            other.recovery().is_some_and(|other| other.generations.outdates(Some(own)))
                 || index < node && other.generations().is_some_and(is_twin)
         })
     }
@@ -62,44 +59,32 @@ impl<'a> Markers<'a> {
     /// The nodes that this one can be rebuilt from; `None` if they are fewer than a quorum. With an even number of
     /// nodes, one less would share a node with every quorum, but two rebuilds might miss each other.
     pub(crate) fn peers(self, node: usize) -> Option<Vec<usize>> {
-        let is_peer = |(peer, marked): &(usize, &Marked)| {
-            *peer != node && self.votes(*peer) && marked.recovery().is_some_and(|it| it.is_indexed)
-        };
-        let peers: Vec<_> = self.answered().filter(is_peer).map(|(peer, _)| peer).collect();
+        let peers: Vec<_> =
+            (0..self.0.len()).filter(|peer| *peer != node && self.votes(*peer)).collect();
         (peers.len() >= self.quorum()).then_some(peers)
     }
 
     /// Whether all other nodes vote, and know no successor of this server. They may have been replaced themselves, so
     /// this counts only for a limited time: see `core/confirmation.rs`.
     pub(crate) fn confirm(self, node: usize) -> bool {
-        let has_format_3 =
+        let is_numbered =
             |node: usize| self.0[node].as_ref().and_then(Marked::generations).is_some();
         self.0.len() > 1
-            && (0..self.0.len()).all(|any| has_format_3(any) && (any == node || self.votes(any)))
+            && (0..self.0.len()).all(|any| is_numbered(any) && (any == node || self.votes(any)))
             && !self.is_outdated(node)
     }
 
-    /// The change for a server that can't count as it is: it was replaced, or is guarded in format 2. Without
-    /// peers, only a server at one of the cluster's addresses may return. Others could form a second quorum.
+    /// The change for a server that was replaced. Without peers,
+    /// only a server at one of the cluster's addresses may return. Others could form a second quorum.
     pub(crate) fn renewal(
         self,
         node: usize,
         address: u32,
         settings: &ClusterSettings,
     ) -> Option<Change> {
-        let marked = self.0[node].as_ref()?;
-        let is_guarded = matches!(marked.not_voting(), Some(NotVoting::Guarded(_)));
+        let generation = self.0[node].as_ref()?.generations()?.own;
         let may_return = self.peers(node).is_some() || settings.addresses.contains(&address);
-        let renews = if self.is_outdated(node) {
-            may_return
-        } else {
-            // During an upgrade, clients of format 2 may still need this node.
-            let upgraded = self.answered().filter(|(_, marked)| marked.recovery().is_some());
-            let is_cut_off = upgraded.count() + self.quorum() > self.answered().count();
-            marked.recovery().is_none() && is_guarded && is_cut_off
-        };
-        let generation = marked.generations().map(|generations| generations.own);
-        renews.then(|| Change::Renew { generation, settings: settings.clone() })
+        (self.is_outdated(node) && may_return).then_some(Change::Renew { generation })
     }
 
     /// The positions for the nodes that `need` one. Each gets the first of its `hints` that no other node has.
@@ -131,32 +116,6 @@ impl<'a> Markers<'a> {
             chosen.extend(need.into_iter().zip(free));
         }
         chosen
-    }
-
-    /// The changes that bring those of the `chosen` nodes to format 3 whose positions are certain. `addresses` are
-    /// those of all nodes.
-    pub(crate) fn upgrades(
-        self,
-        chosen: impl Iterator<Item = usize>,
-        addresses: &[u32],
-        settings: &ClusterSettings,
-    ) -> Vec<Option<Change>> {
-        let is_old = |node: &usize| {
-            let stored = self.0[*node].as_ref().and_then(|marked| marked.stored.as_ref());
-            stored.is_some_and(|stored| stored.recovery.is_none()) && !self.is_outdated(*node)
-        };
-        let old: Vec<_> = chosen.filter(is_old).collect();
-        let listed = |node: usize| settings.addresses.iter().position(|it| *it == addresses[node]);
-        let mut changes = vec![None; self.0.len()];
-        for (node, position) in self.positions(&old, |node| [listed(node), None, None], false) {
-            changes[node] = Some(Change::Upgrade { position, settings: settings.clone() });
-        }
-        changes
-    }
-
-    /// Whether a quorum of nodes has format 3, so that no client of format 2 can grant locks.
-    pub(crate) fn is_upgraded(self) -> bool {
-        self.answered().filter(|(_, marked)| marked.recovery().is_some()).count() >= self.quorum()
     }
 
     /// The servers that can get a new generation now. A new baseline would count as another loss, so it comes first.
@@ -215,7 +174,7 @@ impl<'a> Markers<'a> {
         (informed >= self.quorum()).then_some(change)
     }
 
-    /// Whether a node of a cluster of format 3 answers, but does not vote.
+    /// Whether a node of an active cluster answers, but does not vote.
     pub(crate) fn is_recovering(self) -> bool {
         self.settings().is_some() && self.answered().any(|(node, _)| !self.votes(node))
     }

@@ -1,4 +1,4 @@
-//! The settings of a cluster of format 3. Each marker has them, and the highest version is valid.
+//! The settings of a cluster. Each marker has them, and the highest version is valid.
 //!
 //! Invariant: a lease that was granted under a recovery wait is protected by that wait until it ends, also if the
 //! wait is shortened meanwhile.
@@ -8,15 +8,15 @@ use std::time::Duration;
 use crate::core::names::NodeId;
 use crate::core::time::{WallTime, millis_ceil};
 
-/// The longest maximum lease that a cluster of format 3 can have.
+/// The longest maximum lease that a cluster can have.
 pub const LONGEST_MAX_LEASE: Duration = Duration::from_hours(7 * 24);
-/// In format 3, a token may be this far ahead of the nodes' clocks.
+/// A token may be this far ahead of the nodes' clocks.
 pub(crate) const TOKEN_LEAD: Duration = Duration::from_secs(2);
 /// The bounds of [`discovery_time`].
 const SHORTEST_DISCOVERY: Duration = Duration::from_secs(5);
 const LONGEST_DISCOVERY: Duration = Duration::from_secs(15);
 
-/// The discovery time of format 4, which has one node.
+/// The discovery time of a single server with reclaims.
 pub(crate) const SHORT_DISCOVERY: Duration = Duration::from_secs(2);
 
 /// A client counts a server's votes for this long after it has last seen that the node's address leads to it.
@@ -44,10 +44,10 @@ pub(crate) struct ClusterSettings {
     pub(crate) addresses: Vec<u32>,
     /// A random number of the change of the limits, so that it can tell its own version from another one's.
     pub(crate) nonce: u32,
-    /// Leases that were granted under an earlier maximum may last until then. `None` if that is not recorded: in the
-    /// first version, during a change, and after a client of release 0.3.0 has written the marker.
+    /// Leases that were granted under an earlier maximum may last until then. `None` if that is not recorded, as in the
+    /// first version and during a change.
     pub(crate) old_leases_end: Option<WallTime>,
-    /// In format 4: clients of format 3 may count a server until then. `None` in format 3.
+    /// With reclaims: clients that know the node without them may count a server until then. `None` without reclaims.
     pub(crate) old_discovery_end: Option<WallTime>,
 }
 
@@ -67,21 +67,27 @@ impl ClusterSettings {
         }
     }
 
-    pub(crate) const fn format(&self) -> u32 {
-        if self.old_discovery_end.is_some() { 4 } else { 3 }
+    /// Whether holders reclaim their locks during a pause. Only a single server can have that.
+    pub(crate) const fn has_reclaims(&self) -> bool {
+        self.old_discovery_end.is_some()
     }
 
-    /// The same settings in format 4, for a node that no client of format 3 has used.
+    /// The first word of the marker, which reports call the format.
+    pub(crate) const fn format(&self) -> u32 {
+        if self.has_reclaims() { 4 } else { 3 }
+    }
+
+    /// The same settings with reclaims, for a node that no client has used without them.
     pub(crate) fn in_format_4(self) -> Self {
         Self { old_discovery_end: self.old_discovery_end.or(Some(WallTime::default())), ..self }
     }
 
-    /// The same for a node that may have had format 3 before it lost its data.
+    /// The same for a node that may have had no reclaims before it lost its data.
     pub(crate) fn in_format_4_unattended(self, now: WallTime) -> Self {
         Self { version: self.version, ..self.clone().succeeding(&self, now) }
     }
 
-    /// The next version, for a node that gets it at `now` in place of `earlier` settings of format 3. Their clients
+    /// The next version, for a node that gets it at `now` in place of `earlier` settings without reclaims. Their clients
     /// may still count another server, and don't check when its replies arrive.
     pub(crate) fn succeeding(self, earlier: &Self, now: WallTime) -> Self {
         let end = now.plus(earlier.discovery_time() + SHORT_DISCOVERY);
@@ -156,7 +162,7 @@ impl ClusterSettings {
         }
     }
 
-    /// Whether this is the same change. Clients of release 0.3.0 don't keep all of it.
+    /// Whether this is the same change. A marker may lack the end of the old leases.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         *self == Self { old_leases_end: self.old_leases_end, ..other.clone() }
     }

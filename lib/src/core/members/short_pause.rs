@@ -1,4 +1,4 @@
-//! A pause that is shorter than the leases, on a single node of format 4. `?pause=` and `--recovery-wait` choose it.
+//! A pause that is shorter than the leases, on a single node with reclaims. `?pause=` and `--recovery-wait` choose it.
 //!
 //! A full pause outlasts each lock that the node has forgotten. A short pause only gives holders the time to store their
 //! locks again. With `pause=5s`, a lease of 30 s, and a flush that a client notices at 0 s:
@@ -27,7 +27,7 @@ const TIME_TO_RECLAIM: Duration = Duration::from_secs(3);
 /// The recovery wait, if the node has reclaims, and its wait is above zero and below the maximum lease.
 pub(crate) fn short_wait(settings: &ClusterSettings) -> Option<Duration> {
     let wait = settings.recovery_wait;
-    (settings.format() == 4 && !wait.is_zero() && wait < settings.max_lease).then_some(wait)
+    (settings.has_reclaims() && !wait.is_zero() && wait < settings.max_lease).then_some(wait)
 }
 
 /// The longest time from the start of one renewal to the start of the next, on a node with this [`short_wait`]. `None` if

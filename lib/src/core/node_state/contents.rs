@@ -38,7 +38,6 @@ pub(crate) enum Record {
     Token,
     Ticket,
     Cutoff,
-    Ahead,
     /// A shared lock accepts no token up to this one, unless it is the highest.
     Base,
     /// A token above the base that a shared lock has accepted.
@@ -103,12 +102,9 @@ impl NodeState {
             all.tombstones.push(held(key, "", *entry, *expires));
         }
         all.tombstones.sort_by(|one, other| one.lock.cmp(&other.lock));
-        for (Tokens(numbers), record) in [
-            (tokens, Record::Token),
-            (tickets, Record::Ticket),
-            (&stale.cutoffs, Record::Cutoff),
-            (&stale.ahead, Record::Ahead),
-        ] {
+        for (Tokens(numbers), record) in
+            [(tokens, Record::Token), (tickets, Record::Ticket), (&stale.cutoffs, Record::Cutoff)]
+        {
             all.records.extend(
                 numbers.iter().map(|(name, it)| (name.clone(), record.clone(), it.as_u64())),
             );
@@ -141,7 +137,7 @@ impl NodeState {
         self.marker = marker.map(Box::new);
     }
 
-    /// Deletes old tokens now. In format 3, a server keeps the names of held locks for rebuilds, with a later number.
+    /// Deletes old tokens now. A server keeps the names of held locks for rebuilds, with a later number.
     /// A node in memory finds its locks without that.
     pub(crate) fn trim_like_a_server(&mut self, now: WallTime) {
         let Some(stored) = self.marker.clone() else { return };
@@ -153,7 +149,7 @@ impl NodeState {
         for (name, is_queue) in held.chain(queues.map(|it| (it.lock, true))) {
             let numbers = if is_queue { &mut self.tickets } else { &mut self.tokens };
             let is_named = !is_queue || numbers.0.contains_key(&name);
-            if stored.format() >= 3 && is_named && numbers.highest(&name) <= oldest {
+            if is_named && numbers.highest(&name) <= oldest {
                 numbers.raise(&name, later);
             }
         }

@@ -163,14 +163,12 @@ impl Order {
                 let take = Arc::new(Take {
                     access: if is_reader { read } else { Access::Upgrade },
                     start: permit_of(self.owner),
-                    low_start: None,
                     taken: None,
                     is_above_floors: false,
                     priority: number,
                     is_downgrade: is_reader && follows.is_some(),
                     adopts,
                     follows: follows.map(micros),
-                    counts_old_permits: false,
                 });
                 Op::AcquireShare { lock, owner, take, lease, round_id, token, turn }
             }
@@ -196,7 +194,7 @@ impl Order {
     }
 }
 
-/// One of three nodes of format 3.
+/// One of three nodes .
 #[derive(Clone, Debug)]
 pub struct Node(NodeState);
 
@@ -225,7 +223,6 @@ impl Node {
             generations: Arc::new(Generations::first(0, 3)),
             phase,
             settings: ClusterSettings::new(LEASE, LEASE, vec![1, 2, 3]),
-            is_indexed: true,
             promotion: None,
             evictions: EvictionRecord::default(),
             reclaims_from: None,
@@ -332,8 +329,7 @@ impl Node {
                 node.tombstones.released_up_to(&lock, kind.holder(owner), NOW),
             )
         };
-        let numbers =
-            [&node.tokens, &node.stale.cutoffs, &node.stale.ahead].map(|it| it.highest(&lock));
+        let numbers = [&node.tokens, &node.stale.cutoffs].map(|it| it.highest(&lock));
         let bases =
             (node.marker().map(|it| it.floor_base), node.shares.get(&lock).map(|it| it.base));
         format!(

@@ -110,20 +110,10 @@ impl Reading<'_> {
         Vote::Unfenced { floor }
     }
 
-    /// The vote as it counts in format 3. The maximum lease may have been lowered since the client read it, and a
+    /// The vote as it counts. The maximum lease may have been lowered since the client read it, and a
     /// placeholder may stand for the owner of an extension. After an eviction, only a fault can give the reason.
     pub(crate) fn limit(&self, op: &Op, vote: Vote) -> Vote {
-        let Some(settings) = self.marker.and_then(StoredMarker::settings) else {
-            // Clients of format 2 may still take permits without looking at the entries.
-            let is_void = op.can_grant()
-                && op.opens_shares()
-                && !matches!(vote, Vote::Failed(_) | Vote::Guarded { .. });
-            return if is_void {
-                Vote::Guarded { remaining: None, taken: vote.may_be_taken() }
-            } else {
-                vote
-            };
-        };
+        let Some(settings) = self.marker.and_then(StoredMarker::settings) else { return vote };
         match (op, vote) {
             (Op::Acquire { lease, .. } | Op::AcquireShare { lease, .. }, Vote::Granted)
                 if *lease > settings.max_lease =>

@@ -66,7 +66,7 @@ impl NodeState {
 
     /// The highest sequence number of any lock that is not above `up_to`. A server has all of these in one sorted set.
     pub(crate) fn highest_token(&self, up_to: FencingToken) -> FencingToken {
-        let all = [&self.tokens, &self.tickets, &self.stale.cutoffs, &self.stale.ahead];
+        let all = [&self.tokens, &self.tickets, &self.stale.cutoffs];
         all.iter().map(|numbers| numbers.highest_up_to(up_to)).max().unwrap_or_default()
     }
 

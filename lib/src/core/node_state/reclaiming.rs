@@ -30,7 +30,7 @@ struct Found {
     expires: WallTime,
 }
 
-/// Whether the node waits in format 4, and may have forgotten this token.
+/// Whether the node waits with reclaims, and may have forgotten this token.
 fn is_open(reading: &Reading<'_>, token: u64) -> bool {
     reading.marker.is_some_and(|stored| {
         stored.is_paused(reading.time) && token <= stored.marker.floor_base.as_u64()

@@ -14,9 +14,10 @@ use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
 use crate::core::rebuild::shares::ShareId;
 use crate::core::rebuild::tombstone;
-use crate::core::shared::{Access, MOST_OLD_PERMITS, PermitNumbers, Take, UPGRADABLE_PERMIT};
+use crate::core::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::entry::{Call, Entry};
+use crate::core::stored::unconverted;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
@@ -343,7 +344,7 @@ impl NodeState {
                 holders.entries.retain(|of, _| of.0 != id.0);
             }
             holder.entry = holder.entry.held_at(round_id.number());
-            holder.permits.numbers.push(take.low_start.unwrap_or(take.start));
+            holder.permits.numbers.push(take.start);
         } else if let Some(own) = own {
             holder.permits.merge(&own.permits);
             let (numbers, range) = (&holder.permits.numbers, take.access.range());
@@ -390,6 +391,12 @@ impl NodeState {
         Vote::blocked_by(blocker, ends.saturating_since(now))
     }
 
+    /// The refusal if the name has holders without entries.
+    pub(super) fn unconverted(&self, lock: &Resource, now: WallTime) -> Option<Vote> {
+        let sign = self.lock(&Resource::new(lock.companion(unconverted::SUFFIX)).ok()?, now)?;
+        (sign.entry.number() != unconverted::CONVERTED).then(|| sign.held(now))
+    }
+
     /// The permits for a new entry. The error is the vote of a refusal.
     fn free_permits(
         &self,
@@ -398,29 +405,14 @@ impl NodeState {
         id: &ShareId,
         now: WallTime,
     ) -> Result<Vec<u16>, Vote> {
-        let held = |key: Resource| self.holder(&key, now);
-        let old_total = lock.old_permit(None).ok().and_then(held);
-        let old_total = old_total.map(|total| total.as_str().parse().unwrap_or(0));
-        if old_total.is_some() && !take.counts_old_permits {
-            return Err(Vote::Exists);
-        }
-        let old = (1..=MOST_OLD_PERMITS).filter(|_| take.counts_old_permits);
-        let owner_of = |number: u16| lock.old_permit(Some(number)).ok().and_then(held);
-        let old = old.filter(|number| owner_of(*number).is_some());
-        // If the owner repeats its request, it releases its old permit once it has the entry.
-        let (own, old): (Vec<_>, Vec<_>) =
-            old.partition(|number| owner_of(*number).is_some_and(|it| it.as_str() == &*id.0));
-        let own = own.last().copied().filter(|own| own >= take.access.range().start());
-        let (start, low_start) = own.map_or((take.start, take.low_start), |own| (own, None));
-        let (holders, mut taken): (_, BTreeSet<_>) =
-            (self.shares.get(lock), old.into_iter().collect());
+        self.unconverted(lock, now).map_or(Ok(()), Err)?;
+        let holders = self.shares.get(lock);
         if take.access == Access::Upgrade {
             let has_others =
                 holders.is_some_and(|all| all.conflicts(id, &PermitNumbers::any(take.access)));
-            let is_alone = !has_others && taken.is_empty();
-            return is_alone.then(Vec::new).ok_or_else(|| self.refusal(lock, now, None));
+            return (!has_others).then(Vec::new).ok_or_else(|| self.refusal(lock, now, None));
         }
-        taken.extend(holders.iter().flat_map(|all| all.taken()));
+        let taken: BTreeSet<_> = holders.iter().flat_map(|all| all.taken()).collect();
         if taken.last().is_some_and(|highest| *highest > take.access.total()) {
             return Err(self.refusal(lock, now, Some(Blocker::HigherPermit)));
         }
@@ -428,15 +420,13 @@ impl NodeState {
         let reservations =
             reservations.filter(|it| it.expires > now && it.turn.ticket.as_u64() < take.priority);
         let reservation = reservations.min_by_key(|reservation| reservation.limit);
-        let limits =
-            [holders.and_then(Holders::lowest_total), old_total, reservation.map(|it| it.limit)];
+        let limits = [holders.and_then(Holders::lowest_total), reservation.map(|it| it.limit)];
         let range = take.access.range();
         let range = *range.start()..=limits.into_iter().flatten().fold(*range.end(), u16::min);
-        let (later, lower) = (start..=*range.end(), *range.start()..start);
-        let low = low_start.map(|start| (start..=MOST_OLD_PERMITS).chain(1..start));
+        let (later, lower) = (take.start..=*range.end(), *range.start()..take.start);
         let wanted: Box<dyn Iterator<Item = u16>> = match &take.taken {
             Some(numbers) => Box::new(numbers.iter().copied()),
-            None => Box::new(low.into_iter().flatten().chain(later).chain(lower)),
+            None => Box::new(later.chain(lower)),
         };
         let needed = take.taken.as_ref().map_or(take.access.count().into(), Vec::len);
         let free = wanted.filter(|number| range.contains(number) && !taken.contains(number));

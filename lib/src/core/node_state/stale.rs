@@ -10,7 +10,7 @@ use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::tombstone::HolderId;
 use crate::core::shared::PermitNumbers;
 use crate::core::stored::codes::Blocker;
-use crate::core::stored::entry::{Call, Entry};
+use crate::core::stored::entry::Entry;
 use crate::core::stored::stale::is_timely;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
@@ -28,8 +28,6 @@ fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
     pub(super) cutoffs: Tokens,
-    /// The highest token that was above the sequence number of its round, for the whole lock.
-    pub(super) ahead: Tokens,
 }
 
 impl Records {
@@ -39,17 +37,8 @@ impl Records {
         cutoff > 0 && cutoff >= number
     }
 
-    /// Records a round for the whole lock whose token is the highest one. Returns whether it counts.
-    pub(super) fn admits(&mut self, lock: &Resource, round_id: Call, token: FencingToken) -> bool {
-        if token.as_u64() > round_id.number() {
-            self.ahead.raise(lock, token);
-        }
-        !self.is_cut_off(lock, round_id.number())
-    }
-
     pub(super) fn trim(&mut self, oldest: Option<FencingToken>) {
         self.cutoffs.trim(oldest);
-        self.ahead.trim(oldest);
     }
 }
 
@@ -67,7 +56,6 @@ impl NodeState {
                 && present.owner != *owner
         };
         self.lock(lock, reading.time).is_some_and(is_overtaken)
-            && self.stale.ahead.highest(lock).as_u64() <= token
             && takes(reading, token)
             && self.locks.remove(lock).is_some()
     }

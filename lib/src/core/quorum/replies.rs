@@ -115,16 +115,6 @@ impl Replies {
         }
     }
 
-    /// Whether any reply came from a node of format 3.
-    pub(crate) fn has_format_3(&self) -> bool {
-        !self.generations.is_empty()
-    }
-
-    /// The votes of the nodes with format 3.
-    pub(crate) fn of_format_3(&self) -> impl Iterator<Item = &Vote> {
-        self.generations.iter().filter_map(|(node, _)| Some(&self.of(*node)?.vote))
-    }
-
     /// Compares the generations of a new reply with those of the others.
     fn discard_outdated(&mut self, new: usize) {
         let of = |node| self.generations.iter().find(|(of, _)| *of == node).map(|(_, it)| &**it);

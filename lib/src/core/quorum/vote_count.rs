@@ -28,7 +28,7 @@ pub struct Terms {
     pub token: FencingToken,
     /// The part of the lease that is reserved for clock drift.
     pub drift: Drift,
-    /// How far tokens may be ahead: in format 2, the cluster's maximum lease. Floors that are further ahead of the nodes' clocks are ignored.
+    /// How far tokens may be ahead. Floors that are further ahead of the nodes' clocks are ignored.
     pub max_lease: Duration,
     /// Whether the round proposes a ticket, which a quorum must accept.
     pub new_ticket: bool,

@@ -1,4 +1,4 @@
-//! The parts of format 3 that the simulation needs, to act as a server or as a client's connection.
+//! The parts of a node that the simulation needs, to act as a server or as a client's connection.
 //!
 //! They are no part of the public API.
 
@@ -33,11 +33,6 @@ impl MemoryNode {
             Some(settings) => Change::Guard(loss, settings.clone()),
             None => Change::Command(MarkerCommand::Guard(loss)),
         });
-    }
-
-    /// Whether its marker has format 3.
-    pub fn has_format_3(&self) -> bool {
-        self.mark_now(Change::READ).recovery().is_some()
     }
 
     /// Whether the votes of each node of a cluster count.

@@ -52,8 +52,7 @@ struct Server {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Named {
     pub(super) cluster: ClusterInfo,
-    /// `None` in format 2.
-    pub(super) settings: Option<ClusterSettings>,
+    pub(super) settings: ClusterSettings,
 }
 
 impl ClientContext {
@@ -139,9 +138,11 @@ impl ClientContext {
         let nodes = servers.len();
         let stored =
             stored.filter(|it| it.marker.nonce.is_none() && it.marker.cluster.nodes == nodes);
-        servers[node].named = stored.map(|stored| Named {
-            cluster: stored.marker.cluster.clone(),
-            settings: stored.settings().cloned(),
+        servers[node].named = stored.and_then(|stored| {
+            Some(Named {
+                cluster: stored.marker.cluster.clone(),
+                settings: stored.settings()?.clone(),
+            })
         });
         let Some(cluster) = stored.map(|stored| &stored.marker.cluster) else { return };
         let mut own = self.cluster.lock();
@@ -152,9 +153,9 @@ impl ClientContext {
             if before.is_none() {
                 *self.retirement.lock() = Retirement::default();
             }
-            let settings = named.chain(before).filter_map(|named| named.settings.clone()).max();
-            self.environment.note_settings(settings.as_ref());
-            *own = Some(Arc::new(Named { cluster: cluster.clone(), settings }));
+            let newest = named.chain(before).max_by_key(|named| &named.settings).cloned();
+            self.environment.note_settings(newest.as_ref().map(|named| &named.settings));
+            *own = newest.map(Arc::new);
         }
     }
 

@@ -1,58 +1,27 @@
-//! The formats of the data on a node. `compat.rs` reads and converts the earlier ones.
+//! Why clients refuse a node whose marker they can't read.
 //!
-//! From format 2 on, the marker is a text that begins with its format. During an upgrade it begins with
-//! `upgrading` and the old format, which no client accepts.
-//!
-//! Invariant: clients only use nodes of formats 2 to 4. `cluster/compat/` has the steps between these.
+//! A marker is a text that begins with its format, or with `upgrading` and the old format. `cluster/upgrade.rs` has all
+//! other knowledge of earlier formats.
 
-use std::cmp::Ordering;
-
-use super::connect::connection::Connection;
-use crate::core::members::marker::Marker;
-use crate::core::members::marker::stored::StoredMarker;
+pub(crate) use super::connect::connection::Connection;
+use crate::core::members::marker::text;
 use crate::core::members::moving::Stage;
 use crate::core::vote::{Fault, FaultKind};
 
+/// The oldest format that clients use.
+pub(crate) const OLDEST: u32 = 3;
 /// The newest format in which this version stores data.
 pub(crate) const FORMAT: u32 = 4;
 /// The first word of the marker during an upgrade.
-pub(super) const UPGRADING: &str = "upgrading";
+pub(crate) const UPGRADING: &str = "upgrading";
 
 /// Direct access to the data of a node, for upgrades and to count waiters. It is bound to one run of the server.
 #[derive(derive_more::Debug)]
 #[debug("Server")]
-pub struct Server(pub(super) Connection);
-
-/// The content of a node, by its marker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Stored {
-    /// It has no marker.
-    Empty,
-    /// It has this format. The marker is translated into the current one.
-    Marked(u32, Box<Marker>),
-    /// It has this format, which is newer than the current one.
-    Newer(u32),
-}
-
-impl Stored {
-    /// The content by a marker of format 2 or later. Without its index, the upgrade from format 2 is not finished.
-    pub(crate) fn of(stored: StoredMarker) -> Self {
-        let is_indexed = stored.recovery.as_ref().is_some_and(|recovery| recovery.is_indexed);
-        Self::Marked(if is_indexed { stored.format() } else { 2 }, Box::new(stored.marker))
-    }
-}
-
-/// The data that an upgrade converts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Converted {
-    /// Locks that are held.
-    pub(crate) locks: u64,
-    /// Locks with a highest token.
-    pub(crate) tokens: u64,
-}
+pub struct Server(pub(crate) Connection);
 
 /// The format that a marker's text has or is upgraded to, and the old format if the upgrade is not finished.
-pub(super) fn format_of(text: &str) -> Option<(u32, Option<u32>)> {
+pub(crate) fn format_of(text: &str) -> Option<(u32, Option<u32>)> {
     let mut words = text.split_ascii_whitespace();
     let first = words.next()?;
     if first != UPGRADING {
@@ -63,24 +32,24 @@ pub(super) fn format_of(text: &str) -> Option<(u32, Option<u32>)> {
 }
 
 /// Why clients refuse a node whose marker has this text, which they can't read.
-pub(super) fn refusal(text: &str) -> Fault {
+pub(crate) fn refusal(text: &str) -> Fault {
     if let Some(problem) = Stage::of(text).0.problem() {
         return unsuitable(problem);
     }
+    // A marker that ends before the words of all markers is none of everlock's.
+    let is_marker = text::read(&mut text.split(' ').skip(1)).is_some();
     match format_of(text) {
-        Some((format, from)) => match (format.cmp(&FORMAT), from) {
-            (Ordering::Greater, _) => newer(format),
-            (_, Some(_)) => {
-                unsuitable("its upgrade is not finished: run `everlock cluster upgrade`")
-            }
-            _ => damaged(),
-        },
-        None => damaged(),
+        Some((format, _)) if format > FORMAT => newer(format),
+        Some((format, None)) if format < OLDEST && is_marker => older(format),
+        Some((_, from)) if from.is_some() || is_marker => {
+            unsuitable("its upgrade is not finished: run `everlock cluster upgrade`")
+        }
+        _ => damaged(),
     }
 }
 
 /// The fault of a node with an old format.
-pub(super) fn older(format: u32) -> Fault {
+pub(crate) fn older(format: u32) -> Fault {
     unsuitable(format!("it has the old format {format}: run `everlock cluster upgrade`"))
 }
 
@@ -92,13 +61,13 @@ pub(crate) fn newer(format: u32) -> Fault {
     ))
 }
 
-pub(super) fn damaged() -> Fault {
+pub(crate) fn damaged() -> Fault {
     unsuitable(
         "its key everlock~marker is not a marker of everlock: replace the node with an empty one",
     )
 }
 
-pub(super) fn unreadable() -> Fault {
+pub(crate) fn unreadable() -> Fault {
     Fault::maybe_executed(FaultKind::Unexpected, "the node's marker can't be read")
 }
 
@@ -116,6 +85,7 @@ mod tests {
             ("upgrading 1\nphase\nactive", "everlock cluster upgrade"),
             ("upgrading 4 and more", "it has format 5"),
             ("5 1 1 1", "it has format 5"),
+            ("2 1 60000 0 0 - run 0 id 5 - - -", "old format 2: run `everlock cluster upgrade`"),
             ("3 1 1", "replace the node"),
             ("2 1 1", "replace the node"),
             ("1", "replace the node"),

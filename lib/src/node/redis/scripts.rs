@@ -14,16 +14,14 @@ use crate::core::rebuild::tombstone;
 use crate::core::shared::UPGRADABLE_PERMIT;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
-use crate::core::stored::{entry, heir, revocation};
+use crate::core::stored::{entry, heir, revocation, unconverted};
 use crate::core::waiting::list;
 
-/// The prefix of the members of `everlock~tokens` that are no locks. Earlier releases store the sequence number of a
-/// lock's last release under it.
+/// The prefix of the members of `everlock~tokens` that are no locks. Scripts and clients skip
+/// all members that begin with it.
 const RECORD: &str = "everlock~released:";
 /// The prefix of the member with a lock's cutoff.
 const CUTOFF: &str = "everlock~released:everlock~cutoff:";
-/// The same for its highest token that was above the sequence number of its round.
-const TOKEN_AHEAD: &str = "everlock~released:everlock~ahead:";
 /// The member of a shared lock's sorted set that has the base of its recent tokens (see `holders.lua`).
 const BASE_MEMBER: &str = "the base of the recent tokens, which is a member of more than 64 bytes";
 
@@ -92,7 +90,7 @@ static CONSTANTS: LazyLock<[(&str, String); 25]> = LazyLock::new(|| {
         ("REVOCATION", revocation::KEY_PREFIX.to_owned()),
         ("RECORD", RECORD.to_owned()),
         ("CUTOFF", CUTOFF.to_owned()),
-        ("TOKEN_AHEAD", TOKEN_AHEAD.to_owned()),
+        ("CONVERTED", format!("{:016}", unconverted::CONVERTED)),
         ("TOKEN_LEAD", TOKEN_LEAD.as_millis().to_string()),
         ("MOST_AHEAD", MOST_AHEAD.as_millis().to_string()),
         ("GREATEST_AGE", GREATEST_AGE.as_millis().to_string()),
@@ -121,6 +119,11 @@ fn with_parts(name: &str, files: &[File<'_>]) -> String {
     text_of(name, files).split_inclusive('\n').map(expand).collect()
 }
 
+/// The code of a script that is not loaded with the others, and may include their parts.
+pub(crate) fn assemble_text(text: &str) -> String {
+    assemble("", &[FILES, &[("", text)]].concat())
+}
+
 /// The code of a script, with its parts and its constants.
 fn assemble(name: &str, files: &[File<'_>]) -> String {
     let constants = CONSTANTS.iter().map(|(name, value)| (*name, value.as_str())).chain(POSITIONS);
@@ -142,7 +145,6 @@ scripts! {
     SCAN = "scan.lua";
     READ = "read.lua";
     STORE = "store.lua";
-    INDEX = "index.lua";
     SHARE = "share.lua";
     HOLDER = "holder.lua";
     RELEASE_SHARE = "release_share.lua";
@@ -155,7 +157,7 @@ scripts! {
     SURVEY = "survey.lua";
     // The parts.
     ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_permits.lua", "newest.lua", "paused.lua",
-        "released.lua", "renew.lua", "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "tombstone.lua"]
+        "released.lua", "renew.lua", "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "unconverted.lua", "tombstone.lua"]
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
@@ -230,7 +232,12 @@ mod tests {
     #[test]
     fn each_part_is_included() {
         let folder = std::env::var_os("EVERLOCK_LUA_FOLDER").map(std::path::PathBuf::from);
-        for (name, code) in assemble_all(FILES) {
+        let of_upgrade = [
+            ("index.lua", include_str!("../../cluster/upgrade/format2/index.lua")),
+            ("convert_permits.lua", include_str!("../../cluster/upgrade/permits/convert.lua")),
+        ];
+        let of_upgrade = of_upgrade.map(|(name, text)| (name.to_owned(), assemble_text(text)));
+        for (name, code) in assemble_all(FILES).into_iter().chain(of_upgrade) {
             assert!(!code.contains("--include"), "{name}");
             if let Some(folder) = &folder {
                 std::fs::write(folder.join(name), code).unwrap();

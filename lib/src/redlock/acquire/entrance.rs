@@ -1,8 +1,7 @@
 //! The one way from a public method to the nodes: it finds the keys, tells the observer, and chooses how to acquire them.
 //!
-//! Invariants:
-//! - Each call of an acquire passes [`Client::enter`] once. So the observer hears of it once, however many keys it needs.
-//! - An entry is requested only after a node has shown format 3.
+//! Invariant: each call of an acquire passes [`Client::enter`] once. So the observer hears of it once, however many keys
+//! it needs.
 
 use super::reported::Reported;
 use crate::config::MAX_TOGETHER;
@@ -10,7 +9,6 @@ use crate::core::names::Resource;
 use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
 use crate::redlock::attempt::Acquired;
-use crate::redlock::format::Format::{Three, Two, Unknown, Upgrading};
 use crate::redlock::request::{Names, Request};
 use crate::redlock::spec::{Locks, Spec};
 use crate::redlock::{Client, Tentative};
@@ -31,17 +29,10 @@ impl Client {
         // The boxes keep the future of a plain lock small.
         let result = match locks {
             Locks::Several(all) => Box::pin(self.acquire_several(all, spec)).await,
-            Locks::One(names) => match (spec.want, self.group(&names.1).format()) {
-                (Want::Whole, _) => self.acquire_key(names, spec).await.map(Tentative::from),
-                (Want::Writer, Upgrading | Three) => {
-                    Box::pin(self.acquire_writer(names, spec)).await
-                }
-                (Want::Writer, Unknown | Two) => {
-                    Box::pin(self.acquire_old_writer(names, spec)).await
-                }
-                (_, Upgrading | Three) => Box::pin(self.acquire_entry(names, spec)).await,
-                (_, Unknown | Two) => Box::pin(self.acquire_old_permit(names, spec)).await,
-            },
+            Locks::One(names) if spec.want == Want::Whole => {
+                self.acquire_key(names, spec).await.map(Tentative::from)
+            }
+            Locks::One(names) => Box::pin(self.acquire_entry(names, spec)).await,
         };
         if let Some(reported) = reported {
             reported.end(&result);
@@ -74,7 +65,7 @@ impl Client {
         }
         let field = "the number of locks";
         ConfigError::check_number(field, all.len(), 1..=MAX_TOGETHER)?;
-        if spec.fifo || spec.want != Want::Whole {
+        if spec.fifo || !spec.is_plain() {
             let bounds = "1 with fifo, exclusive, shared or permits";
             return Err(ConfigError::out_of_bounds(field, &all.len(), bounds).into());
         }

@@ -33,7 +33,7 @@ fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
     let held: Vec<_> = held.collect::<Option<_>>()?;
     let mut grants = held.iter().map(|lock| lock.grant().clone());
     let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
-    Some(Tentative::new(if others.is_empty() { first } else { first.of_all(&others, None) }, held))
+    Some(Tentative::new(if others.is_empty() { first } else { first.of_all(&others) }, held))
 }
 
 /// The role of the request for one of the locks.

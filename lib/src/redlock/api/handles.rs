@@ -25,7 +25,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        RwLock { handle: Handle::new(&self.client, name) }
+        RwLock { handle: Handle::new(&self.client, name).with_readers() }
     }
 
     /// A handle of the semaphore with this name and 1 to 10,000 permits. Its

@@ -9,7 +9,6 @@ use crate::cluster::{Admissions, Cluster, NodeStatus};
 use crate::config::MAX_PERMITS;
 use crate::core::members::init::{PrefixMistake, unprotected};
 use crate::core::names::NodeId;
-use crate::core::shared::MOST_OLD_PERMITS;
 use crate::redlock::{Readiness, Redlock};
 
 /// # The health and the limits of the nodes
@@ -93,9 +92,9 @@ impl Redlock {
         Some(self.client.inner.max_lease())
     }
 
-    /// The highest number of permits or readers: 10,000, or 100 while the nodes are not known to have format 3.
-    pub fn max_permits(&self) -> u32 {
-        if self.client.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
+    /// The highest number of permits or readers: 10,000.
+    pub const fn max_permits(&self) -> u32 {
+        MAX_PERMITS
     }
 }
 

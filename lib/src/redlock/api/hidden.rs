@@ -73,12 +73,7 @@ impl Redlock {
 
     /// Whether holders can reclaim their locks while the node waits.
     pub(crate) fn has_reclaims(&self) -> bool {
-        self.client.inner.maintenance.has_format_4()
-    }
-
-    /// Whether the nodes keep minimum holds.
-    pub(crate) fn keeps_minimums(&self) -> bool {
-        self.client.keeps_minimums()
+        self.client.inner.maintenance.has_reclaims()
     }
 
     /// The number of attempts that wait for their turn on the nodes. This is for the proxy.

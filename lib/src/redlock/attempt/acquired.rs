@@ -1,7 +1,6 @@
 //! The lock that an attempt has acquired, until the caller takes it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::round::Round;
@@ -25,7 +24,7 @@ impl Request {
     pub(super) fn acquired(&self, won: Won, round: &Round) -> Acquired {
         let lease = self.spec.lease;
         let undo = Arc::clone(&round.undo);
-        let (replies, permits) = (round.votes.replies(), round.votes.replies().agreed_permits());
+        let permits = round.votes.replies().agreed_permits();
         let grant = Grant {
             resource: self.name.clone(),
             key: self.key.clone(),
@@ -45,13 +44,7 @@ impl Request {
                 .then_some(TokenRange { proposed: round.proposed, lease }),
         };
         let min_validity = self.spec.min_validity;
-        Acquired {
-            grant,
-            min_validity,
-            has_format_3: replies.has_format_3(),
-            has_old_permits: self.counts_old_permits.load(Ordering::Relaxed),
-            source: Untaken(Some(Source::Round(undo))),
-        }
+        Acquired { grant, min_validity, source: Untaken(Some(Source::Round(undo))) }
     }
 }
 
@@ -60,10 +53,6 @@ impl Request {
 pub(crate) struct Acquired {
     grant: Grant,
     min_validity: Duration,
-    /// Whether any node that answered has format 3.
-    pub(in crate::redlock) has_format_3: bool,
-    /// Whether permits of format 2 may be held beside this entry.
-    pub(in crate::redlock) has_old_permits: bool,
     source: Untaken,
 }
 
@@ -84,13 +73,7 @@ impl Acquired {
     pub(in crate::redlock) fn passed_on(request: &Request, grant: Grant) -> Self {
         let source =
             Untaken(Some(Source::Section(Arc::clone(&request.inner), Box::new(grant.clone()))));
-        Self {
-            grant,
-            min_validity: request.spec.min_validity,
-            has_format_3: false,
-            has_old_permits: false,
-            source,
-        }
+        Self { grant, min_validity: request.spec.min_validity, source }
     }
 
     /// The grant that [`Self::take`] returns.

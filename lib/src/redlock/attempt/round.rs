@@ -22,6 +22,7 @@ use super::ticket::Ticket;
 use super::undo::Undo;
 use crate::clock::Moment;
 use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
+use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::op::{AcquireMode, Op};
 use crate::core::quorum::adoption::Adoption;
 use crate::core::quorum::replies::{Confirmed, Replies};
@@ -166,7 +167,7 @@ impl Round {
             started,
             token,
             drift: inner.settings.drift,
-            max_lease: inner.maintenance.token_lead().unwrap_or_else(|| inner.max_lease()),
+            max_lease: TOKEN_LEAD,
             new_ticket: turn.is_some_and(|turn| !turn.accepted),
         });
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
@@ -178,8 +179,8 @@ impl Round {
         } else {
             let mode = match (adopts, is_first) {
                 (true, _) => AcquireMode::Adopt,
-                (false, true) => AcquireMode::Plain,
-                (false, false) => AcquireMode::Script,
+                (false, true) if !request.spec.is_writer => AcquireMode::Plain,
+                (false, _) => AcquireMode::Script,
             };
             Op::Acquire {
                 lock,

@@ -90,7 +90,7 @@ impl Inner {
         let Some(now) = self.tokens.lock().nodes_time(self.clock.now()) else { return };
         let newer = new.newer;
         // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a sequence number from a wrong clock.
-        if self.nodes.len() < 3 || self.has_format_2() || newer > now.plus(MOST_AHEAD).as_micros() {
+        if self.nodes.len() < 3 || newer > now.plus(MOST_AHEAD).as_micros() {
             return;
         }
         let mut all = self.leftovers.searches.lock();
@@ -140,7 +140,7 @@ impl Inner {
         driver.send(&self.nodes, &leftover.cut_off(cutoff));
         let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
         let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
-        if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() {
+        if outcome != Some(HoldOutcome::Done) {
             return false;
         }
         for (node, vote) in replies.counted().enumerate() {

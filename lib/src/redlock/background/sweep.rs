@@ -21,8 +21,8 @@ const REST: u32 = 3;
 impl Client {
     /// Begins a sweep of the locks whose keys begin with `prefix`, in each group.
     pub(in crate::redlock) fn begin_sweep(&self, prefix: &str) {
-        // With fewer nodes, a quorum is all of them. Format 2 has no cutoffs.
-        for group in self.groups.iter().filter(|it| it.nodes.len() >= 3 && !it.has_format_2()) {
+        // With fewer nodes, a quorum is all of them.
+        for group in self.groups.iter().filter(|it| it.nodes.len() >= 3) {
             let (client, prefix, before) =
                 (Arc::downgrade(group), prefix.to_owned(), group.number());
             group.background.spawn(move || run(Weak::clone(&client), prefix.clone(), before));

@@ -178,7 +178,6 @@ impl RedlockBuilder {
             freed_permits: FreedPermits::default(),
             rests: Rests::new(self.clock.now()).into(),
             pace: Pace::default(),
-            has_seen_format_3: false.into(),
         });
         let markers = Box::pin(inner.first_round()).await;
         let max_lease = inner.settings.max_lease.unwrap_or(MIN_LEASE);
@@ -246,9 +245,7 @@ impl RedlockBuilder {
             has_warned_of_hidden_failover: Arc::default(),
             sign: None,
         };
-        let has_own_nodes = self.sources.iter().any(|source| matches!(source, Source::Ready(_)));
-        let format = if has_own_nodes { 2 } else { 3 };
-        Ok(Opener { environment, observer: self.observer.clone(), format })
+        Ok(Opener { environment, observer: self.observer.clone() })
     }
 
     /// The groups of a Redis Cluster, if that is the only source.

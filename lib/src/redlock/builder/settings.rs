@@ -105,7 +105,7 @@ impl RedlockBuilder {
 
     /// Whether evictions are ignored, although one can give a lock to a second holder. By default, a server with a
     /// `volatile-` policy is rebuilt after each eviction, or waits. Those with an `allkeys-` policy need `?init=` in
-    /// the URL, and format 2 needs `noeviction`.
+    /// the URL.
     pub fn allow_eviction(mut self, value: bool) -> Self {
         self.allow_eviction = value;
         self

@@ -60,8 +60,6 @@ pub(crate) enum Scope {
     One,
     /// Locks that are held together. The request must succeed for each.
     All(Arc<[Part]>),
-    /// All permits of format 2, if a release can't tell which is the owner's. One success is enough.
-    AnyPermit(Arc<[Part]>),
 }
 
 /// What a caller without the grant says about it. Only extensions read this, and a grant takes precedence.
@@ -78,23 +76,16 @@ pub(crate) struct Part {
     pub(crate) held: LockRef,
     /// The sequence number of the round that acquired it; zero without a grant.
     pub(crate) number: u64,
-    /// Whether it stays when the others are released.
-    pub(crate) stays: bool,
 }
 
 impl Part {
     pub(crate) const fn new(held: LockRef) -> Self {
-        Self { held, number: 0, stays: false }
+        Self { held, number: 0 }
     }
 
     /// A lock that a round with this sequence number has acquired.
     pub(crate) const fn granted(held: LockRef, number: u64) -> Self {
-        Self { held, number, stays: false }
-    }
-
-    /// A lock that is only extended with the others.
-    pub(crate) const fn kept(held: LockRef) -> Self {
-        Self { held, number: 0, stays: true }
+        Self { held, number }
     }
 }
 
@@ -136,7 +127,7 @@ impl LockRef {
     pub(crate) fn parts(&self) -> &[Part] {
         match &self.scope {
             Scope::One => &[],
-            Scope::All(parts) | Scope::AnyPermit(parts) => parts,
+            Scope::All(parts) => parts,
         }
     }
 
@@ -176,7 +167,7 @@ impl LockRef {
     }
 
     /// The owner's permit of a lock that was acquired with this number of
-    /// [permits](crate::AcquireOptions::permits). On nodes of format 2, it takes one more round trip to find it.
+    /// [permits](crate::AcquireOptions::permits).
     #[must_use]
     pub fn permits(self, permits: u32) -> Self {
         Self { permits: Some(Want::permits(1, permits)), ..self }
@@ -204,7 +195,7 @@ impl LockRef {
 
     /// Changes each of several locks.
     pub(crate) fn map_parts(mut self, change: impl Fn(Self) -> Self) -> Self {
-        if let Scope::All(parts) | Scope::AnyPermit(parts) = &mut self.scope {
+        if let Scope::All(parts) = &mut self.scope {
             let changed = |part: &Part| Part { held: change(part.held.clone()), ..*part };
             *parts = parts.iter().map(changed).collect();
         }
@@ -214,7 +205,7 @@ impl LockRef {
     /// Changes the one lock, or each of several. `change` also gets the lock's index in the order of the names, which
     /// is the order in a step and in a receipt.
     pub(crate) fn map_in_order(self, change: impl Fn(Self, usize) -> Self) -> Self {
-        let (Scope::All(parts) | Scope::AnyPermit(parts)) = self.scope.clone() else {
+        let Scope::All(parts) = self.scope.clone() else {
             return change(self, 0);
         };
         self.map_parts(|lock| {
@@ -229,8 +220,7 @@ impl LockRef {
             return vec![self.clone()];
         }
         self.end(0);
-        let parts = self.parts().iter().filter(|part| !part.stays);
-        parts.map(|part| part.held.clone()).collect()
+        self.parts().iter().map(|part| part.held.clone()).collect()
     }
 
     /// Replaces the lock's name by its key on the nodes.

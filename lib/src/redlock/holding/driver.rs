@@ -223,7 +223,7 @@ impl Client for Caller<'_> {
     }
 
     fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)> {
-        let acquisition = self.held.acquisition().filter(|_| self.inner.maintenance.has_format_4());
+        let acquisition = self.held.acquisition().filter(|_| self.inner.maintenance.has_reclaims());
         Some((acquisition?, self.inner.max_lease()))
     }
 }

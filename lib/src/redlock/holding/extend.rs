@@ -100,7 +100,7 @@ impl Client {
         });
         let extensions = try_join_all(all).await?;
         let ends = extensions.iter().map(Extension::valid_until);
-        let own = held.parts().iter().zip(&extensions).filter(|(part, _)| !part.stays);
+        let own = held.parts().iter().zip(&extensions);
         let step = Step::of_all(own.map(|(part, it)| (&part.held.resource, it.step.only_number())));
         self.inner.extended(held, ends.min().unwrap_or_default(), step)
     }

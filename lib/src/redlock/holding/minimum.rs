@@ -2,8 +2,8 @@
 //!
 //! A grant has the minimum of its request. A [`LockRef`] has one only if it is given one.
 //!
-//! Nodes keep no minimum in format 2, whose clients take the time to live of a key for its validity, and none for
-//! permits. Then the first lease covers the minimum, and the holder sends no release within it.
+//! Nodes keep no minimum for readers, writers and permits. Then the first lease covers the minimum, and the holder sends
+//! no release within it.
 //!
 //! A revocation ends the minimum. Nodes see to that only for the key that they finish, and the client for all others.
 
@@ -15,7 +15,6 @@ use futures_util::future::join_all;
 
 pub(super) use self::revocation::RevocationCheck;
 use crate::core::holding::step::RELEASED;
-use crate::core::want::Want;
 use crate::error::ConfigError;
 use crate::redlock::spec::{Minimum, Spec};
 use crate::redlock::{Client, Grant, LockRef};
@@ -77,11 +76,11 @@ impl Client {
 
     /// Leaves the minimum hold of a guard's request to the nodes if they keep it, and otherwise to its first lease.
     pub(super) fn secure_minimum(&self, spec: &mut Spec) -> Result<(), ConfigError> {
-        if spec.minimum == Minimum::None || (spec.want == Want::Whole && self.keeps_minimums()) {
+        if spec.minimum == Minimum::None || spec.is_plain() {
             spec.minimum = spec.minimum.on_nodes();
             return Ok(());
         }
-        let (field, time) = ("min_hold with permits or in format 2", spec.minimum.time());
+        let (field, time) = ("min_hold with permits, shared or exclusive", spec.minimum.time());
         ConfigError::check_lease(field, time, Duration::ZERO..=self.inner.max_lease())?;
         spec.lease = spec.lease.max(time);
         Ok(())

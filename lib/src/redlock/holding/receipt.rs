@@ -7,11 +7,8 @@ use crate::core::token::{FencingToken, TOKENS_PER_GRANT};
 use crate::redlock::{Grant, LockRef};
 
 impl Grant {
-    /// The receipt of this grant; `None` for a permit of format 2.
+    /// The receipt of this grant. Each grant has one.
     pub fn receipt(&self) -> Option<Receipt> {
-        if self.permit.is_some() && self.share.is_none() {
-            return None;
-        }
         let own = LockRef::from(self);
         let mut locks: Vec<_> = self.parts.iter().map(|part| &part.held).collect();
         locks.extend(locks.is_empty().then_some(&own));

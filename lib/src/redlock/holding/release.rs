@@ -19,7 +19,6 @@ use crate::core::waiting::progress::FailedAttempt;
 use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::background::cleanup::RETRY_FOR;
-use crate::redlock::grant::lock_ref::Scope;
 use crate::redlock::waiting::AfterRelease;
 use crate::redlock::{Client, Grant, Inner, LockRef, quorum};
 
@@ -94,12 +93,6 @@ impl Client {
         let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));
         // All are sent, also if one fails.
         let released = join_all(all).await;
-        if matches!(held.scope, Scope::AnyPermit(_))
-            && let Some(ended) = released.iter().find(|it| it.is_ok() || is_outdated(it))
-        {
-            // The owner held one of these permits.
-            return ended.clone();
-        }
         let next = |(part, ended): (&LockRef, &Result<Ended, Error>)| match ended {
             Ok(Ended { rest: Some(step), .. }) | Err(Error::StepOutdated { step }) => {
                 step.only_number()

@@ -6,7 +6,7 @@
 //! | the caller names | first | then |
 //! |---|---|---|
 //! | a plain lock | the whole lock | the entry of an upgrade, if the nodes show a shared lock |
-//! | a permit or a read lock | the format that this client knows | the other format |
+//! | a permit or a read lock | the owner's entry | |
 //! | a read lock, to extend it | the reader's entry | the entry of an upgrade, if the owner has one |
 
 use crate::core::holding::step::{Sighting, UNKNOWN};
@@ -51,14 +51,9 @@ impl Client {
         let group = self.group(&held.resource);
         group.learn_time().await?;
         if let Some(want) = held.permits {
-            let want = checked_want(want)?;
+            checked_want(want)?;
             let stated = std::mem::take(&mut held.stated);
-            held = if let Some(count) = want.old_permits().filter(|_| !group.knows_format_3()) {
-                Box::pin(self.find_old_permit(held, count, purpose.is_release())).await?
-            } else {
-                group.require_format_3().await?;
-                held.entry(Access::Read)
-            };
+            held = held.entry(Access::Read);
             held.stated = stated;
         }
         if let (Some(token), Purpose::Extend) = (token, purpose) {
@@ -88,10 +83,7 @@ impl Client {
     }
 
     /// Looks for a lock that was given by its name, and that the nodes don't have as it was `tried`. Its owner may
-    /// have upgraded it, or have got it in the other format.
-    ///
-    /// Fails if no node tells its format. For example, a client that has started in an outage has looked for a reader of
-    /// format 2, and then loses its connection. The reader may have an entry, so its release must not be denied.
+    /// have upgraded it.
     pub(super) async fn find_elsewhere(
         &self,
         named: LockRef,
@@ -115,18 +107,7 @@ impl Client {
         if !matches!(error, Error::NotHeld { .. } | Error::HeldByAnother { .. }) {
             return Ok(None);
         }
-        let other = if held.permits.is_none() {
-            error.shows_shared_lock().then_some(writer)
-        } else if tried.share.is_none() {
-            match group.require_format_3().await {
-                Err(error @ Error::Unavailable { .. }) => return Err(error),
-                format => format.ok().map(|()| held.entry(Access::Read)),
-            }
-        } else if let Some(count) = self.old_permits(&(key.clone(), key.clone()), 0).total().await {
-            self.find_old_permit(held, count, purpose.is_release()).await.ok()
-        } else {
-            None
-        };
+        let other = (held.permits.is_none() && error.shows_shared_lock()).then_some(writer);
         if let (Some(other), Some(token)) = (&other, token)
             && self.check_token(other, token, purpose).await.is_err()
         {

@@ -15,7 +15,7 @@ impl Grant {
         if self.parts.is_empty() {
             return Step::one(self.number);
         }
-        let locks = self.parts.iter().filter(|part| !part.stays);
+        let locks = self.parts.iter();
         Step::of_all(locks.map(|part| (&part.held.resource, part.number)))
     }
 }

@@ -23,7 +23,7 @@ impl LockRef {
     ///
     /// Prefer the [`Grant`](crate::Grant) itself: this compares the token with the time of the later acquire.
     /// So it can't distinguish grants that follow each other within the error of the clocks, or while tokens
-    /// are ahead of the clocks. It ignores the token of a permit on nodes of format 2.
+    /// are ahead of the clocks.
     pub(crate) fn under(resource: &Resource, owner: &OwnerId, token: FencingToken) -> Self {
         Self { token: Some(token), ..Self::from((resource, owner)) }
     }
@@ -107,7 +107,7 @@ impl Client {
         token: FencingToken,
         purpose: Purpose,
     ) -> Result<(), Error> {
-        // A permit of format 2 is taken some time after its token, so its sequence number shows nothing.
+        // Several locks have a token each.
         if !held.is_one() {
             return Ok(());
         }

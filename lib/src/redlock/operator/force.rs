@@ -14,7 +14,7 @@ use super::survey::{Leftover, ListedHolder, of_lock};
 use crate::core::names::{NodeId, OwnerId, Resource};
 use crate::core::operator::force::{Ending, Target};
 use crate::core::operator::survey::{Acquisition, ListedKind, Owner, Seen, leftovers, owners};
-use crate::core::shared::{Access, MOST_OLD_PERMITS};
+use crate::core::shared::Access;
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::revocation;
 use crate::core::vote::{Fault, FaultKind, Report, Vote};
@@ -47,8 +47,6 @@ pub struct Occupants {
 
 /// A lock on the nodes that answer, also on those that don't vote.
 struct Reading {
-    /// Its key, and then those of its permits of format 2.
-    keys: Arc<[Resource]>,
     answers: Vec<Vec<Seen>>,
     silent: Vec<NodeId>,
 }
@@ -83,23 +81,19 @@ impl Client {
             let retry_after = holder.remaining;
             return Err(Error::HeldByAnother { retry_after, report: Report::default() });
         }
-        let ending = |seen: Vec<&Seen>| Ending::of(&seen, present, latest.map(|it| it.0));
-        let endings: Vec<_> = reading.locks().map(ending).collect();
-        let number = endings.iter().map(|ending| ending.number).max().unwrap_or(present);
+        let ending = Ending::of(&reading.seen(), present, latest.map(|it| it.0));
+        let number = ending.number;
         tokio::join!(group.record_step(&key, number), group.log_force(&key, &occupants, number))
             .0?;
-        let has_entries = group.require_format_3().await.is_ok();
         for round in 1..=MAX_ROUNDS {
-            for (lock, targets) in reading.keys.iter().zip(reading.targets(&endings)) {
-                for some in targets.chunks(AT_ONCE) {
-                    let all = some.iter().flat_map(|it| releases(lock, it, has_entries));
-                    // Most of them find no quorum of their owner. The next reading shows the result.
-                    join_all(all.map(|held| Box::pin(self.release_found(held, None)))).await;
-                }
+            for some in ending.targets(&reading.seen()).chunks(AT_ONCE) {
+                let all = some.iter().flat_map(|it| releases(&key, it));
+                // Most of them find no quorum of their owner. The next reading shows the result.
+                join_all(all.map(|held| Box::pin(self.release_found(held, None)))).await;
             }
             tokio::time::sleep(BACK_OFF * round).await;
-            reading = group.read_keys(reading.keys).await?;
-            if reading.targets(&endings).iter().all(Vec::is_empty) {
+            reading = group.read_all(&key).await?;
+            if ending.targets(&reading.seen()).is_empty() {
                 if occupants.holders.len() > 1 {
                     // The releases have one sequence number, so a waiter that the first one has woken may ignore the last.
                     let nobody = LockRef::by_key(key, StoredOwner::Nobody.id());
@@ -115,26 +109,16 @@ impl Client {
 }
 
 /// The releases of all that an owner may have. A reading does not tell an upgrade from a whole lock.
-fn releases(lock: &Resource, target: &Target, has_entries: bool) -> Vec<LockRef> {
+fn releases(lock: &Resource, target: &Target) -> Vec<LockRef> {
     let whole = LockRef::by_key(lock.clone(), OwnerId::unchecked(&target.owner));
     let entries = [Access::Upgrade, Access::Read].map(|access| whole.entry(access));
-    let entries = entries.into_iter().filter(|_| has_entries && target.may_share);
+    let entries = entries.into_iter().filter(|_| target.may_share);
     entries.chain([whole]).map(|held| held.following(Some(target.up_to))).collect()
 }
 
 impl Inner {
     async fn read_all(&self, key: &Resource) -> Result<Reading, Error> {
-        // The number of old permits is no owner's lock, and a new holder relies on it. So it stays.
-        let count = key.old_permit(None).ok();
-        let first = self.read_keys([key.clone()].into_iter().chain(count).collect()).await?;
-        if first.locks().skip(1).flatten().all(|node| node.holders.is_empty()) {
-            return Ok(Reading { keys: Arc::from([key.clone()]), ..first });
-        }
-        let permits = (1..=MOST_OLD_PERMITS).filter_map(|number| key.old_permit(Some(number)).ok());
-        self.read_keys([key.clone()].into_iter().chain(permits).collect()).await
-    }
-
-    async fn read_keys(&self, keys: Arc<[Resource]>) -> Result<Reading, Error> {
+        let keys = Arc::from([key.clone()]);
         let nodes: Vec<_> = (0..self.nodes.len()).collect();
         let survey = self.survey(&nodes, &keys, self.settings.node_timeout);
         let ((answers, failures), voters) = tokio::join!(survey, self.voters());
@@ -144,7 +128,7 @@ impl Inner {
             return Err(self.too_few(failures));
         }
         let silent = failures.iter().map(|(node, _)| self.nodes[*node].id().clone()).collect();
-        Ok(Reading { keys, answers, silent })
+        Ok(Reading { answers, silent })
     }
 
     /// Tells the observer and the nodes. A client without a log of its own may send a release by force.
@@ -162,23 +146,18 @@ impl Inner {
 }
 
 impl Reading {
-    /// Each key on all nodes that have answered.
-    fn locks(&self) -> impl Iterator<Item = Vec<&Seen>> {
-        (0..self.keys.len()).map(|index| of_lock(&self.answers, index))
-    }
-
-    fn targets(&self, endings: &[Ending]) -> Vec<Vec<Target>> {
-        self.locks().zip(endings).map(|(seen, ending)| ending.targets(&seen)).collect()
+    /// The lock on each node that has answered.
+    fn seen(&self) -> Vec<&Seen> {
+        of_lock(&self.answers, 0)
     }
 
     fn occupants(&self, group: &Inner) -> Result<Occupants, Error> {
         let (nodes, now) = (group.nodes.len(), group.number());
-        let mut holders: Vec<_> = self.locks().flat_map(|seen| owners(&seen, nodes)).collect();
+        let seen = self.seen();
+        let (mut holders, rest) = (owners(&seen, nodes), leftovers(&seen, nodes));
         holders.sort_by_key(Owner::acquired_at);
-        let rest: Vec<_> = self.locks().flat_map(|seen| leftovers(&seen, nodes)).collect();
-        let kind = match owners(&of_lock(&self.answers, 0), nodes).first() {
+        let kind = match holders.first() {
             Some(first) => first.copies[0].kind,
-            None if !holders.is_empty() => ListedKind::Permits,
             None if !rest.is_empty() => ListedKind::Leftover,
             None => return Err(Error::NotHeld { report: Report::default() }),
         };

@@ -65,7 +65,7 @@ impl Pause {
         Some(Self {
             left: *left,
             cause: stored.marker.cause,
-            has_reclaims: stored.format() == 4,
+            has_reclaims: stored.has_reclaims(),
             forbids_reclaims: node.forbids_reclaims(),
             all_groups: 1,
             groups: vec![waits.iter().map(|(_, node)| Arc::clone(node)).collect()],

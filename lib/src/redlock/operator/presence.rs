@@ -47,18 +47,12 @@ impl Client {
 
 impl Inner {
     async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
-        let owner = Some(held.owner.as_str());
-        let mut asked = vec![(held.hold().inspect(), owner)];
-        if self.knows_format_3() {
-            let entries = held.permits.map(|_| Access::Read).into_iter().chain([Access::Upgrade]);
-            asked.extend(entries.map(|access| (held.entry(access).hold().inspect(), owner)));
-        }
-        // While there are permits of format 2, any of them may be the owner's.
-        let count = held.permits.and_then(|_| held.resource.old_permit(None).ok());
-        asked.extend(count.map(|lock| (Op::Inspect { lock }, None)));
+        let entries = held.permits.map(|_| Access::Read).into_iter().chain([Access::Upgrade]);
+        let entries = entries.map(|access| held.entry(access).hold().inspect());
+        let asked: Vec<_> = [held.hold().inspect()].into_iter().chain(entries).collect();
         let is_unused = parking_lot::Mutex::new(true);
-        let look = async |(op, owner): &(Op, Option<&str>)| {
-            let found = self.look_for(op, *owner, is_thorough).await;
+        let look = async |op: &Op| {
+            let found = self.look_for(op, held.owner.as_str(), is_thorough).await;
             *is_unused.lock() &= found == Presence::Unused;
             (found == Presence::Owned).then_some(()).ok_or(())
         };
@@ -76,14 +70,14 @@ impl Inner {
         }
     }
 
-    /// Sends an inspection. Without an `owner`, each value counts as owned.
-    async fn look_for(&self, op: &Op, owner: Option<&str>, is_thorough: bool) -> Presence {
+    /// Sends an inspection.
+    async fn look_for(&self, op: &Op, owner: &str, is_thorough: bool) -> Presence {
         let count = |replies: &Replies, which: &dyn Fn(&Vote) -> bool| {
             replies.votes().flatten().filter(|vote| which(vote)).count()
         };
         let is_own = |vote: &Vote| {
             let Vote::Holder { owner: found, .. } = vote else { return false };
-            owner.is_none_or(|owner| StoredOwner::job(found.as_bytes()) == owner.as_bytes())
+            StoredOwner::job(found.as_bytes()) == owner.as_bytes()
         };
         let verdict = |replies: &Replies| {
             let answered = count(replies, &|vote| !matches!(vote, Vote::Failed(_)));

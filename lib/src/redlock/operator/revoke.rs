@@ -56,7 +56,7 @@ struct Reading<'a> {
     group: &'a Inner,
     key: Resource,
     voters: Vec<usize>,
-    /// No holder relies on a lock for longer. `None` in format 2, where nodes keep no minimum holds.
+    /// No holder relies on a lock for longer. `None` until the client has read the cluster's settings.
     longest_validity: Option<Duration>,
     answers: Vec<Vec<Seen>>,
 }

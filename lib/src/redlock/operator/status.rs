@@ -72,10 +72,9 @@ impl Client {
         let inspect = Op::Inspect { lock: resource.clone() };
         let (nodes, keys): (Vec<_>, _) =
             ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
-        let (replies, queue_length, old_permits, (answers, _), paused_for) = tokio::join!(
+        let (replies, queue_length, (answers, _), paused_for) = tokio::join!(
             group.ask(&inspect),
             self.count_tickets(&name),
-            self.old_permits_held(&resource),
             group.survey(&nodes, &keys, group.settings.node_timeout),
             group.paused_for()
         );
@@ -110,10 +109,6 @@ impl Client {
             LockState::Unknown => return Err(Error::unavailable(report())),
             state => group.holder(state, Vec::new(), &revoked),
         };
-        let old_permits = old_permits?.into_iter();
-        holders.extend(
-            old_permits.filter_map(|(number, state)| group.holder(state, vec![number], &revoked)),
-        );
         holders.sort_by_key(|holder| Reverse(holder.held_for));
         let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
         let leftovers = group.lasting_leftovers(&nodes, &keys, &answers).await.concat();

@@ -10,7 +10,7 @@ use crate::core::holding::step::UNKNOWN;
 use crate::core::op::Turn;
 use crate::core::quorum::replies::Replies;
 use crate::core::quorum::vote_count::Failure;
-use crate::core::shared::{Access, MOST_OLD_PERMITS, Take};
+use crate::core::shared::{Access, Take};
 use crate::core::stored::codes::Blocker;
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
@@ -63,10 +63,6 @@ impl Request {
         let start = freed.flatten().filter(|permit| access.range().contains(permit));
         let (start, priority) =
             (start.unwrap_or_else(|| access.permit(random)), self.priority(turn));
-        let counts_old_permits = self.counts_old_permits.load(Ordering::Relaxed);
-        let is_low = access == Access::Read
-            && (is_downgrade || !self.had_other_permits.load(Ordering::Relaxed));
-        let low_start = is_low.then_some((start - 1) % MOST_OLD_PERMITS + 1);
         let follows = match self.spec.want {
             Want::Downgrade { follows } => follows,
             // An upgrade ends nothing, so it needs no step.
@@ -76,14 +72,12 @@ impl Request {
         Some(Take {
             access,
             start,
-            low_start,
             taken,
             is_above_floors,
             priority,
             is_downgrade,
             adopts,
             follows,
-            counts_old_permits,
         })
     }
 
@@ -137,29 +131,19 @@ impl Request {
 
     /// Notes what a round that failed has shown of readers and permits.
     pub(in crate::redlock) fn learn(&self, replies: &Replies, reason: Failure) {
-        self.had_other_permits.fetch_or(replies.has_other_permits(), Ordering::Relaxed);
         if self.is_downgrade() && !replies.votes().any(|it| it.is_none_or(Vote::may_be_taken)) {
             self.conversions.fetch_sub(1, Ordering::Relaxed);
         }
+        if !matches!(reason, Failure::Contended { .. }) {
+            return;
+        }
         for vote in replies.votes().flatten() {
-            match (vote, self.spec.want.access(), reason) {
-                (Vote::Exists, Some(_), _) => {
-                    self.counts_old_permits.store(true, Ordering::Relaxed);
-                }
-                (
-                    Vote::Held { since: Some(acquired_at), .. },
-                    access,
-                    Failure::Contended { .. },
-                ) => {
-                    let blocker = Blocker::of(*acquired_at);
-                    let of_writer = (blocker == Blocker::Shares).then_some(0);
-                    if let Some(limit) = access.map_or(of_writer, |it| {
-                        it.limit_for_others(blocker == Blocker::HigherPermit)
-                    }) {
-                        let _ = self.limit_for_others.set(limit);
-                    }
-                }
-                _ => {}
+            let Vote::Held { since: Some(acquired_at), .. } = vote else { continue };
+            let blocker = Blocker::of(*acquired_at);
+            let of_writer = (blocker == Blocker::Shares).then_some(0);
+            let of_entry = |it: Access| it.limit_for_others(blocker == Blocker::HigherPermit);
+            if let Some(limit) = self.spec.want.access().map_or(of_writer, of_entry) {
+                let _ = self.limit_for_others.set(limit);
             }
         }
     }

@@ -20,9 +20,11 @@ impl Spec {
         let lease = checked_lease(options.lease, max_lease)?;
         let limits = Wait::checked(options.wait, options.retries, options.delay, options.jitter)?;
         let want = want_of(&options)?;
-        check_min_validity(options.min_validity, lease, want)?;
+        let is_writer = options.exclusive && want == Want::Whole;
+        check_min_validity(options.min_validity, lease, want == Want::Whole && !is_writer)?;
         Ok(Self {
             want,
+            is_writer,
             owner: options.owner,
             note: options.note,
             lease,
@@ -68,7 +70,6 @@ fn want_of(options: &AcquireOptions) -> Result<Want, ConfigError> {
         (Some(Conversion::Downgrade), Some(Want::Read)) => Want::Downgrade { follows },
         (None, Some(Want::Read)) if upgradable => Want::UpgradableRead,
         (None, Some(share)) if !upgradable => share,
-        (None, None) if exclusive => Want::Writer,
         (None, None) => Want::Whole,
         (Some(Conversion::Downgrade), _) | (None, Some(_)) => {
             return refuse("false with permits or take");
@@ -78,10 +79,10 @@ fn want_of(options: &AcquireOptions) -> Result<Want, ConfigError> {
     Ok(want)
 }
 
-fn check_min_validity(time: Duration, lease: Duration, want: Want) -> Result<(), ConfigError> {
+fn check_min_validity(time: Duration, lease: Duration, is_plain: bool) -> Result<(), ConfigError> {
     let bounds = if time >= lease {
         format!("less than the lease of {} ms", lease.as_millis())
-    } else if !time.is_zero() && want != Want::Whole {
+    } else if !time.is_zero() && !is_plain {
         "0 ms with permits, shared or exclusive".to_owned()
     } else {
         return Ok(());

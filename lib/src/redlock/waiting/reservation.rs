@@ -63,7 +63,7 @@ pub(in crate::redlock) struct EarlierReservation<'a>(&'a Request, Turn);
 impl<'a> EarlierReservation<'a> {
     pub(in crate::redlock) fn of(request: &'a Request) -> Option<Self> {
         let turn = request.spec.place.as_ref()?.turn()?;
-        request.inner.knows_format_3().then(|| Self(request, turn))
+        Some(Self(request, turn))
     }
 }
 

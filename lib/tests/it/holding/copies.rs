@@ -210,13 +210,13 @@ async fn a_stray_copy_is_deleted_although_nodes_miss_its_first_checks() {
     assert_eq!(world.left(), 0);
 }
 
-/// In format 2, a node whose clock is behind by more than the maximum lease stores no tombstone.
+/// A node whose clock was set back stores no tombstone until clients have noticed that.
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_follows_its_release_is_deleted_if_the_clock_of_the_node_was_set_back() {
     for (seconds_behind, late_copies) in [(0, 0), (60, 1)] {
         let (world, clocks) = World::with_node_clocks(3);
         let cluster = Cluster::of(world.nodes(), Arc::new(world.clock()), Arc::new(SystemEntropy));
-        cluster.init_with(with_format(2, 10 * SECOND)).await.unwrap();
+        cluster.init_with(with_format(3, 10 * SECOND)).await.unwrap();
         let ((client, links), other) = (world.client_with_links(1).await, world.client(2).await);
 
         world.faulty[2].refuse_once();

@@ -131,17 +131,6 @@ async fn a_finished_job_survives_the_loss_of_each_node_in_turn() {
     assert_contended(&client.acquire("r", once()).await);
 }
 
-#[tokio::test]
-async fn in_format_2_the_lease_covers_the_minimum() {
-    let cluster = RedisCluster::start(3);
-    let client = format_2_client(&cluster, MINUTE).await;
-    let error = client.lock("r", job(HOUR)).await.unwrap_err();
-    assert!(error.to_string().contains("format 2"), "{error}");
-    client.lock("r", job(30 * SECOND)).await.unwrap().release().await.unwrap();
-    let holder = client.status("r").await.unwrap().holder.unwrap();
-    assert!(!holder.finished && holder.remaining > Some(15 * SECOND), "{holder:?}");
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_release_of_several_keys_continues_if_it_is_dropped() {
     let names = ["r", "s"].map(|name| Resource::new(name).unwrap());

@@ -329,7 +329,9 @@ async fn a_refused_repetition_neither_lengthens_nor_shortens_the_lock() {
         links[1].always(CUT);
         let _grant = client.acquire("r", as_owner().permits(2).lease(15 * SECOND)).await.unwrap();
         let (rival, of_rival) = world.client_with_links(4).await;
-        [0, 2].iter().for_each(|node| of_rival[*node].always(Mishap::RequestLost));
+        for node in [0, 2] {
+            of_rival[node].always(Mishap::RequestLost);
+        }
         of_rival[1].plan(only(|command| !is_acquire(command), CUT));
         let as_rival = once().owner(OwnerId::new(format!("rival {number}")).unwrap());
         assert_unavailable(&rival.acquire("r", as_rival.permits(2).lease(10 * SECOND)).await);

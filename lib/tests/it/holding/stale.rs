@@ -323,11 +323,9 @@ async fn a_holder_without_a_quorum_deletes_only_the_attempts_that_it_has_overtak
     let (cluster, client) = real(3).await;
     let attempt = "1000000000000000:0000000000000001 rival";
     let held = "1000000000000000+1000000000000000 rival";
-    for (name, value) in [("attempt", attempt), ("ahead", attempt), ("held", held)] {
+    for (name, value) in [("attempt", attempt), ("held", held)] {
         cluster[0].command(&["SET", name, value, "PX", "110000"]);
     }
-    let ahead = "everlock~released:everlock~ahead:ahead";
-    cluster[0].command(&["ZADD", "everlock~tokens", "9000000000000000", ahead]);
     // A cutoff fails on this node, but the acquire and the inspections don't.
     cluster[2].command(&["ACL", "SETUSER", "default", "-evalsha"]);
     // If its reply is late, the round is undone and repeated, and both need scripts.
@@ -342,42 +340,35 @@ async fn a_holder_without_a_quorum_deletes_only_the_attempts_that_it_has_overtak
     };
     let grant = acquire("attempt").await;
     assert!(is_on(&cluster, &grant, &[0]).await);
-    let mut grants = Vec::new();
-    for (name, value) in [("ahead", attempt), ("held", held)] {
-        grants.push(acquire(name).await);
-        cut_off_twice(&cluster[1], name).await;
-        assert_eq!(cluster[0].get(name).as_deref(), Some(value));
-    }
+    let grant = acquire("held").await;
+    cut_off_twice(&cluster[1], "held").await;
+    assert_eq!(cluster[0].get("held").as_deref(), Some(held));
     cluster[2].command(&["ACL", "SETUSER", "default", "+evalsha"]);
-    for grant in &grants {
-        assert!(is_on(&cluster, grant, &[0]).await);
-    }
+    assert!(is_on(&cluster, &grant, &[0]).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_fails_at_the_grant_does_not_cost_the_lock_beside_a_dead_attempt() {
-    for (lead, is_overtaken) in [(0, true), (1_000_000, false)] {
-        let (world, client, _) = pair_of_format(3, 5).await;
-        let number = world.clock().wall().as_micros();
-        for node in &world.memory[..2] {
-            let attempt = Op::Acquire {
-                lock: Resource::new("r").unwrap(),
-                owner: OwnerId::new("dead").unwrap(),
-                lease: MAX_LEASE,
-                round_id: Call::new(number, 1),
-                token: FencingToken::new(number + lead),
-                mode: AcquireMode::Adopt,
-                turn: None,
-                min_hold: Duration::ZERO,
-            };
-            assert_eq!(node.apply(&attempt).vote, Vote::Granted);
-        }
-        sleep(ms(10)).await;
-        let grant = client.acquire("r", once()).await.unwrap();
-        world.faulty[4].always(AWAY);
-        sleep(ms(100)).await;
-        assert_eq!(client.extend(&grant, MINUTE).await.is_ok(), is_overtaken);
+    let (world, client, _) = pair_of_format(3, 5).await;
+    let number = world.clock().wall().as_micros();
+    for node in &world.memory[..2] {
+        let attempt = Op::Acquire {
+            lock: Resource::new("r").unwrap(),
+            owner: OwnerId::new("dead").unwrap(),
+            lease: MAX_LEASE,
+            round_id: Call::new(number, 1),
+            token: FencingToken::new(number),
+            mode: AcquireMode::Adopt,
+            turn: None,
+            min_hold: Duration::ZERO,
+        };
+        assert_eq!(node.apply(&attempt).vote, Vote::Granted);
     }
+    sleep(ms(10)).await;
+    let grant = client.acquire("r", once()).await.unwrap();
+    world.faulty[4].always(AWAY);
+    sleep(ms(100)).await;
+    client.extend(&grant, MINUTE).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

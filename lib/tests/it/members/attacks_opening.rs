@@ -31,9 +31,7 @@ async fn open(
     let clock = world.clock();
     clock.skew(ahead);
     let cluster = Cluster::of(world.nodes(), Arc::new(clock), Arc::new(Dice::new(seed)));
-    // The clients of one run have seeds in a row, and choose the same format.
-    let format = 2 + u32::from(seed / 6 % 2 == 1);
-    cluster.init_with(with_format(format, MINUTE)).await
+    cluster.init(Some(MINUTE)).await
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,6 @@
 //! Hazard: a clock jump that lets in a second holder, or a guard without a jump.
 
 use everlock::cluster::InitOptions;
-use everlock::operator::Cause;
 
 use crate::support::prelude::*;
 
@@ -15,17 +14,6 @@ async fn observed(cluster: &RedisCluster, options: InitOptions) -> (Redlock, Arc
     let builder = builder(cluster).initialise_with(options);
     let client = builder.observer(guards.clone()).connect().await;
     (client.unwrap(), guards)
-}
-
-/// The cause of the guard of each node; `None` without a guard.
-async fn causes(client: &Redlock) -> Vec<Option<Cause>> {
-    let readiness = client.readiness().await;
-    let cause = |node| {
-        let mut guards = readiness.guards.iter();
-        guards.find(|(id, _)| id == node).map(|(_, cause)| *cause)
-    };
-    let nodes = readiness.nodes.iter();
-    nodes.map(|(node, _)| cause(node)).collect()
 }
 
 /// The holder has the lock on the first three of five nodes. The clocks of two of them jump, so without a
@@ -80,40 +68,6 @@ async fn a_forward_jump_of_a_minority_makes_no_second_holder_for_new_clients() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backward_jump_of_a_minority_makes_no_second_holder() {
     a_jump_of_a_minority_makes_no_second_holder(-FAR, false).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_jump_guards_a_node_of_format_2_for_the_maximum_lease() {
-    let max_lease = Duration::from_secs(4);
-    let cluster = RedisCluster::start_with_clocks(5);
-    let (client, guards) = observed(&cluster, with_format(2, max_lease)).await;
-    cluster.set_clock_offset(2, FAR);
-    let jumped = Instant::now();
-    let short = || once().lease(SECOND);
-    // The client compares the clocks as soon as votes disagree.
-    let _grant = client.acquire("r", short()).await.unwrap();
-    let noted = async || causes(&client).await[2].is_some();
-    assert!(eventually(SETTLED, noted).await);
-    let guarded = Instant::now();
-    let Some(Cause::Jumped { by }) = causes(&client).await[2] else {
-        panic!("{:?}", causes(&client).await)
-    };
-    assert!(by.abs_diff(60_000_000) < 500_000, "{by}");
-    assert!(guards.count() > 0, "the observer must get an event");
-    // Other clients compare the clocks, too, and must not prolong the guard.
-    for _ in 0..3 {
-        let late = crate::support::redis::client(&cluster, max_lease).await;
-        late.acquire("s", short()).await.ok();
-    }
-    assert!(all_vote(&client, max_lease + SETTLED).await);
-    assert!(jumped.elapsed() >= max_lease);
-    let took = guarded.elapsed();
-    assert!(took < max_lease + 2 * SECOND, "{took:?}");
-    // Its votes count again: with two other nodes down, the quorum needs it.
-    cluster.kill(0);
-    cluster.kill(1);
-    let grants = async || client.acquire("t", short()).await.is_ok();
-    assert!(eventually(SETTLED, grants).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -192,18 +192,3 @@ async fn clients_that_allow_eviction_are_not_stopped_by_one_that_does_not() {
     assert!(error.contains("other clients allow"), "{error}");
     let _held = client.acquire("r", once()).await.unwrap();
 }
-
-#[tokio::test]
-async fn format_2_refuses_a_volatile_policy() {
-    let cluster = volatile(1);
-    let init = async || operator(cluster.urls()).init_with(with_format(2, MAX_LEASE)).await;
-    let error = init().await.unwrap_err().to_string();
-    assert!(error.contains("volatile-lru") && error.contains("format 3"), "{error}");
-    assert!(cluster[0].keys().is_empty());
-    set(&cluster[0], "maxmemory-policy", "noeviction");
-    init().await.unwrap();
-    set(&cluster[0], "maxmemory-policy", "volatile-lru");
-    assert!(refusal(cluster.urls()).await.to_string().contains("volatile-lru"));
-    builder(&cluster).allow_eviction(true).cluster().unwrap().upgrade().await.unwrap();
-    let _held = impatient(&cluster).await.acquire("r", once()).await.unwrap();
-}

@@ -110,14 +110,6 @@ async fn with_old_password(format: u32, wait: Duration) -> (RedisCluster, Redloc
 }
 
 #[tokio::test]
-async fn servers_of_format_2_stop_counting_if_their_addresses_can_not_be_checked() {
-    let (_cluster, client) = with_old_password(2, 10 * SECOND).await;
-    assert!(eventually(SLOW_STEP, async || missing_votes(&client).await == 3).await);
-    let error = client.acquire("r", once().lease(SECOND)).await.unwrap_err().to_string();
-    assert!(error.contains("may lead to another server"), "{error}");
-}
-
-#[tokio::test]
 async fn servers_of_format_3_count_for_a_limited_time_while_all_others_confirm_them() {
     // A look-up confirms a server for 10 s, and the others do so for leases that end within 30 s.
     let (cluster, client) = with_old_password(3, 40 * SECOND).await;

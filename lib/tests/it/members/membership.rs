@@ -37,38 +37,6 @@ fn with_last_replaced(cluster: &RedisCluster, by: &RedisServer) -> Vec<String> {
     urls
 }
 
-#[tokio::test]
-async fn a_new_node_of_format_2_does_not_vote_until_the_old_leases_end() {
-    let cluster = RedisCluster::start(5);
-    let first = format_2_client(&cluster, MAX_LEASE).await;
-    // The old quorum and the new one share only the replaced node.
-    let grant = held_except_on(&cluster, &first, [0, 1]).await;
-    cluster.kill(4);
-    let spare = RedisServer::start();
-    let urls = with_last_replaced(&cluster, &spare);
-    let done = operator(urls.clone()).init(None).await.unwrap();
-    let [(_, left)] = done.guarded.as_slice() else { panic!("one node is guarded: {done:?}") };
-    assert!(!done.is_new && left.abs_diff(MAX_LEASE) < SECOND / 2);
-    let second = connect_to(&urls).await;
-    // Two of the remaining nodes don't have the lock. Only the guard of the third one prevents a second
-    // holder.
-    cluster.kill(3);
-    cluster.kill(2);
-    // Requests may also fail because nodes are down.
-    let options = once().lease(SECOND).retries(2_000).delay(ms(10));
-    let insisting = async {
-        loop {
-            if let Ok(grant) = second.acquire("r", options.clone()).await {
-                return grant;
-            }
-        }
-    };
-    let next = timeout(4 * MAX_LEASE, insisting).await;
-    let next = next.expect("the lock must become free");
-    assert!(!grant.is_valid(), "two holders at once");
-    assert!(next.token() > grant.token());
-}
-
 /// Each client holds the lock once, which excludes the other. The tokens must be higher than `last`.
 async fn exclude_each_other(clients: [&Redlock; 2], last: &mut FencingToken) {
     for (holder, rival) in [(0, 1), (1, 0)] {
@@ -153,28 +121,4 @@ async fn a_running_client_prevents_the_init_of_another_set() {
     let operator = operator([cluster.urls(), more.urls()].concat());
     let error = operator.init(Some(MAX_LEASE)).await.unwrap_err();
     assert!(error.to_string().contains("has 3 nodes"), "{error}");
-}
-
-/// A node's name moves to a new server while the old one still runs. Clients that connected before and after
-/// must not count the two servers as one node. `failover.rs` tests format 3.
-#[tokio::test]
-async fn clients_leave_the_old_server_before_the_new_one_votes() {
-    let max_lease = 15 * SECOND;
-    let cluster = RedisCluster::start(3);
-    let name = FaultProxy::in_front_of(&cluster[2]).await;
-    let urls = vec![cluster[0].url(), cluster[1].url(), name.url()];
-    operator(urls.clone()).init_with(with_format(2, max_lease)).await.unwrap();
-    let before = connect_to(&urls).await;
-    voting_but(&before, 0).await;
-    let moved = RedisServer::start();
-    name.move_to(&moved);
-    let after = connect_to(&urls).await;
-    voting_but(&after, 1).await;
-    let votes = async || after.readiness().await.nodes[2].1 == Vote::Pong;
-    let votes = eventually(2 * max_lease, votes).await;
-    assert!(votes, "{:?}", after.readiness().await);
-    let options = once().lease(10 * SECOND);
-    let _grant = before.acquire("r", options).await.unwrap();
-    let on_new = eventually(SETTLED, async || locks_on(&moved) == ["r"]);
-    assert!(on_new.await && locks_on(&cluster[2]).is_empty());
 }

@@ -1,6 +1,6 @@
 //! Hazard: a move to other nodes loses a lock, lets both sets of nodes grant it, or can't be finished.
 
-use everlock::cluster::{Cluster, InitOptions, MoveStep, Moved};
+use everlock::cluster::{Cluster, MoveStep, Moved};
 use everlock_testkit::{Sentinels, poll_at_most};
 
 use crate::support::prelude::*;
@@ -186,7 +186,8 @@ async fn a_target_that_is_in_use_or_unsuitable_is_refused_before_anything_change
     operator(&used).move_to(&operator(&other)).prepare().await.unwrap();
     refused(&from, other[0].clone(), "from another cluster").await;
     assert!(operator(&other).init(None).await.is_err());
-    operator(&earlier).init_with(InitOptions::new().format(2)).await.unwrap();
+    operator(&earlier).init(None).await.unwrap();
+    give_format_2(&odd, "earlier:");
     refused(&operator(&earlier), odd.url(), "cluster upgrade").await;
     odd.kill();
     refused(&from, odd.url(), &odd.addr().to_string()).await;

@@ -178,8 +178,7 @@ async fn a_node_that_may_lose_locks_does_not_vote_until_old_leases_end() {
         0 => RedisServer::builder(),
         _ => RedisServer::builder().durable().config("appendfsync", "everysec"),
     };
-    // In format 3, each wait would take five seconds longer.
-    let (losses, (_, forgotten)) = run(with_format(2, SHORT), forgetful, Lane::wait_out).await;
+    let (losses, (_, forgotten)) = run(with_format(4, SHORT), forgetful, Lane::wait_out).await;
     // Otherwise the test proves nothing.
     assert!(forgotten > losses, "{forgotten} locks lost");
 }

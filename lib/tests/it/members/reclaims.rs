@@ -306,8 +306,8 @@ async fn an_upgrade_keeps_the_old_discovery_time_until_that_is_over() {
     let client = connect(server.url(), 3).await;
     let grant = client.acquire("r", held()).await.unwrap();
     let cluster = operator([server.url()]);
-    assert_eq!(cluster.upgrade().await.unwrap().format, 3);
-    let (before, upgrade) = (Instant::now(), cluster.upgrade_to(4).await.unwrap());
+    assert_eq!(cluster.upgrade_to(3).await.unwrap().format, 3);
+    let (before, upgrade) = (Instant::now(), cluster.upgrade().await.unwrap());
     assert!(matches!(upgrade.nodes[0].1, NodeUpgrade::Upgraded { from: 3, .. }), "{upgrade:?}");
     assert_eq!(cluster.upgrade().await.unwrap().nodes[0].1, NodeUpgrade::Current);
     assert!(server.get("everlock~marker").unwrap().starts_with("4 "));

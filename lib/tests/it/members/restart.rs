@@ -5,31 +5,6 @@ use crate::support::prelude::*;
 const MAX_LEASE: Duration = Duration::from_secs(2);
 
 #[tokio::test]
-async fn a_node_of_format_2_that_lost_its_data_votes_after_the_maximum_lease() {
-    for restart in [true, false] {
-        let cluster = RedisCluster::start(3);
-        let client = format_2_client(&cluster, MAX_LEASE).await;
-        let lost = Instant::now();
-        if restart {
-            cluster.restart(1);
-        } else {
-            cluster[1].command(&["FLUSHALL"]);
-        }
-        while lost.elapsed() < MAX_LEASE.mul_f64(0.95) {
-            let readiness = client.readiness().await;
-            assert_ne!(readiness.nodes[1].1, Vote::Pong, "{:?}", lost.elapsed());
-            // The other nodes are a quorum.
-            let grant = client.acquire("r", once().lease(SECOND)).await.unwrap();
-            client.extend(&grant, SECOND).await.unwrap();
-            client.release(&grant).await.unwrap();
-            sleep(ms(20)).await;
-        }
-        assert!(all_vote(&client, MAX_LEASE + SECOND).await);
-        assert!(lost.elapsed() >= MAX_LEASE);
-    }
-}
-
-#[tokio::test]
 async fn the_cleanup_of_a_dropped_client_does_not_initialise_new_servers() {
     let cluster = RedisCluster::start(3);
     let client = client(&cluster, MAX_LEASE).await;

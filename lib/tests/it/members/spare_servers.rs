@@ -55,11 +55,6 @@ async fn copies_of_all_servers_wait_from_when_they_are_noticed() {
 }
 
 #[tokio::test]
-async fn a_copy_of_format_2_waits_from_when_it_is_noticed() {
-    copies_take_over(1, with_format(2, LEASE)).await;
-}
-
-#[tokio::test]
 async fn a_promoted_replica_waits_although_it_hides_its_replication_ids() {
     let (cluster, replica) = (RedisCluster::start(1), RedisServer::start());
     let holder = client(&cluster, LEASE).await;

@@ -6,9 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-use everlock::testing::{
-    Baseline, ClockStep, ClockUpdate, Marker, MarkerCommand, MemoryNode, Reply, ReplyReceiver,
-};
+use everlock::testing::{MarkerCommand, MemoryNode, Reply, ReplyReceiver};
 use everlock_testkit::ManualClock;
 use everlock_testkit::nodes::conformance::{extend, open, redis_node, release, submit};
 
@@ -147,7 +145,7 @@ struct Pair {
     server: RedisServer,
     clock: Arc<ManualClock>,
     redis: Arc<dyn Node>,
-    memory: Arc<dyn Node>,
+    memory: Arc<MemoryNode>,
     run_id: String,
 }
 
@@ -158,7 +156,7 @@ impl Pair {
         let clock = Arc::new(ManualClock::at(WallTime::from_micros(millis * 1_000)));
         server.stop_clock_at(clock.wall().as_micros());
         let redis = redis_node(&server.url()).unwrap();
-        let memory: Arc<dyn Node> = Arc::new(MemoryNode::new("memory", clock.clone()));
+        let memory = Arc::new(MemoryNode::new("memory", clock.clone()));
         open(&*redis, MAX_LEASE, false).await;
         open(&*memory, MAX_LEASE, false).await;
         let run_id = redis.mark(MarkerCommand::Read).await.unwrap().run_id;
@@ -184,26 +182,28 @@ impl Pair {
     /// Copies the marker of the in-memory node to the server. With a marker of its own, the server would
     /// have slightly different times.
     async fn copy_marker(&self) {
-        let state = self.memory.mark(MarkerCommand::Read).await.unwrap();
-        let run_id = self.run_id.clone();
-        let marker = state.marker.map(|marker| Marker { run_id, ..marker });
-        let marker = marker.unwrap();
-        let set = ["SET", "everlock~marker", &marker.to_string()];
+        let marker = self.marker_with(6, &self.run_id);
+        let set = ["SET", "everlock~marker", &marker];
         self.server.command(&set);
         // The client reads it with the next reply.
         submit(&*self.redis, Op::Ping).await;
     }
 
-    /// Guards both nodes for the maximum lease.
+    /// The marker of the in-memory node, with another word at this index.
+    fn marker_with(&self, index: usize, word: &str) -> String {
+        let marker = self.memory.read(|data, _| data.marker_text()).unwrap();
+        let mut words: Vec<_> = marker.split(' ').collect();
+        words[index] = word;
+        words.join(" ")
+    }
+
+    /// Lets both nodes wait for the maximum lease.
     async fn guard(&self) {
-        let state = self.memory.mark(MarkerCommand::Read).await.unwrap();
-        let baseline = Baseline { offset: 0, width: 3, at: self.clock.wall() };
-        let jumped = MarkerCommand::Clock(ClockUpdate {
-            from: state.marker.unwrap().clock.baseline,
-            baseline,
-            step: ClockStep::Jumped { by: 7 },
-        });
-        self.mark(jumped).await;
+        let marker =
+            self.marker_with(4, &self.clock.wall().plus(MAX_LEASE).as_micros().to_string());
+        let data = self.memory.read(|data, _| data.clone());
+        self.memory.load(data.with_marker_text(&marker), None);
+        self.copy_marker().await;
     }
 }
 

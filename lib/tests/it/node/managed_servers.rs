@@ -68,7 +68,7 @@ async fn a_server_with_a_fixed_run_id_is_refused_even_if_eviction_is_allowed() {
 
 #[tokio::test]
 async fn a_server_that_hides_both_its_policy_and_its_evictions_needs_eviction_allowed() {
-    for format in [2, 3] {
+    for format in [3, 4] {
         let server = RedisServer::start();
         let fields = &[("maxmemory_policy", ""), ("evicted_keys", "")];
         let hosted = Hosted::start(server.addr(), fields).await;

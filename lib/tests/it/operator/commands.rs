@@ -1,6 +1,6 @@
 //! Hazard: an operator's command gives a second holder, or leaves the cluster without locks.
 
-use everlock::cluster::{InitOptions, Limits, NodeUpgrade, Recovery};
+use everlock::cluster::{InitOptions, Limits, Recovery};
 
 use crate::support::prelude::*;
 
@@ -61,22 +61,16 @@ async fn a_running_client_follows_a_cluster_that_was_initialised_again() {
 
 #[tokio::test]
 async fn locks_return_after_a_majority_was_emptied_although_only_short_clients_run() {
-    for format in [2, 3] {
-        let cluster = RedisCluster::start(3);
-        operator(cluster.urls()).init_with(with_format(format, SECOND)).await.unwrap();
-        flush(&cluster.servers()[..2]);
-        if format == 2 {
-            // It records no addresses, so clients can't tell these nodes from those of another list.
-            operator(cluster.urls()).init(None).await.unwrap();
-        }
-        let status = operator(cluster.urls()).status().await;
-        assert!(format == 2 || !status[0].votes() && !status[1].votes());
-        let acquires = async || {
-            let client = builder(&cluster).connect().await.unwrap();
-            client.acquire("r", once().lease(SECOND)).await.is_ok()
-        };
-        assert!(eventually(SLOW_STEP, acquires).await, "format {format}");
-    }
+    let cluster = RedisCluster::start(3);
+    operator(cluster.urls()).init(Some(SECOND)).await.unwrap();
+    flush(&cluster.servers()[..2]);
+    let status = operator(cluster.urls()).status().await;
+    assert!(!status[0].votes() && !status[1].votes());
+    let acquires = async || {
+        let client = builder(&cluster).connect().await.unwrap();
+        client.acquire("r", once().lease(SECOND)).await.is_ok()
+    };
+    assert!(eventually(SLOW_STEP, acquires).await);
 }
 
 #[tokio::test]
@@ -182,68 +176,4 @@ async fn limits_that_can_not_be_set_change_nothing() {
     cluster.kill(2);
     assert!(refused(Limits::new().max_lease(DAY)).await.contains("all nodes are needed"));
     assert_eq!(operator.overview().await.unwrap().max_lease, MAX_LEASE);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn running_clients_follow_an_upgrade_from_format_2() {
-    let cluster = RedisCluster::start(3);
-    let client = format_2_client(&cluster, MAX_LEASE).await;
-    let operator = operator(cluster.urls());
-    let error = operator.set(Limits::new().max_lease(DAY)).await.unwrap_err().to_string();
-    assert!(error.contains("cluster upgrade"), "{error}");
-    // Format 2 deletes the names of locks that are held for longer than an hour.
-    let old = client.acquire("old", once()).await.unwrap();
-    held_everywhere(&cluster, &old).await;
-    for server in cluster.servers() {
-        server.command(&["ZREM", "everlock~tokens", "old"]);
-    }
-    let is_done = AtomicBool::new(false);
-    let work = async |number| {
-        while !is_done.load(Ordering::Relaxed) {
-            let options = AcquireOptions::new().retries(1);
-            let grant = client.acquire(format!("r{number}"), options).await.unwrap();
-            client.extend(&grant, MINUTE).await.unwrap();
-            client.release(&grant).await.unwrap();
-            sleep(ms(20)).await;
-        }
-    };
-    let upgrading = async {
-        let upgrade = operator.upgrade().await.unwrap();
-        sleep(ms(500)).await;
-        is_done.store(true, Ordering::Relaxed);
-        upgrade
-    };
-    let (upgrade, _) = tokio::join!(upgrading, join_all((0..50).map(work)));
-    let is_upgraded = |(_, node): &(_, _)| matches!(node, NodeUpgrade::Upgraded { from: 2, .. });
-    assert!(upgrade.nodes.iter().all(is_upgraded), "{upgrade:?}");
-    flush(&cluster.servers()[..1]);
-    assert!(operator.repair(SLOW_STEP).await.unwrap().is_complete());
-    assert!(cluster[0].get("old").unwrap().ends_with(old.owner().as_str()));
-}
-
-#[tokio::test]
-async fn a_node_that_an_upgrade_left_out_keeps_its_vote_when_another_one_is_emptied() {
-    let cluster = RedisCluster::start_durable(3);
-    let client = format_2_client(&cluster, MAX_LEASE).await;
-    let grant = client.acquire("r", once()).await.unwrap();
-    held_everywhere(&cluster, &grant).await;
-    cluster.kill(1);
-    assert!(!operator(cluster.urls()).upgrade().await.unwrap().is_complete());
-    cluster.restart(1);
-    let is_upgraded = async || cluster[1].get("everlock~marker").unwrap().starts_with("3 ");
-    assert!(eventually(SLOW_STEP, is_upgraded).await);
-    flush(&cluster.servers()[2..]);
-    assert!(operator(cluster.urls()).repair(SECOND).await.unwrap().has_quorum());
-    client.extend(&grant, MINUTE).await.unwrap();
-}
-
-#[tokio::test]
-async fn an_upgrade_waits_for_a_token_that_is_ahead_of_the_clocks() {
-    let cluster = RedisCluster::start(3);
-    let client = format_2_client(&cluster, MAX_LEASE).await;
-    let now = client.acquire("other", once()).await.unwrap().token().as_u64();
-    cluster[0].command(&["ZADD", "everlock~tokens", &(now + 60_000_000).to_string(), "r"]);
-    let upgrade = operator(cluster.urls()).upgrade().await.unwrap();
-    assert!(format!("{upgrade:?}").contains("try again in"), "{upgrade:?}");
-    assert!(cluster.get("everlock~marker").iter().flatten().all(|marker| marker.starts_with("2 ")));
 }

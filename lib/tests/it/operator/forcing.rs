@@ -74,7 +74,7 @@ async fn each_kind_of_holder_ends_on_servers_of_which_one_is_dead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn permits_of_format_2_end() {
+async fn permits_end() {
     let (_world, holder, operator) = simulated_pair(3).await;
     for _ in 0..2 {
         drop(holder.acquire("r", once().permits(2)).await.unwrap());

@@ -124,7 +124,7 @@ async fn a_minimum_hold_ends(holder: &Redlock, operator: &Redlock) {
 
 #[tokio::test(start_paused = true)]
 async fn only_that_acquisition_ends_in_memory() {
-    let (_world, holder, operator) = pair_of_format(2, 5).await;
+    let (_world, holder, operator) = simulated_pair(5).await;
     only_that_acquisition_ends(&holder, &operator).await;
     let (_world, holder, operator) = pair_of_format(3, 5).await;
     each_holder_of_a_shared_lock_ends_alone(&holder, &operator).await;

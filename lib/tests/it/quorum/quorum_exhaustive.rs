@@ -210,10 +210,10 @@ async fn extensions_follow_the_counting_rule() {
         }
         world.heal();
         sleep(SECOND).await;
-        // A failed extension neither releases nor restores a lock. Others restore all lost locks.
+        // A failed extension neither releases nor restores a lock. Others restore all lost locks, and replace stale ones.
         let mut expected = answers.count(Answer::Ours);
         if result.is_ok() {
-            expected += answers.count(Answer::Nothing) + answers.count(Answer::Silence);
+            expected = world.memory.len();
         }
         assert_eq!(world.held_by("r", ours), expected, "{what}");
     })

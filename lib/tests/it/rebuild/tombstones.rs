@@ -157,7 +157,7 @@ async fn the_next_lock_of_the_same_owner_is_copied() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_extended_locks_leave_a_tombstone_and_it_expires() {
-    for format in [2, 3] {
+    for format in [3, 4] {
         let cluster = RedisCluster::start(1);
         let client = builder(&cluster).initialise_with(with_format(format, MAX_LEASE));
         let client = client.connect().await.unwrap();
@@ -176,7 +176,8 @@ async fn only_extended_locks_leave_a_tombstone_and_it_expires() {
 #[tokio::test]
 async fn an_upgrade_does_not_take_a_tombstone_for_a_lock() {
     let cluster = RedisCluster::start(1);
-    let _client = format_2_client(&cluster, MAX_LEASE).await;
+    operator(cluster.urls()).init(None).await.unwrap();
+    give_format_2(&cluster[0], "");
     // A client may release a lock between the change of the marker and the search for locks.
     let (key, value) = ("everlock~tombstone:0", "1797546850123456+1797546840123456 ");
     cluster[0].command(&["SET", key, value, "PX", "30000"]);

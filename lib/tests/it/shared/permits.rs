@@ -11,18 +11,14 @@ fn permits(count: u32) -> AcquireOptions {
 /// The keys of permits that are held, on the servers that run.
 fn permits_left(cluster: &RedisCluster) -> Vec<String> {
     let keys = cluster.servers()[2..].iter().flat_map(RedisServer::keys);
-    let is_permit = |key: &String| {
-        key.contains("~holders") || key.contains("~permit") && !key.contains("~permits")
-    };
-    keys.filter(is_permit).collect()
+    keys.filter(|key| key.contains("~holders")).collect()
 }
 
 /// Uses the lock in several tasks of two clients, while a minority of the nodes is down. `options` returns
 /// the options of each turn and the weight of its holder. The sum of all weights must not exceed `limit`.
-async fn share(format: u32, limit: usize, options: fn(usize) -> (AcquireOptions, usize)) {
+async fn share(limit: usize, options: fn(usize) -> (AcquireOptions, usize)) {
     let cluster = RedisCluster::start(5);
-    let one =
-        builder(&cluster).initialise_with(with_format(format, MAX_LEASE)).connect().await.unwrap();
+    let one = client(&cluster, MAX_LEASE).await;
     let clients = [one, client(&cluster, MAX_LEASE).await];
     cluster.kill(0);
     cluster.kill(1);
@@ -53,208 +49,121 @@ async fn share(format: u32, limit: usize, options: fn(usize) -> (AcquireOptions,
 
 #[tokio::test]
 async fn there_are_never_more_holders_than_permits() {
-    for format in [2, 3] {
-        share(format, 3, |_| (permits(3), 1)).await;
-    }
+    share(3, |_| (permits(3), 1)).await;
 }
 
 #[tokio::test]
 async fn readers_share_the_lock_and_a_writer_has_it_alone() {
-    for format in [2, 3] {
-        share(format, 1_000, |turn| match turn % 5 {
-            0 => (AcquireOptions::new().exclusive(), 1_000),
-            _ => (AcquireOptions::new().shared(), 1),
-        })
-        .await;
-    }
+    share(1_000, |turn| match turn % 5 {
+        0 => (AcquireOptions::new().exclusive(), 1_000),
+        _ => (AcquireOptions::new().shared(), 1),
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_permit_is_refused_only_while_all_are_held() {
-    for format in [2, 3] {
-        let (_world, client, _) = pair_of_format(format, 5).await;
-        let once = || permits(4).retries(0);
-        for _ in 0..20 {
-            let mut held = Vec::new();
-            for _ in 0..4 {
-                held.push(client.lock("s", once()).await.unwrap());
-            }
-            assert_contended(&client.lock("s", once()).await);
-            held.swap_remove(2).release().await.unwrap();
+    let (_world, client, _) = simulated_pair(5).await;
+    let once = || permits(4).retries(0);
+    for _ in 0..20 {
+        let mut held = Vec::new();
+        for _ in 0..4 {
             held.push(client.lock("s", once()).await.unwrap());
-            for permit in held {
-                permit.release().await.unwrap();
-            }
+        }
+        assert_contended(&client.lock("s", once()).await);
+        held.swap_remove(2).release().await.unwrap();
+        held.push(client.lock("s", once()).await.unwrap());
+        for permit in held {
+            permit.release().await.unwrap();
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_format_2_all_clients_must_use_the_same_number_of_permits() {
-    let (_world, one, other) = pair_of_format(2, 5).await;
-    let permit = one.lock("s", permits(3)).await.unwrap();
-    // The number is renewed for as long as a permit is held.
-    sleep(10 * MINUTE).await;
-    assert!(permit.is_valid());
-    let refused = other.lock("s", permits(2)).await.unwrap_err();
-    let expected = "permits is 2: it takes 3, as other clients do";
-    assert_eq!(refused.to_string(), expected);
-    permit.release().await.unwrap();
-    sleep(MINUTE).await;
-    let _permit = other.lock("s", permits(2)).await.unwrap();
-
+async fn impossible_numbers_of_permits_are_refused() {
+    let (_world, client) = simulated(3).await;
     for options in [permits(0), permits(MAX_PERMITS + 1), permits(2).exclusive()] {
-        assert_refused(&one.lock("t", options).await);
+        assert_refused(&client.lock("t", options).await);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_permit_is_extended_and_released_by_name_elsewhere() {
-    for format in [2, 3] {
-        let (_world, one, other) = pair_of_format(format, 5).await;
-        let (name, owner) = (Resource::new("s").unwrap(), OwnerId::fresh());
-        let options = || permits(2).retries(0).owner(owner.clone());
-        let grant = one.acquire(&name, options()).await.unwrap();
-        let again = one.acquire(&name, options()).await.unwrap();
-        assert_eq!(grant.permit(), again.permit(), "a repeated request");
-        assert!(again.token() > grant.token());
+    let (_world, one, other) = simulated_pair(5).await;
+    let (name, owner) = (Resource::new("s").unwrap(), OwnerId::fresh());
+    let options = || permits(2).retries(0).owner(owner.clone());
+    let grant = one.acquire(&name, options()).await.unwrap();
+    let again = one.acquire(&name, options()).await.unwrap();
+    assert_eq!(grant.permit(), again.permit(), "a repeated request");
+    assert!(again.token() > grant.token());
 
-        let held = || LockRef::from((&name, &owner)).permits(2);
-        for _ in 0..4 {
-            sleep(MINUTE / 2).await;
-            other.extend(held(), MINUTE).await.unwrap();
-        }
-        other.release(held()).await.unwrap();
-        assert_not_held(&other.extend(held(), MINUTE).await);
+    let held = || LockRef::from((&name, &owner)).permits(2);
+    for _ in 0..4 {
+        sleep(MINUTE / 2).await;
+        other.extend(held(), MINUTE).await.unwrap();
     }
+    other.release(held()).await.unwrap();
+    assert_not_held(&other.extend(held(), MINUTE).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_writer_waits_for_readers_and_new_readers_wait_for_the_writer() {
-    for format in [2, 3] {
-        let (_world, one, other) = pair_of_format(format, 5).await;
-        let waits = |time| AcquireOptions::new().lease(MINUTE).wait(time);
-        let reads = |time| waits(time).shared();
-        let reader = one.lock("s", reads(MINUTE)).await.unwrap();
-        let second = other.lock("s", reads(MINUTE)).await.unwrap();
-        let writes_now = waits(Duration::ZERO).exclusive();
-        assert_contended(&other.lock("s", writes_now).await);
+    let (_world, one, other) = simulated_pair(5).await;
+    let waits = |time| AcquireOptions::new().lease(MINUTE).wait(time);
+    let reads = |time| waits(time).shared();
+    let reader = one.lock("s", reads(MINUTE)).await.unwrap();
+    let second = other.lock("s", reads(MINUTE)).await.unwrap();
+    let writes_now = waits(Duration::ZERO).exclusive();
+    assert_contended(&other.lock("s", writes_now).await);
 
-        let options = waits(10 * MINUTE).exclusive();
-        let writing = tokio::spawn(async move { other.lock("s", options).await });
-        sleep(2 * MINUTE).await;
-        assert!(!writing.is_finished() && reader.is_valid() && second.is_valid());
-        assert_contended(&one.lock("s", reads(Duration::ZERO)).await);
+    let options = waits(10 * MINUTE).exclusive();
+    let writing = tokio::spawn(async move { other.lock("s", options).await });
+    sleep(2 * MINUTE).await;
+    assert!(!writing.is_finished() && reader.is_valid() && second.is_valid());
+    assert_contended(&one.lock("s", reads(Duration::ZERO)).await);
 
-        drop(reader);
-        second.release().await.unwrap();
-        let writer = writing.await.unwrap().unwrap();
-        assert_contended(&one.lock("s", reads(MINUTE)).await);
-        let token = writer.token();
-        writer.release().await.unwrap();
-        let reader = one.lock("s", reads(MINUTE)).await.unwrap();
-        // There is one sequence for readers and writers.
-        assert!(reader.token() > token);
-    }
+    drop(reader);
+    second.release().await.unwrap();
+    let writer = writing.await.unwrap().unwrap();
+    assert_contended(&one.lock("s", reads(MINUTE)).await);
+    let token = writer.token();
+    writer.release().await.unwrap();
+    let reader = one.lock("s", reads(MINUTE)).await.unwrap();
+    // There is one sequence for readers and writers.
+    assert!(reader.token() > token);
 }
 
 #[tokio::test(start_paused = true)]
 async fn readers_that_never_pause_do_not_starve_a_writer() {
-    for format in [2, 3] {
-        let (world, writer, _) = pair_of_format(format, 5).await;
-        let mut readers = JoinSet::new();
-        for seed in 2..=7 {
-            let client = world.client(seed).await;
-            readers.spawn(async move {
-                let options = || AcquireOptions::new().wait(MINUTE).shared();
-                loop {
-                    let reader = client.lock("s", options()).await.unwrap();
-                    sleep(ms(40)).await;
-                    reader.release().await.unwrap();
-                }
-            });
-        }
-        for _ in 0..20 {
-            sleep(ms(100)).await;
-            let options = AcquireOptions::new().wait(5 * SECOND);
-            let held = writer.lock("s", options.exclusive()).await.unwrap();
-            held.release().await.unwrap();
-        }
-        assert!(readers.try_join_next().is_none(), "a reader failed");
+    let (world, writer, _) = simulated_pair(5).await;
+    let mut readers = JoinSet::new();
+    for seed in 2..=7 {
+        let client = world.client(seed).await;
+        readers.spawn(async move {
+            let options = || AcquireOptions::new().wait(MINUTE).shared();
+            loop {
+                let reader = client.lock("s", options()).await.unwrap();
+                sleep(ms(40)).await;
+                reader.release().await.unwrap();
+            }
+        });
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn in_format_2_the_number_of_permits_is_agreed_on_again_after_a_long_wait() {
-    let (_world, one, other) = pair_of_format(2, 5).await;
-    let short = |count| permits(count).lease(5 * SECOND);
-    let first = one.lock("s", short(1)).await.unwrap();
-    let waiting = tokio::spawn(async move { one.lock("s", short(1).wait(10 * MINUTE)).await });
-    sleep(2 * MINUTE).await;
-    first.release().await.unwrap();
-    let second = waiting.await.unwrap().unwrap();
-    sleep(MINUTE).await;
-    assert_refused(&other.lock("s", short(2)).await);
-    assert!(second.is_valid());
-}
-
-#[tokio::test(start_paused = true)]
-async fn in_format_2_a_failed_exclusive_request_does_not_release_the_lock_of_its_owner() {
-    let (_world, one, other) = pair_of_format(2, 3).await;
-    // Plain requests don't wait for permits.
-    let _reader = other.lock("s", permits(2)).await.unwrap();
-    let options = once().owner(OwnerId::fresh());
-    let grant = one.acquire("s", options.clone()).await.unwrap();
-    assert_contended(&one.acquire("s", options.exclusive()).await);
-    sleep(SECOND).await;
-    one.extend(&grant, MINUTE).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn in_format_2_a_repeated_exclusive_request_keeps_its_lock_when_the_first_one_ends() {
-    let (world, one, other) = pair_of_format(2, 3).await;
-    let reader = one.lock("s", permits(2)).await.unwrap();
-    let owner = OwnerId::fresh();
-    let options = AcquireOptions::new().exclusive().lease(MINUTE).wait(MINUTE);
-    let options = options.owner(owner.clone());
-    let request = |client: Redlock| {
-        let options = options.clone();
-        tokio::spawn(async move { client.acquire("s", options).await })
-    };
-    let first = request(one.clone());
-    sleep(ms(100)).await;
-    let second = request(other.clone());
-    sleep(ms(100)).await;
-    first.abort();
-    sleep(ms(100)).await;
-    assert_eq!(world.held_by("s", &owner), 3);
-    reader.release().await.unwrap();
-    let grant = second.await.unwrap().unwrap();
-    sleep(SECOND).await;
-    assert_contended(&one.acquire("s", once().exclusive()).await);
-    other.extend(&grant, MINUTE).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn in_format_2_a_client_with_another_number_of_permits_does_not_block_the_others() {
-    let (_world, one, other) = pair_of_format(2, 3).await;
-    let _first = one.lock("s", permits(3)).await.unwrap();
-    let _second = one.lock("s", permits(3)).await.unwrap();
-    for _ in 0..4 {
-        let options = permits(2).wait(10 * MINUTE);
-        assert_refused(&other.lock("s", options).await);
+    for _ in 0..20 {
+        sleep(ms(100)).await;
+        let options = AcquireOptions::new().wait(5 * SECOND);
+        let held = writer.lock("s", options.exclusive()).await.unwrap();
+        held.release().await.unwrap();
     }
-    let third = one.lock("s", permits(3).retries(0)).await.unwrap();
-    third.release().await.unwrap();
+    assert!(readers.try_join_next().is_none(), "a reader failed");
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_format_2_a_suspended_waiter_for_a_permit_begins_again() {
-    let (_world, one, other) = pair_of_format(2, 3).await;
+async fn a_suspended_waiter_for_a_permit_begins_again() {
+    let (_world, one, other) = simulated_pair(3).await;
     let held = one.lock("s", permits(1)).await.unwrap();
     let waiting = tokio::spawn(async move { other.lock("s", permits(1).wait(10 * MINUTE)).await });
     sleep(5 * SECOND).await;
-    // Longer than the lease of the gate, and shorter than that of the permit.
+    // Shorter than the lease of the permit.
     tokio::time::advance(20 * SECOND).await;
     sleep(5 * SECOND).await;
     assert!(!waiting.is_finished() && held.is_valid());
@@ -262,35 +171,9 @@ async fn in_format_2_a_suspended_waiter_for_a_permit_begins_again() {
     drop(waiting.await.unwrap().unwrap());
 }
 
-/// If the nodes don't say which permit an owner has, it may have any.
-#[tokio::test(start_paused = true)]
-async fn in_format_2_an_owner_never_has_two_permits() {
-    let (world, client, _) = pair_of_format(2, 3).await;
-    let inspects = is_inspection;
-    for round in 0..10 {
-        let name = Resource::new(format!("s{round}")).unwrap();
-        let other = client.lock(&name, permits(2)).await.unwrap();
-        let owner = OwnerId::fresh();
-        let options = || permits(2).owner(owner.clone());
-        let grant = client.acquire(&name, options()).await.unwrap();
-        other.release().await.unwrap();
-
-        world.faulty.iter().for_each(|node| node.plan(only(inspects, Mishap::RequestLost)));
-        assert_unavailable(&client.acquire(&name, options().retries(0)).await);
-        let held = LockRef::from((&name, &owner)).permits(2);
-        assert_unavailable(&client.extend(held, MINUTE).await);
-        let heal = async {
-            sleep(SECOND).await;
-            world.heal();
-        };
-        let (again, ()) = tokio::join!(client.acquire(&name, options().wait(MINUTE)), heal);
-        assert_eq!(again.unwrap().permit(), grant.permit());
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn requests_for_all_permits_take_turns_and_others_pass_them() {
-    let (world, client, _) = pair_of_format(3, 3).await;
+    let (world, client, _) = simulated_pair(3).await;
     world.always(Mishap::ReplyDelayed(ms(30)));
     let granted = AtomicUsize::new(0);
     let take_all = async |number: usize| {

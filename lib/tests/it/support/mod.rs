@@ -55,7 +55,7 @@ pub(crate) async fn simulated_pair(nodes: usize) -> (World, Redlock, Redlock) {
     (world, one, other)
 }
 
-/// Like [`simulated_pair`], whose nodes have format 2, for any format.
+/// Like [`simulated_pair`], with a chosen format.
 pub(crate) async fn pair_of_format(format: u32, nodes: usize) -> (World, Redlock, Redlock) {
     let world = World::uninitialised(nodes);
     let cluster = Cluster::of(world.nodes(), Arc::new(world.clock()), Arc::new(SystemEntropy));

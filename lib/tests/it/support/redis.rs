@@ -46,10 +46,13 @@ pub(crate) fn with_format(format: u32, max_lease: Duration) -> InitOptions {
     InitOptions::new().format(format).limits(Limits::new().max_lease(max_lease))
 }
 
-/// Like [`client`], but new servers get format 2, which has no rebuilds.
-pub(crate) async fn format_2_client(cluster: &RedisCluster, max_lease: Duration) -> Redlock {
-    let builder = builder(cluster).initialise_with(with_format(2, max_lease));
-    builder.connect().await.unwrap()
+/// Gives an initialised server the marker of format 2 that has the same cluster, times and clocks.
+pub(crate) fn give_format_2(server: &RedisServer, prefix: &str) {
+    let key = format!("{prefix}everlock~marker");
+    let marker = server.get(&key).unwrap();
+    let mut words: Vec<_> = marker.split(' ').collect();
+    (words[0], words[2]) = ("2", words[13]);
+    server.command(&["SET", &key, &words[..13].join(" ")]);
 }
 
 /// A proxy in front of each server, and a client that connects to the proxies.

@@ -80,7 +80,7 @@ fn read(file: &std::path::Path, text: &str) -> Option<(Path, Module)> {
     let file = file.with_extension("");
     let name = file.iter().skip(1).map(|part| part.to_string_lossy().into_owned());
     let name: Path = name.filter(|part| !["mod", "lib", "main"].contains(&part.as_str())).collect();
-    if name.last().is_some_and(|last| last == "tests") {
+    if name.iter().any(|part| part == "tests" || part == "differential") {
         return None;
     }
     let own = text.split("mod tests {").next().unwrap_or_default();

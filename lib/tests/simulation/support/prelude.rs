@@ -7,7 +7,6 @@ pub(crate) use std::sync::{Arc, Mutex, OnceLock};
 pub(crate) use std::time::Duration;
 
 pub(crate) use everlock::clock::{Clock, Moment, WallTime};
-pub(crate) use everlock::internal::NewLease;
 pub(crate) use everlock::protocol::Vote;
 pub(crate) use everlock::testing::prelude::*;
 pub(crate) use everlock::testing::{
@@ -26,5 +25,5 @@ pub(crate) use super::sim::{Notes, Wrong, lock_and_owner, micros, ms};
 pub(crate) use super::sim_clients::Client;
 pub(crate) use super::sim_clock::SimClock;
 pub(crate) use super::sim_nodes::SimNode;
-pub(crate) use super::sim_terms::{Failures, Format};
+pub(crate) use super::sim_terms::Failures;
 pub(crate) use super::sim_world::World;

@@ -110,7 +110,7 @@ pub(crate) struct Notes {
     pub(crate) running: Mutex<Vec<Running>>,
     /// The number of processes that have started.
     pub(crate) processes: AtomicU64,
-    /// The data of a node with the settings of format 3, once all nodes have had that format.
+    /// The data of a node with the cluster's settings.
     pub(crate) settings: OnceLock<NodeState>,
     /// Clients keep working while nodes fail in turn.
     pub(crate) is_rolling: AtomicBool,
@@ -259,7 +259,6 @@ async fn simulate(seed: u64, without: Option<Rule>, traced: bool) -> Outcome {
         wrong: Mutex::default(),
         trace: traced.then(Mutex::default),
     });
-    notes.count(notes.terms.format.into());
     notes.count(notes.terms.failures.into());
     notes.trace(format_args!("{:?}", notes.terms));
     let world = World::open(seed, &notes).await;

@@ -160,7 +160,7 @@ impl Client {
             }
             if self.notes.terms.permits && self.permit_dice.one_in(2) {
                 self.use_other_kinds().await;
-                if self.notes.terms.format == Format::Three && self.permit_dice.one_in(2) {
+                if self.permit_dice.one_in(2) {
                     self.read_and_write().await;
                 }
             }

@@ -27,7 +27,7 @@ impl Client {
             let owner = Some(format!("c{}-{round}", self.number));
             let asked = Asked { resource, owner, lease: LEASE, at: notes.now() };
             let time = ms(dice.below(if dice.one_in(2) { 300 } else { 3_500 }));
-            if notes.terms.format == Format::Three && self.permit_dice.one_in(3) {
+            if self.permit_dice.one_in(3) {
                 self.keep_a_share(time).await;
                 continue;
             }

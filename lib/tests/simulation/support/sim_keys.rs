@@ -59,7 +59,7 @@ impl SimNode {
                 | Op::Finish { up_to, .. }
                 | Op::RecordStep { number: up_to, .. },
                 Vote::Absent | Vote::Held { .. },
-            ) if !self.is_too_far_behind_for(*up_to) => {
+            ) => {
                 let last = keys.released.entry(of).or_default();
                 *last = (*up_to).max(*last);
             }
@@ -75,15 +75,6 @@ impl SimNode {
             }
             _ => {}
         }
-    }
-
-    /// Whether the node has format 2, and its clock was set back so far that it stores no tombstone with this number.
-    /// A late copy must still be gone at the end of the schedule.
-    fn is_too_far_behind_for(&self, number: u64) -> bool {
-        let lead = self.notes.terms.max_lease.max(Duration::from_secs(2));
-        self.notes.settings.get().is_none()
-            && !self.clock.set_back().is_zero()
-            && number > self.clock.wall().plus(lead).as_micros()
     }
 
     /// Records a step of a rebuild. It has copied these locks to this node, or has read this node as a peer.

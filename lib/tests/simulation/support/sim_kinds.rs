@@ -17,8 +17,7 @@ impl Client {
             .lease(ms(50 + dice.below(350)))
             .wait(ms(dice.below(400)))
             .delay(ms(10 + dice.below(50)));
-        // In format 2, a plain lock does not wait for permits, and a request takes only one.
-        let kind = dice.index(if notes.terms.format == Format::Three { 6 } else { 4 });
+        let kind = dice.index(6);
         let (redlock, asked) = (self.redlock(), notes.now());
         let patience = ms(if dice.one_in(5) { dice.below(60) } else { 60_000 });
         let pair = [["s0", "s1"], ["s1", "s2"], ["s2", "s0"]][dice.index(3)];

@@ -24,7 +24,7 @@ impl std::fmt::Display for Names<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let owner = lock_and_owner(self.0).map(|(_, owner)| owner);
         let (lock, owner) =
-            (self.0.resource().map(Resource::as_str), owner.as_ref().map(OwnerId::as_str));
+            (self.0.lock().map(Resource::as_str), owner.as_ref().map(OwnerId::as_str));
         write!(f, "{} {}", lock.unwrap_or("-"), owner.unwrap_or("-"))
     }
 }

@@ -42,15 +42,13 @@ async fn lane(world: &World, order: &Mutex<VecDeque<usize>>, dice: &Dice) -> Vec
         }
         let number = order.lock().unwrap().pop_front().unwrap();
         let (node, fault) = (&world.nodes[number], faults[dice.index(faults.len())]);
-        let can_be_rebuilt = notes.settings.get().is_some();
         node.has_failed.store(true, Ordering::Relaxed);
-        if is_minority && notes.terms.format == Format::Three && dice.one_in(3) {
+        if is_minority && dice.one_in(3) {
             leave_stale_keys(world, node).await;
         } else if inflict(fault, node, &world.faulty[number], dice).await {
             emptied.extend(fault.loses_data().then_some(number));
-            // A jump may go unnoticed for a while. In format 2, a node has no locks when its guard ends.
-            let is_guarded = fault.loses_data() || fault == NodeFault::Restarted;
-            if fault == NodeFault::ClockJumped || is_guarded && !can_be_rebuilt {
+            // A jump may go unnoticed for a while.
+            if fault == NodeFault::ClockJumped {
                 break;
             }
             if !votes_again(world, number).await {

@@ -42,7 +42,7 @@ impl Rule {
     /// Whether a schedule has the faults and the clients that the rule is for. Others are not worth running.
     pub(crate) fn matters_in(self, terms: &Terms) -> bool {
         let has = |fault| terms.failures == Failures::Random && terms.faults.contains(&fault);
-        let is_rolling = terms.failures == Failures::Rolling && terms.format == Format::Three;
+        let is_rolling = terms.failures == Failures::Rolling;
         let has_occasion = match self {
             // A copy must be under way while another client of the owner releases the lock.
             Self::ReleaseRaisesFloor | Self::RepairBelowFloor => {

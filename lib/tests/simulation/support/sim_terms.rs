@@ -11,15 +11,6 @@ const IN_TURN: [u64; 4] = [0, 50, 100, 100];
 /// The highest drift of a clock, in parts per million. The margin of 1 % of a lease covers twice this.
 const DRIFT: i64 = 4_500;
 
-/// The format of the nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
-pub(crate) enum Format {
-    Two,
-    Three,
-    /// An operator upgrades the nodes from 2 to 3 while the clients work.
-    Upgraded,
-}
-
 /// Which nodes fail, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
 pub(crate) enum Failures {
@@ -36,7 +27,6 @@ pub(crate) enum Failures {
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "each is independent of the others")]
 pub(crate) struct Terms {
-    pub(crate) format: Format,
     pub(crate) failures: Failures,
     /// Whether an operator rebuilds nodes, too.
     pub(crate) repairs: bool,
@@ -75,9 +65,7 @@ pub(crate) struct Terms {
 impl Terms {
     pub(crate) fn draw(seed: u64) -> Self {
         let (terms, dice) = (Self::random(seed), Dice::stream(seed, 8));
-        let format = [Format::Two, Format::Upgraded].get(dice.index(6)).copied();
-        let terms =
-            Self { format: format.unwrap_or(Format::Three), repairs: dice.one_in(4), ..terms };
+        let terms = Self { repairs: dice.one_in(4), ..terms };
         match dice.below(12) {
             0 => Self {
                 failures: Failures::Minority,
@@ -88,7 +76,7 @@ impl Terms {
                 drift: DRIFT,
                 ..terms
             },
-            1 | 2 if terms.format != Format::Two => Self { failures: Failures::Rolling, ..terms },
+            1 | 2 => Self { failures: Failures::Rolling, ..terms },
             _ => terms,
         }
     }
@@ -107,7 +95,6 @@ impl Terms {
         let durable = dice.one_in(4);
         let faults = NodeFault::possible(durable).filter(|_| dice.one_in(3)).collect();
         Self {
-            format: Format::Three,
             failures: Failures::Random,
             repairs: false,
             nodes: if dice.one_in(2) { 3 } else { 5 },

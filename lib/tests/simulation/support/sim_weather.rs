@@ -46,7 +46,7 @@ impl NodeFault {
             || self.needs_generations()
     }
 
-    /// Whether only format 3 tolerates it.
+    /// Whether only the generations of the servers show it.
     const fn needs_generations(self) -> bool {
         matches!(self, Self::OldServerStays | Self::Failback)
     }
@@ -228,7 +228,7 @@ async fn begin(fault: NodeFault, node: &Arc<SimNode>, dice: &Dice) -> Option<Mis
     None
 }
 
-/// Lets the node have a fault, unless its format does not tolerate that. Returns whether it had it.
+/// Lets the node have a fault. Returns whether it had it.
 pub(crate) async fn inflict(
     fault: NodeFault,
     node: &Arc<SimNode>,
@@ -236,9 +236,6 @@ pub(crate) async fn inflict(
     dice: &Dice,
 ) -> bool {
     let notes = &node.notes;
-    if fault.needs_generations() && notes.settings.get().is_none() {
-        return false;
-    }
     notes.count(fault.into());
     notes.trace(format_args!("node {}: {fault:?}", node.number));
     if let Some(mishap) = begin(fault, node, dice).await {

@@ -41,16 +41,13 @@ impl World {
         let clock = SimClock::of_node(notes, &Dice::stream(seed, 1));
         let all = faulty.iter().map(|node| node.clone() as Arc<dyn Node>);
         let cluster = Cluster::of(all.collect(), Arc::new(clock), Arc::new(Dice::new(seed)));
-        let format = if notes.terms.format == Format::Three { 3 } else { 2 };
         let limits = Limits::new().max_lease(notes.terms.max_lease);
-        let opened = cluster.init_with(InitOptions::new().limits(limits).format(format)).await;
+        let opened = cluster.init_with(InitOptions::new().limits(limits)).await;
         let cluster = opened.unwrap().cluster;
         for node in &servers {
             node.joined(cluster.clone(), &servers);
         }
-        if format == 3 {
-            notes.learn_settings(&servers[0]);
-        }
+        notes.learn_settings(&servers[0]);
         let (notes, owners, sections) = (Arc::clone(notes), Mutex::default(), Sections::default());
         Arc::new(Self { notes, nodes: servers, faulty, owners, sections })
     }

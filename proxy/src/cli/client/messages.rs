@@ -7,10 +7,9 @@ use crate::api::StatusResponse;
 use crate::config::shown;
 
 /// The fields for times that the maximum lease bounds, as errors name them, and their flags.
-const TIMES: [(&str, &str); 4] = [
+const TIMES: [(&str, &str); 3] = [
     ("lease", "--lease"),
     ("extendBy", "--by"),
-    ("minHold in format 2", "--min-hold on nodes of format 2"),
     (
         "minHold with permits, shared or exclusive",
         "--min-hold with --permits, --shared or --exclusive",

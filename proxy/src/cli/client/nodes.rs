@@ -51,7 +51,7 @@ pub(super) async fn acquire(
     let lease = if options.is_default_lease { options.lease.min(most) } else { options.lease };
     let request = options.request(lock, Some(lease), wait.min(MAX_WAIT));
     let request: AcquireRequest = serde_json::from_value(request).expect("all fields have values");
-    let (config, mut request) = request.on(redlock).check(MAX_WAIT, most)?;
+    let (config, mut request) = request.check(MAX_WAIT, most)?;
     if let Some(step) = &config.step {
         request = request.after(step);
     }

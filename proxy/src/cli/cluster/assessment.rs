@@ -69,8 +69,6 @@ pub(super) struct Deployment {
     pub(super) servers: Vec<Server>,
     pub(super) slots: Option<HashSlots>,
     pub(super) is_initialised: bool,
-    /// Whether a node of format 2 keeps all from being rebuilt.
-    pub(super) has_old_format: bool,
     /// Whether it is a single node that has format 4, or will get it.
     pub(super) has_reclaims: bool,
     pub(super) max_lease: Duration,
@@ -155,7 +153,7 @@ impl Deployment {
         // The pause also protects from an old primary.
         let needs_pause =
             matches!(&self.servers[..], [it] if it.replicates && it.unfenced_url.is_some());
-        let can_shorten = self.is_initialised && !needs_pause && !self.has_old_format;
+        let can_shorten = self.is_initialised && !needs_pause;
         if tolerated == 0 && self.pause() > LONG_PAUSE && can_shorten {
             let urls =
                 ". Clients with another init in their URL don't start after that: write init=30s";
@@ -163,10 +161,6 @@ impl Deployment {
                 "if no lease is above 30s, shorten the pause: `everlock cluster set --max-lease 30s`{}",
                 if self.servers.len() == 1 { urls } else { "" }
             ));
-        }
-        if self.has_old_format {
-            let upgrade = "run `everlock cluster upgrade`, so that a node without data is rebuilt";
-            said.change.push(upgrade.to_owned());
         }
         if tolerated > 0 {
             said.change.extend(self.shared_hosts(tolerated));
@@ -183,8 +177,7 @@ impl Deployment {
     fn pause(&self) -> Duration {
         let discovery = (self.recovery_wait / 4).clamp(DISCOVERY.0, DISCOVERY.1);
         let discovery = if self.has_reclaims { SHORT_DISCOVERY } else { discovery };
-        let pause =
-            self.recovery_wait + if self.has_old_format { Duration::ZERO } else { discovery };
+        let pause = self.recovery_wait + discovery;
         Duration::from_secs(pause.as_secs())
     }
 
@@ -213,7 +206,7 @@ impl Deployment {
             said.ends.push(in_turn.to_owned());
         }
         let may_stay = |server: &&Server| server.replicates && server.unfenced_url.is_some();
-        if self.servers.iter().filter(may_stay).count() > tolerated && !self.has_old_format {
+        if self.servers.iter().filter(may_stay).count() > tolerated {
             let limit = old_primary_note(self.recovery_wait);
             said.needs.push(format!(
                 "primaries in different zones. If a majority fails over together: {limit}"

@@ -33,11 +33,10 @@ pub(in crate::cli) struct InitArgs {
     #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_RECOVERY_WAIT")]
     #[arg(value_parser = crate::config::any_duration)]
     recovery_wait: Option<Duration>,
-    /// The format of a new cluster. With 4, holders outlive most restarts of a single node, and
-    /// fenced failovers. Release 0.3.0 needs 3 or 2. Release 0.2.0 needs 2, which has no rebuilds and no
-    /// `cluster set` [default: 4 for one node without --unattended, otherwise 3]
+    /// The format of a new cluster. With 4, holders outlive most restarts of a single server, and
+    /// fenced failovers [default: 4 for a single server, otherwise 3]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_FORMAT")]
-    #[arg(value_parser = clap::value_parser!(u32).range(2..=4))]
+    #[arg(value_parser = clap::value_parser!(u32).range(3..=4))]
     format: Option<u32>,
     /// In a Redis Cluster: the number of groups of nodes over which the locks are spread, up to 256.
     /// It can't be changed later [default: 2 for three primaries; otherwise two thirds of them, at least 4]
@@ -70,9 +69,7 @@ impl InitArgs {
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
         let access = self.nodes.clone().checked()?;
         let cluster = access.for_operator().cluster()?;
-        // An unattended run may find a node empty that programs of release 0.3.0 still use.
-        let format = self.format.or((cluster.nodes().len() == 1 && !self.unattended).then_some(4));
-        let options = format.into_iter().fold(options, InitOptions::format);
+        let options = self.format.into_iter().fold(options, InitOptions::format);
         let done = init_within(&cluster, options, self.wait.wait).await;
         // Deployment files start their proxies after this command, and those wait for the move.
         if self.unattended
@@ -102,19 +99,14 @@ impl InitArgs {
             let format = overview.nodes.iter().filter_map(|node| node.format).max();
             let wait = overview.recovery_wait;
             let mut notes = if done.is_new { notes(overview.max_lease, wait) } else { Vec::new() };
-            if done.cluster.nodes == 1 && format > Some(2) {
+            if done.cluster.nodes == 1 && format.is_some() {
                 notes.push(pause_of_one_node(&overview));
                 if format == Some(4) {
                     notes.extend(notes_on_server(&cluster, &access, wait).await);
                 }
                 if format == Some(3) && groups.is_none() {
-                    let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade \
-                                  --format 4` changes that, but release 0.3.0 can't use the node then";
+                    let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade` changes that";
                     notes.push(remedy.to_owned());
-                } else if format == Some(4) && done.is_new {
-                    let limit = "programs of release 0.3.0 can't use format 4: they need `--format 3` on an \
-                                 empty server";
-                    notes.push(limit.to_owned());
                 }
             }
             if self.max_lease.is_some_and(|wanted| millis_up(wanted) < millis(overview.max_lease)) {
@@ -132,7 +124,8 @@ impl InitArgs {
             }
             if self.format.is_some_and(|wanted| Some(wanted) != format) {
                 notes.push(
-                    "the format stays: `everlock cluster upgrade --format N` raises it".to_owned(),
+                    "the format stays: `everlock cluster upgrade` raises that of a single server"
+                        .to_owned(),
                 );
             }
             let differs =

@@ -177,7 +177,6 @@ impl State {
             servers,
             slots: self.placement.as_ref().map(slots),
             is_initialised: overview.is_some() || self.nodes.iter().any(is_marked),
-            has_old_format: self.rows.iter().any(|row| row.format == Some(2)),
             has_reclaims: self.placement.is_none()
                 && matches!(&self.rows[..], [row] if matches!(row.format, None | Some(4))),
             max_lease: overview.map_or(DEFAULT_MAX_LEASE, |overview| overview.max_lease),

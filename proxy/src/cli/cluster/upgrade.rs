@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use clap::Args;
 use everlock::NodeId;
 use everlock::cluster::{NodeUpgrade, Upgrade};
-use everlock::internal::FORMAT;
 use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind};
 use serde::Serialize;
@@ -22,11 +21,11 @@ use crate::millis::millis;
 pub(in crate::cli) struct UpgradeArgs {
     #[command(flatten)]
     nodes: NodeAccess,
-    /// The format to upgrade to. With 4, holders outlive most restarts of a single server, but
-    /// programs of release 0.3.0 can't use it any more
-    #[arg(long, value_name = "N", default_value_t = FORMAT)]
+    /// The format to upgrade to. With 4, holders outlive most restarts of a single server
+    /// [default: 4 for a single server, otherwise 3]
+    #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(3..=4))]
-    format: u32,
+    format: Option<u32>,
     /// Show what the upgrade would do, and upgrade nothing
     #[arg(long)]
     dry_run: bool,
@@ -38,13 +37,14 @@ impl UpgradeArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let nodes = self.nodes.checked()?;
         let cluster = nodes.for_operator().cluster()?;
-        let upgrade = if self.dry_run {
-            cluster.upgrade_to_dry_run(self.format).await?
-        } else {
-            cluster.upgrade_to(self.format).await?
+        let upgrade = match (self.format, self.dry_run) {
+            (None, false) => cluster.upgrade().await?,
+            (None, true) => cluster.upgrade_dry_run().await?,
+            (Some(format), false) => cluster.upgrade_to(format).await?,
+            (Some(format), true) => cluster.upgrade_to_dry_run(format).await?,
         };
         print(&upgrade, self.dry_run, cluster.nodes().is_empty());
-        // Release 0.2.0 can't have used nodes of format 1.
+        // Usage that lacks its index exists only beside later formats than the first.
         let has_usage = |outcome: &NodeUpgrade| {
             matches!(outcome, NodeUpgrade::Current | NodeUpgrade::Upgraded { from: 2.., .. })
         };
@@ -120,16 +120,8 @@ fn reason(fault: &Fault) -> String {
 
 /// What the operator of a single server must know about format 4.
 fn note(upgrade: &Upgrade) -> Option<&'static str> {
-    match (&upgrade.nodes[..], upgrade.format) {
-        ([_], 3) => Some(
-            "with `--format 4`, holders keep their locks through most restarts, but programs of \
-             release 0.3.0 can't use it any more",
-        ),
-        ([(_, NodeUpgrade::Upgraded { .. })], _) => {
-            Some("programs of release 0.3.0 can't use format 4")
-        }
-        _ => None,
-    }
+    (upgrade.nodes.len() == 1 && upgrade.format == 3)
+        .then_some("with `--format 4`, holders keep their locks through most restarts")
 }
 
 fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::exposition::Exposition;
 use super::{ADMIN, admin_of};
 use crate::identity::setup::{Holder, SECRET, guarded, issue};
-use crate::support::{Client, Proxy, SOON, Wire, cluster, init};
+use crate::support::{Client, Proxy, SOON, Wire, init};
 
 const ATTEMPTS: &str = "everlock_lock_attempts_total";
 const ACQUIRES: &str = "everlock_lock_acquires_total";
@@ -142,10 +142,11 @@ async fn counters_match_the_requests() {
 #[tokio::test]
 async fn dead_and_restarted_nodes_are_shown() {
     let nodes = RedisCluster::start(5);
-    // Format 2 has no rebuilds, so the restarted node stays guarded for the whole test.
-    let (status, output) = cluster("init", &nodes.urls(), &["--format", "2"]).await;
-    assert!(status.success(), "{output}");
     let watched = Watched::over(&nodes).await;
+    // No rebuild can read these, so the restarted node stays guarded for the whole test.
+    for server in nodes.servers() {
+        server.command(&["ACL", "SETUSER", "default", "-zscan"]);
+    }
     let client = watched.proxy.client();
     let (dead, forgetful) = (node(&nodes, 4), node(&nodes, 3));
     nodes.kill(4);

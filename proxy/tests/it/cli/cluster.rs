@@ -264,7 +264,9 @@ async fn clock_jumps_are_reported() {
     let nodes = RedisCluster::start_with_clocks(3);
     let urls = nodes.urls();
     // A rebuild would end the wait.
-    assert!(cluster("init", &urls, &["--format", "2"]).await.0.success());
+    for server in nodes.servers() {
+        server.command(&["ACL", "SETUSER", "default", "-zscan"]);
+    }
     let flags = ["--admin-listen", "127.0.0.1:0"];
     let mut proxy = Proxy::over(&nodes, &flags).await.ready().await;
     let client = Client::new(admin_of(&mut proxy).await);

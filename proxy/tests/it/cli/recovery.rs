@@ -145,18 +145,6 @@ async fn set_and_status_say_that_a_shortened_wait_does_not_apply_yet() {
 }
 
 #[tokio::test]
-async fn format_2_needs_an_upgrade_for_new_limits() {
-    let nodes = RedisCluster::start(3);
-    assert_eq!(json_of("init --format 2", &nodes, 0).await["format"], 2);
-    for line in ["set --max-lease 1h", "resume"] {
-        let refused = json_of(line, &nodes, 1).await;
-        assert!(refused["message"].as_str().unwrap().contains("cluster upgrade"), "{refused}");
-    }
-    json_of("upgrade", &nodes, 0).await;
-    assert_eq!(json_of("set --max-lease 1h", &nodes, 0).await["recoveryWait"], 3_600_000);
-}
-
-#[tokio::test]
 async fn the_log_and_the_metrics_show_rebuilds_and_their_failures() {
     let nodes = RedisCluster::start(3);
     let mut proxy = Proxy::over(&nodes, &["--admin-listen", "127.0.0.1:0"]).await.ready().await;

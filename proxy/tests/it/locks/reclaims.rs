@@ -197,24 +197,24 @@ async fn a_reader_outlives_a_restart_after_the_response_to_its_upgrade_was_lost(
 }
 
 #[tokio::test]
-async fn only_an_operator_gives_a_single_node_format_4() {
+async fn a_single_node_gets_format_4_when_it_is_new_or_upgraded() {
     let server = RedisServer::start();
     let urls = [server.url()];
-    let (_, output) = cluster("init", &urls, &["--unattended"]).await;
+    let (_, output) = cluster("init", &urls, &["--format", "3"]).await;
     assert!(output.contains("format 3"), "{output}");
     let (status, output) = cluster("init", &urls, &[]).await;
     assert!(status.success() && output.contains("format 3"), "{output}");
-    for flags in [&[][..], &["--format", "4", "--dry-run"]] {
+    for flags in [&["--format", "3"][..], &["--format", "4", "--dry-run"]] {
         let (status, output) = cluster("upgrade", &urls, flags).await;
-        assert!(status.success() && output.contains("0.3.0"), "{output}");
+        assert!(status.success(), "{output}");
         assert!(server.get("everlock~marker").unwrap().starts_with("3 "), "{output}");
     }
-    let (status, output) = cluster("upgrade", &urls, &["--format", "4"]).await;
+    let (status, output) = cluster("upgrade", &urls, &[]).await;
     assert!(status.success() && output.contains("upgraded from format 3"), "{output}");
-    assert!(output.contains("it has format 4") && output.contains("0.3.0"), "{output}");
+    assert!(output.contains("it has format 4"), "{output}");
     let (status, output) = cluster("upgrade", &urls, &[]).await;
     assert!(status.success() && output.contains("has format 4 already"), "{output}");
     server.command(&["FLUSHALL"]);
-    let (_, output) = cluster("init", &urls, &[]).await;
-    assert!(output.contains("format 4") && output.contains("0.3.0"), "{output}");
+    let (_, output) = cluster("init", &urls, &["--unattended"]).await;
+    assert!(output.contains("format 4"), "{output}");
 }

@@ -57,7 +57,7 @@ async fn only_a_url_with_pause_compares_the_maximum_lease() {
         .await;
     assert_says(
         &fails(&format!("lock k --node {url}?init={SHORT} -- true")).await,
-        "upgrade --format 4",
+        "cluster upgrade",
     );
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use everlock_testkit::{FakePolar, PolarLicence, RedisCluster, eventually};
 use serde_json::{Value, json};
 
-use super::data_set::{Facts, Lock, VOTING, load, load_with, start};
+use super::data_set::{Facts, Lock, VOTING, contents, load, load_with, start};
 use crate::identity::licences::{CUSTOMER, licence, licensed};
 use crate::identity::setup::Holder;
 use crate::support::{Answer, Proxy, SOON, cluster};
@@ -132,13 +132,15 @@ async fn usage_and_deleted_keys_are_whole_after_an_upgrade_by_hand() {
 }
 
 #[tokio::test]
-async fn tokens_ahead_of_the_clocks_delay_format_3_and_keep_rising() {
+async fn tokens_ahead_of_the_clocks_delay_the_upgrade_before_it_changes_anything() {
     for name in ["b389d16", "bc491ef"] {
         let nodes = RedisCluster::start(5);
-        let facts = load_with(name, &nodes, true);
+        load_with(name, &nodes, true);
+        let all = || nodes.servers().iter().map(contents).collect::<Vec<_>>();
+        let before = all();
         let (status, output) = cluster("upgrade", &nodes.urls(), &[]).await;
         assert!(status.code() == Some(1) && output.contains("ahead of the clocks"), "{output}");
-        facts.assert_usable(&nodes.urls()).await;
+        assert_eq!(all(), before);
     }
 }
 

@@ -29,10 +29,17 @@ async fn all_refuse(nodes: &RedisCluster, api_key: &str, remedy: &str) {
 
 #[tokio::test]
 async fn errors_about_an_old_format_name_the_upgrade() {
-    let (nodes, facts) = start("b389d16");
-    let before: Vec<_> = nodes.servers().iter().map(contents).collect();
-    all_refuse(&nodes, &facts.api_key, "old format 1: run `everlock cluster upgrade`").await;
-    assert_eq!(nodes.servers().iter().map(contents).collect::<Vec<_>>(), before);
+    for (name, format) in [("b389d16", 1), ("bc491ef", 2)] {
+        let (nodes, facts) = start(name);
+        let before: Vec<_> = nodes.servers().iter().map(contents).collect();
+        all_refuse(
+            &nodes,
+            &facts.api_key,
+            &format!("old format {format}: run `everlock cluster upgrade`"),
+        )
+        .await;
+        assert_eq!(nodes.servers().iter().map(contents).collect::<Vec<_>>(), before);
+    }
 }
 
 #[tokio::test]

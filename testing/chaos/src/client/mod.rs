@@ -69,8 +69,6 @@ pub(crate) struct Config {
     pub(crate) long_lease: Duration,
     /// Whether it asks with a short lease before a long hold.
     pub(crate) short_rivals: bool,
-    /// Whether it also holds locks for long.
-    pub(crate) has_holders: bool,
     /// Whether it also acquires free names.
     pub(crate) takes_free_names: bool,
 }
@@ -191,7 +189,7 @@ async fn work(config: &Config, notes: &Notes, locks: &impl Locks) -> io::Result<
         .map(|number| holder::Holder { config, notes, locks, number }.run());
     tokio::select! {
         ended = join_all(workers) => ended.into_iter().collect(),
-        _ = join_all(holders), if config.has_holders => Ok(()),
+        _ = join_all(holders) => Ok(()),
         () = free_names::take(config, notes, locks), if config.takes_free_names => Ok(()),
     }
 }

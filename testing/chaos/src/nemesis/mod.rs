@@ -166,9 +166,6 @@ impl Nemesis {
     async fn inject_into_nodes(&self, dice: Dice, until: u64) {
         while now() < until {
             let kind = NodeFault::pick(&dice);
-            if kind.is_failover() && self.options.format() == 2 {
-                continue;
-            }
             let Some(node) = self.take(&dice, kind) else {
                 // The other task uses the only nodes to which this fault applies.
                 sleep(Duration::from_millis(1)).await;

@@ -175,10 +175,14 @@ fn lets_vote(time: &Item, marker: &Item, fence: bool) -> bool {
     let time = [seconds, micros].map(|part| number(part.text().unwrap_or_default()));
     let time = time[0].saturating_mul(1_000_000).saturating_add(time[1]);
     let words: Vec<_> = marker.text().unwrap_or_default().split(' ').collect();
-    let ["2", highest, max_lease, base, from, "-", RUN, ..] = words[..] else {
+    let ["3" | "4", highest, _, base, from, _, RUN, _, _, _, _, baseline, ..] = words[..] else {
         return false;
     };
-    let latest = time.saturating_add(number(max_lease).saturating_mul(1_000));
+    // Tokens may be ahead by two seconds, and by as much as the node's clock is behind, in whole milliseconds.
+    let behind =
+        baseline.strip_prefix('-').and_then(|it| it.split_once(':')).map_or(0, |it| number(it.0));
+    let latest =
+        time.saturating_add(2_000_000).saturating_add(behind.div_ceil(1_000).saturating_mul(1_000));
     let is_kept = number(highest) < NUMBER + 3_600_000_000;
     let fences = number(base) < NUMBER && NUMBER <= latest && is_kept;
     number(from) <= time && (fences || !fence)

@@ -106,6 +106,9 @@ fn cluster(max_lease: Duration) -> ClusterInfo {
     ClusterInfo { id: "conformance".to_owned(), nodes: 1, max_lease }
 }
 
+/// A node waits this much longer than the maximum lease, since clients may still count its old server.
+const DISCOVERY: Duration = Duration::from_secs(5);
+
 /// A node with its subject and helpers for commands.
 pub(crate) struct Bench {
     subject: Box<dyn Subject>,
@@ -190,6 +193,22 @@ impl Bench {
         });
         let state = self.mark(guard).await;
         state.marker.expect("the loss is recorded")
+    }
+
+    /// Takes the steps of a client from a recorded loss to the wait. Returns the time until the node votes.
+    async fn begin_wait(&self) -> Duration {
+        let (clock, entropy) = (Arc::new(SystemClock), Arc::new(crate::Dice::new(1)));
+        let cluster = everlock::cluster::Cluster::of(vec![Arc::clone(&self.node)], clock, entropy);
+        for _ in 0..10 {
+            let overview = cluster.overview().await.expect("the node answers");
+            if let everlock::cluster::Recovery::Waiting { votes_in: Some(left), .. } =
+                overview.nodes[0].recovery
+            {
+                self.mark(MarkerCommand::Read).await;
+                return left;
+            }
+        }
+        panic!("the wait does not begin")
     }
 
     async fn pass(&self, time: Duration) {

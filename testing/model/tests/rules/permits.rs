@@ -1,37 +1,30 @@
-//! Locks with permits, and exclusive owners.
+//! Permits from before an upgrade.
 
-use everlock_model::permits::{CLIENTS, Config, EXCLUSIVE, LIMITED, Rules};
-
-const READERS_AND_WRITERS: [usize; CLIENTS] = [2, 2, 0];
-const OTHER_NUMBERS: [usize; CLIENTS] = [1, 2, 2];
+use everlock_model::permits::{Config, EXCLUSIVE, Rules};
 
 #[track_caller]
-fn breaks(promise: &'static str, permits: [usize; CLIENTS], change: impl FnOnce(&mut Rules)) {
+fn breaks(change: impl FnOnce(&mut Rules)) {
     let mut rules = Rules::default();
     change(&mut rules);
-    super::breaks(Config { permits, rules }, promise);
+    super::breaks(Config { rules }, EXCLUSIVE);
 }
 
 #[test]
-fn an_exclusive_owner_must_wait_for_all_permits() {
-    breaks(EXCLUSIVE, READERS_AND_WRITERS, |rules| {
-        rules.waits_for_permits = false;
-    });
+fn a_name_with_unconverted_permits_must_refuse_rivals() {
+    breaks(|rules| rules.refuses_unconverted = false);
 }
 
 #[test]
-fn a_permit_does_not_count_after_the_gate_was_lost() {
-    breaks(EXCLUSIVE, READERS_AND_WRITERS, |rules| {
-        rules.checks_gate = false;
-    });
+fn a_renewal_without_the_entry_must_remove_the_mark() {
+    breaks(|rules| rules.renewal_unmarks = false);
 }
 
 #[test]
-fn clients_must_agree_on_the_number_of_permits() {
-    breaks(LIMITED, OTHER_NUMBERS, |rules| rules.agrees = false);
+fn a_node_needs_entries_for_the_permits_of_a_quorum() {
+    breaks(|rules| rules.reads_quorum = false);
 }
 
 #[test]
-fn the_number_of_permits_must_be_extended_with_each_permit() {
-    breaks(LIMITED, OTHER_NUMBERS, |rules| rules.extends_limit = false);
+fn an_entry_must_last_as_long_as_the_sign() {
+    breaks(|rules| rules.entry_outlasts_sign = false);
 }

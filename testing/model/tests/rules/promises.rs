@@ -126,12 +126,7 @@ fn of_fixed_servers() -> Vec<Named> {
 
 fn of_shared_locks() -> Vec<Named> {
     vec![
-        named::<permits::Config>("permits-exclusive", SHORT, |config| {
-            config.permits = [2, 2, 0];
-        }),
-        named::<permits::Config>("permits-numbers", SHORT, |config| {
-            config.permits = [1, 2, 2];
-        }),
+        named::<permits::Config>("permits-upgrade", SHORT, |_| {}),
         named::<shares::Config>("shares-numbers", SHORT, |config| {
             (config.kinds, config.rebuilds) = ([Permit(1), Permit(2), Permit(2)], true);
         }),

@@ -82,7 +82,7 @@ fn a_grant_deletes_a_key_whose_extension_is_under_way() {
 
 #[test]
 fn a_grant_deletes_the_key_of_an_attempt_with_a_higher_token() {
-    breaks_by_token(|rules| rules.records_ahead = false);
+    breaks_by_token(|rules| rules.token_follows_number = false);
 }
 
 #[test]

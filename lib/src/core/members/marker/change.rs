@@ -1,4 +1,4 @@
-//! The changes of a marker of either format. Each is a pure function, like those of `command.rs`.
+//! The changes of a stored marker. Each is a pure function, like those of `command.rs`.
 //!
 //! Invariant: a change that depends on an earlier reading names the generation or the claim that it has seen. So
 //! it has no effect after another loss of data.
@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::clock_behind::{allow_for_clock, shows_clock_behind};
 use super::evictions::EvictionRecord;
 use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
-use super::{Cause, DataLoss, HEADROOM, MarkerCommand, NotVoting};
+use super::{Cause, ClusterInfo, DataLoss, HEADROOM, MarkerCommand, NotVoting};
 use crate::core::clocks::Baseline;
 use crate::core::members::generation::{Generations, generation_at};
 use crate::core::members::settings::{ClusterSettings, SHORT_DISCOVERY, TOKEN_LEAD};
@@ -28,9 +28,9 @@ const RETURNED: &str = "returned";
     strum_discriminants(derive(strum::VariantArray))
 )]
 pub(crate) enum Change {
-    /// A command that both formats have.
+    /// A command that needs no settings. A node that it makes active gets those of a cluster with default limits.
     Command(MarkerCommand),
-    /// Guards the node, and gives it format 3 if it has lost data.
+    /// Guards the node, and gives it these settings if it has lost its own.
     Guard(DataLoss, ClusterSettings),
     /// The same, but a single node without a recovery wait then votes at once, with a floor above its earlier tokens.
     VoteAtOnce(DataLoss, ClusterSettings),
@@ -38,14 +38,10 @@ pub(crate) enum Change {
     WaitAtOnce(DataLoss, ClusterSettings),
     /// Gives an emptied server its earlier marker, if [`StoredMarker::may_restore`] allows that.
     Restore(Box<StoredMarker>),
-    /// Activates a prepared node with format 3.
+    /// Activates a prepared node .
     Activate { nonce: String, position: usize, settings: ClusterSettings },
-    /// Brings an active node from format 2 to format 3.
-    Upgrade { position: usize, settings: ClusterSettings },
-    /// Records that the names of all held locks were added during this run of the server.
-    Indexed(ServerRun),
-    /// Treats a replaced server as one that has lost data. `generation` is `None` for format 2.
-    Renew { generation: Option<u64>, settings: ClusterSettings },
+    /// Treats a replaced server as one that has lost data.
+    Renew { generation: u64 },
     /// The same for a single node whose address leads to an earlier server again.
     Returned { generation: u64 },
     /// Gives a server that has lost data its new generation.
@@ -134,24 +130,7 @@ impl Change {
         let lead = stored.token_lead();
         let StoredMarker { marker, recovery } = stored;
         match (self, recovery) {
-            (Self::Upgrade { position, settings }, recovery @ None) => {
-                let recovery = recovery.insert(Recovery::new(position, settings, run));
-                // The time of the change may be later than the node's clock, so a guard must have ended long ago.
-                if std::mem::take(&mut marker.voting_from).plus(CLAIM_LIFE) > now {
-                    recovery.lose(run, now);
-                } else {
-                    recovery.is_indexed = false;
-                }
-            }
-            (Self::Renew { generation: None, settings }, recovery @ None) => {
-                recovery.insert(Recovery::new(NO_POSITION, settings, run)).lose(run, now);
-                marker.voting_from = WallTime::default();
-                marker.floor_base = marker.floor_base.max(token_at(now.plus(TOKEN_LEAD)));
-                marker.cause = marker.cause.or(Some(Cause::Restarted));
-            }
-            (Self::Renew { generation: seen @ Some(_), .. }, Some(recovery))
-                if seen == generation =>
-            {
+            (Self::Renew { generation: seen }, Some(recovery)) if Some(seen) == generation => {
                 recovery.lose(run, now);
                 marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
                 marker.cause = Some(Cause::Restarted);
@@ -175,7 +154,7 @@ impl Change {
                 let time = now.plus(wait.max(recovery.settings.wait(now)));
                 recovery.phase = Phase::VotesFrom { time, claim: None };
                 marker.floor_base = marker.floor_base.max(floor_base);
-                if recovery.settings.format() == 4 {
+                if recovery.settings.has_reclaims() {
                     let last_vote = now.plus(recovery.settings.discovery_left(now));
                     recovery.reclaims_from = Some(last_vote);
                     marker.floor_base = marker.floor_base.max(token_at(last_vote.plus(lead)));
@@ -189,7 +168,7 @@ impl Change {
                     marker.floor_base = marker.floor_base.min(token_at(now.plus(lead)));
                 }
             }
-            (change, Some(recovery)) => recovery.apply(change, run, now),
+            (change, Some(recovery)) => recovery.apply(change, now),
             _ => {}
         }
     }
@@ -197,14 +176,13 @@ impl Change {
 
 impl Recovery {
     /// The state of a node that has lost nothing.
-    fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
+    pub(crate) fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
         let mut evictions = EvictionRecord::default();
         evictions.begin(run.statistics);
         Self {
             generations: Arc::new(Generations::first(position, settings.addresses.len())),
             phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
             settings,
-            is_indexed: true,
             promotion: run.promotion.clone(),
             evictions,
             reclaims_from: None,
@@ -212,12 +190,10 @@ impl Recovery {
     }
 
     /// Records a loss of data.
-    fn lose(&mut self, run: &ServerRun, now: WallTime) {
+    pub(crate) fn lose(&mut self, run: &ServerRun, now: WallTime) {
         // A restart must not hide the promotion that the node still waits for.
         let awaited = self.promotion.take().filter(|_| !self.wait_left(now).is_zero());
         (self.phase, self.reclaims_from) = (Phase::Lost, None);
-        // After a rebuild or the wait, all locks that matter have their names in the index.
-        self.is_indexed = true;
         self.promotion = run.promotion.clone().or(awaited);
         self.evictions.begin(run.statistics);
     }
@@ -233,12 +209,9 @@ impl Recovery {
     }
 
     /// Applies a change that affects no other part of the marker.
-    fn apply(&mut self, change: Change, run: &ServerRun, now: WallTime) {
+    fn apply(&mut self, change: Change, now: WallTime) {
         let (own, until) = (self.generations.own, now.plus(CLAIM_LIFE));
         match (change, self.phase) {
-            (Change::Indexed(seen), _) if seen.id == run.id && seen.promotion == run.promotion => {
-                self.is_indexed = true;
-            }
             (Change::Number { position, generation }, Phase::Lost) => {
                 let generations = Arc::make_mut(&mut self.generations);
                 if let Some(known) =
@@ -259,8 +232,8 @@ impl Recovery {
                     {
                         *time = now.plus(settings.wait(now)).max(*time);
                     }
-                    self.reclaims_from = self.reclaims_from.filter(|_| settings.format() == 4);
-                    self.settings = if settings.format() > self.settings.format() {
+                    self.reclaims_from = self.reclaims_from.filter(|_| settings.has_reclaims());
+                    self.settings = if settings.has_reclaims() && !self.settings.has_reclaims() {
                         settings.succeeding(&self.settings, now)
                     } else {
                         settings
@@ -315,7 +288,8 @@ fn skip_wait(stored: &mut StoredMarker, now: WallTime) {
     (stored.marker.cause, stored.marker.floor_base) = (None, token_at(now.plus(TOKEN_LEAD)));
 }
 
-/// Begins the wait of a server that `?init=` has found empty. The wait and the floor base allow for clients of format 3.
+/// Begins the wait of a server that `?init=` has found empty. The wait and the floor base allow for clients
+/// that know it without reclaims.
 /// Reclaims don't, since the holders would end meanwhile.
 fn begin_first_wait(stored: &mut StoredMarker, run: &ServerRun, now: WallTime) {
     let Some(generation) = number_alone(stored, Phase::Numbered, now) else { return };
@@ -330,8 +304,7 @@ fn token_at(time: WallTime) -> FencingToken {
     FencingToken::new(time.as_micros())
 }
 
-/// Applies a command of format 2. In format 3, a new guard becomes a loss of data. `settings` are for a node that
-/// has no marker of format 3 yet.
+/// Applies a command. A new guard becomes a loss of data. `settings` are for a node that is not active yet.
 fn apply_command(
     mut command: MarkerCommand,
     stored: &mut Option<StoredMarker>,
@@ -345,10 +318,22 @@ fn apply_command(
     let mut recovery = recovery.take().flatten();
     let is_new = marker.as_ref().is_none_or(|marker| marker.nonce.is_some());
     let settings = recovery.as_ref().map(|it| it.settings.clone()).or(settings.filter(|_| is_new));
-    let Some(settings) = settings else {
-        command.apply(&mut marker, &run.id, now);
-        *stored = marker.map(StoredMarker::from);
-        return;
+    let defaults =
+        |of: &ClusterInfo| ClusterSettings::new(of.max_lease, of.max_lease, vec![0; of.nodes]);
+    let settings = match (settings, &command) {
+        (Some(settings), _) => settings,
+        (None, MarkerCommand::Guard(loss)) => defaults(&loss.cluster),
+        (None, _) => {
+            command.apply(&mut marker, &run.id, now);
+            *stored = marker.map(|marker| {
+                let recovery = marker
+                    .nonce
+                    .is_none()
+                    .then(|| Recovery::new(0, defaults(&marker.cluster), run));
+                StoredMarker { marker, recovery }
+            });
+            return;
+        }
     };
     // The command puts the floor base one maximum lease after the loss. Tokens from before an upgrade may be that
     // far ahead, but the floor base must be over when the wait is.
@@ -390,7 +375,6 @@ fn apply_command(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::members::marker::ClusterInfo;
 
     const NOW: WallTime = WallTime::from_micros(1 << 50);
     const SHORT: Duration = Duration::from_mins(5);
@@ -424,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn after_init_only_reclaims_ignore_the_discovery_time_of_format_3() {
+    fn after_init_only_reclaims_ignore_the_discovery_time_without_reclaims() {
         let (init, mut stored) = (crate::core::members::init::Init::MaxLease(SHORT), None);
         let cluster = ClusterInfo { id: "cluster".to_owned(), nodes: 1, max_lease: SHORT };
         init.change(cluster, init.settings(0, NOW)).apply(&mut stored, &ServerRun::new("run"), NOW);

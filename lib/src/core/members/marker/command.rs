@@ -47,7 +47,7 @@ pub struct DataLoss {
     pub cluster: ClusterInfo,
     /// The latest time at which the server can have started, by its own clock. `None` if data may have been
     /// lost after the start. No answer of a server rules that out, so this library's clients always give `None`.
-    /// Nodes of format 3 ignore it.
+    /// A stored marker ignores it.
     pub started: Option<WallTime>,
     /// Whether the server writes everything to disk before it answers.
     pub durable: bool,

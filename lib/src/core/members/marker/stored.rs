@@ -1,8 +1,7 @@
-//! A marker of either format, as a node stores it.
+//! A marker as a node stores it.
 //!
-//! Format 3 adds [`Recovery`] to the marker of format 2. After a loss of data, the node passes through the
-//! [`Phase`]s, and a rebuild ends its wait early. Format 4 is the same for a single node, with a shorter discovery time
-//! and with reclaims.
+//! An active marker has a [`Recovery`]. After a loss of data, the node passes through the [`Phase`]s, and a rebuild ends
+//! its wait early.
 //!
 //! Invariant: a server that may have lost data votes only with a new generation, after that was announced.
 
@@ -36,25 +35,23 @@ impl ServerRun {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoredMarker {
-    /// In format 3, its `voting_from` is zero, and its maximum lease is the first one of the cluster.
+    /// Its `voting_from` is zero, and its maximum lease is the first one of the cluster.
     pub(crate) marker: Marker,
-    /// `None` in format 2.
+    /// `None` while the marker is only prepared.
     pub(crate) recovery: Option<Recovery>,
 }
 
-/// The part of a marker that format 3 adds.
+/// The part of a marker that an active node has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recovery {
     /// The position is [`NO_POSITION`] if the server had no marker.
     pub(crate) generations: Arc<Generations>,
     pub(crate) phase: Phase,
     pub(crate) settings: ClusterSettings,
-    /// Whether `everlock~tokens` has the name of each held lock. An upgrade adds the missing ones.
-    pub(crate) is_indexed: bool,
     /// The last promotion of the server that clients have noticed.
     pub(crate) promotion: Option<Arc<str>>,
     pub(crate) evictions: EvictionRecord,
-    /// From then on until the end of the wait, reclaims count. `None` unless the wait has begun in format 4.
+    /// From then on until the end of the wait, reclaims count. `None` unless the wait has begun with reclaims.
     pub(crate) reclaims_from: Option<WallTime>,
 }
 
@@ -113,17 +110,15 @@ impl Recovery {
 }
 
 impl StoredMarker {
-    /// Whether this is a single node in format 4 that waits. Holders can then reclaim their locks.
+    /// Whether this is a single node with reclaims that waits. Holders can then reclaim their locks.
     pub(crate) fn is_paused(&self, now: WallTime) -> bool {
         let phase = self.recovery.as_ref().map(|recovery| recovery.phase);
-        matches!(phase, Some(Phase::VotesFrom { time, .. }) if now < time) && self.format() == 4
+        matches!(phase, Some(Phase::VotesFrom { time, .. }) if now < time) && self.has_reclaims()
     }
 
-    pub(crate) const fn format(&self) -> u32 {
-        match &self.recovery {
-            Some(recovery) => recovery.settings.format(),
-            None => 2,
-        }
+    /// See [`ClusterSettings::has_reclaims`].
+    pub(crate) fn has_reclaims(&self) -> bool {
+        self.settings().is_some_and(ClusterSettings::has_reclaims)
     }
 
     /// Why the node does not vote at `now`. `None` if it does.
@@ -150,9 +145,9 @@ impl StoredMarker {
             .is_some_and(|(record, seen)| !seen.is_allowed && record.shows_loss(seen.counters))
     }
 
-    /// Whether a node of format 4 has evicted keys, and its server is otherwise unchanged.
+    /// Whether a node with reclaims has evicted keys, and its server is otherwise unchanged.
     pub(crate) fn has_only_evicted(&self, run: &ServerRun, now: WallTime) -> bool {
-        self.format() == 4
+        self.has_reclaims()
             && self.has_evicted(run)
             && not_voting(Some(&self.marker), &run.id, now).is_none()
             && self.recovery.as_ref().is_some_and(|it| !it.is_promoted(run))
@@ -228,9 +223,6 @@ impl StoredMarker {
     /// How far a token may be ahead of the node's clock. Tokens follow the clocks of all nodes, and this one may be
     /// behind.
     pub(crate) fn token_lead(&self) -> Duration {
-        if self.recovery.is_none() {
-            return self.marker.cluster.max_lease;
-        }
         let ahead = self.marker.clock.baseline.map_or(0, |baseline| baseline.offset);
         TOKEN_LEAD + Duration::from_millis(ahead.min(0).unsigned_abs().div_ceil(1_000))
     }
@@ -252,7 +244,7 @@ impl StoredMarker {
         counted.max(self.marker.floor_base).max(self.marker.oldest_token())
     }
 
-    /// The nearest marker of format 2, for the public API. Its guard is no longer than the maximum lease.
+    /// The marker with its wait as a guard, for reports and the comparison of clocks. Its guard is no longer than the maximum lease.
     pub(crate) fn to_public(&self, run: &ServerRun, now: WallTime) -> Marker {
         let mut marker = self.marker.clone();
         if let Some(recovery) = &self.recovery {
@@ -298,7 +290,7 @@ impl Marked {
         self.stored.as_ref()?.recovery.as_ref()
     }
 
-    /// The generations, unless the server needs a new one or has format 2.
+    /// The generations, unless the server needs a new one .
     pub(crate) fn generations(&self) -> Option<&Generations> {
         self.stored.as_ref()?.generations().map(|generations| &**generations)
     }

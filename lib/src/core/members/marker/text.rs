@@ -1,7 +1,6 @@
 //! The text of a marker, which is the value of `everlock~marker`: words separated by spaces.
 //!
-//! Scripts read the first four words: the version, the highest time in microseconds, the maximum lease in
-//! milliseconds, and the floor base. So these must keep their places.
+//! A prepared marker has only these words. An active one has more, see `active_text.rs`.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,17 +10,18 @@ use crate::core::clocks::{Baseline, ClockRecord};
 use crate::core::time::{WallTime, millis_ceil};
 use crate::core::token::FencingToken;
 
-const VERSION: &str = "2";
+/// The first word of a prepared marker. Clients of 0.9.0 initialise nodes with the same one.
+const PREPARED: &str = "2";
 /// Stands for a missing value.
 pub(super) const NONE: &str = "-";
 
 impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write(f, VERSION, self)
+        write(f, PREPARED, self)
     }
 }
 
-/// Writes the words that both formats have.
+/// Writes the words that all markers have.
 pub(super) fn write(f: &mut fmt::Formatter<'_>, version: &str, marker: &Marker) -> fmt::Result {
     let micros = WallTime::as_micros;
     let word = |word: Option<String>| word.unwrap_or_else(|| NONE.to_owned());
@@ -53,14 +53,14 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, version: &str, marker: &Marker) 
     )
 }
 
-/// Reads the value of `everlock~marker`. `None` unless it has format 2.
-pub(super) fn parse(text: &str) -> Option<Marker> {
+/// Reads the value of `everlock~marker`. `None` unless it is a prepared marker.
+pub(super) fn parse_prepared(text: &str) -> Option<Marker> {
     let mut words = text.split(' ');
-    (words.next()? == VERSION).then(|| read(&mut words))?
+    (words.next()? == PREPARED).then(|| read(&mut words))?.filter(|marker| marker.nonce.is_some())
 }
 
-/// Reads the words that both formats have, after the version.
-pub(super) fn read<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Marker> {
+/// Reads the words that all markers have, after the version.
+pub(crate) fn read<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Marker> {
     let mut word = || words.next();
     let time = |word: &str| word.parse().ok().map(WallTime::from_micros);
     // Fields are evaluated in the order in which they are written here.
@@ -127,14 +127,15 @@ mod tests {
         };
         for marker in [marker, prepared] {
             let text = marker.to_string();
-            assert_eq!(parse(&text), Some(marker), "{text}");
+            assert_eq!(parse_prepared(&text).is_some(), marker.nonce.is_some(), "{text}");
+            assert_eq!(read(&mut text.split(' ').skip(1)), Some(marker), "{text}");
         }
     }
 
     #[test]
     fn other_versions_and_parts_of_a_marker_are_refused() {
         for text in ["", "1 2 3", "3 1 1 1 1 - run 0 id 5 - - -", "2 1 1 1 1 - run"] {
-            assert_eq!(parse(text), None, "{text}");
+            assert_eq!(parse_prepared(text), None, "{text}");
         }
     }
 }

@@ -73,14 +73,12 @@ impl Client {
         let take = Arc::new(Take {
             access,
             start,
-            low_start: None,
             taken: None,
             is_above_floors: false,
             priority: number(at),
             is_downgrade,
             adopts: false,
             follows: None,
-            counts_old_permits: false,
         });
         Op::AcquireShare { lock, owner, take, lease, round_id, token, turn: None }
     }

@@ -28,7 +28,6 @@ pub(super) fn lines(contents: &Contents, prefix: &str) -> Vec<String> {
             Record::Token => format!("token {prefix}{name}"),
             Record::Ticket => format!("token {prefix}{}", lock.queue_key()),
             Record::Cutoff => format!("{released}everlock~cutoff:{prefix}{name}"),
-            Record::Ahead => format!("{released}everlock~ahead:{prefix}{name}"),
             Record::Base => format!("base {name}"),
             Record::Recent => format!("recent {name}"),
         };

@@ -1,7 +1,7 @@
 -- Describes all data of a server, one fact on each line, like `lines` in contents.rs.
 -- It leaves out what has expired and what only serves searches, but it checks that these agree with the rest. If they
 -- don't, a line begins with `broken`.
--- ARGV[1]  the prefix of the node's keys   ARGV[2]  the value of a shared lock   ARGV[3]  the format
+-- ARGV[1]  the prefix of the node's keys   ARGV[2]  the value of a shared lock   
 -- Replies  the lines, as one text
 
 local call, sub, match = redis.call, string.sub, string.match
@@ -89,7 +89,6 @@ local function add_reservations(key)
 end
 
 local tokens = scores('everlock~tokens')
-local has_all_names = ARGV[3] == '3'
 for member, score in pairs(tokens) do
   -- A score of 1 only names a lock, and the infinite one only changes the encoding of the set.
   if score > 1 and score < math.huge then add('token %s: %d', member, score) end
@@ -113,7 +112,7 @@ for _, whole in ipairs(call('KEYS', '*')) do
     elseif kind ~= 'holders' and kind ~= 'slots' then
       local value = call('GET', whole)
       add('key %s: %s until %d', key, value, now_ms + left)
-      check(tokens[whole] or kind == 'tombstone' or not has_all_names, 'a rebuild would not find it', key)
+      check(tokens[whole] or kind == 'tombstone' , 'a rebuild would not find it', key)
       if value == ARGV[2] or sub(value, 17, 34) == '+0000000000000000 ' then add_entries(key) end
     end
   end

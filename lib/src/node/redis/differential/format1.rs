@@ -1,10 +1,12 @@
 //! A node that begins with random data of format 1. After the upgrade, it must have the same locks and tokens as a node in
-//! memory that got them in format 2.
+//! memory that got them as copies.
 
 use std::time::Duration;
 
 use super::same;
 use super::server::Server;
+use crate::cluster::upgrade::format1;
+use crate::cluster::upgrade::raw::Converted;
 use crate::core::members::marker::HEADROOM;
 use crate::core::members::marker::stored::{ServerRun, StoredMarker};
 use crate::core::names::{OwnerId, Resource};
@@ -13,13 +15,12 @@ use crate::core::op::{AcquireMode, Op};
 use crate::core::stored::entry::Call;
 use crate::core::time::{WallTime, millis_ceil};
 use crate::core::token::FencingToken;
-use crate::node::redis::format;
 use crate::node::redis::scripts::File;
 
 pub(super) const FILES: [File<'static>; 3] = [
-    ("format1/stop.lua", include_str!("../compat/format1/stop.lua")),
-    ("format1/convert.lua", include_str!("../compat/format1/convert.lua")),
-    ("format1/finish.lua", include_str!("../compat/format1/finish.lua")),
+    ("format1/stop.lua", include_str!("../../../cluster/upgrade/format1/stop.lua")),
+    ("format1/convert.lua", include_str!("../../../cluster/upgrade/format1/convert.lua")),
+    ("format1/finish.lua", include_str!("../../../cluster/upgrade/format1/finish.lua")),
 ];
 
 #[derive(Clone, Debug)]
@@ -113,11 +114,20 @@ pub(super) async fn upgrade(server: &mut Server, old: &OldData) -> Result<(), St
     }
     server.prepare(&write).await;
     let locks = old.fences.iter().filter(|fence| fence.lease.is_some()).count() as u64;
-    let expected = Ok(format::Converted { locks, tokens: old.fences.len() as u64 });
-    let mut node = format::Server(server.connection.clone());
-    let counted = node.count(1).await;
+    let expected = Converted { locks, tokens: old.fences.len() as u64 };
+    // The higher floor can't have counted, unless both are the same.
+    let most =
+        FencingToken::new(old.fences.iter().map(|fence| fence.floor).min().unwrap_or_default());
+    let mut node = server.connection.clone();
+    same(&Ok((expected, most)), &format1::count(&mut node, most).await)?;
     server.set_full(old.is_full).await;
-    let converted = node.upgrade(1, &cluster.id).await;
+    let converted = format1::upgrade(&mut node, &cluster.id).await;
     server.set_full(false).await;
-    same(&[&expected; 2], &[&counted, &converted])
+    same(&Ok(expected), &converted)?;
+    // The later steps are not those of one node, so the test writes their marker.
+    let found =
+        node.send(redis::pipe().get("everlock~marker")).await.map_err(|it| it.to_string())?;
+    same(&vec![redis::Value::BulkString(marker.to_string().into())], &found)?;
+    server.prepare(redis::pipe().set("everlock~marker", old.marker.to_string())).await;
+    Ok(())
 }

@@ -5,7 +5,6 @@
 //! - A server has whole milliseconds, and a key lasts through the last one. The clock hides that ([`Steps::tick`]).
 //! - A server counts an expired ticket until the next waiter joins, so these are removed before a step that counts them.
 //! - Each kind of node has its own hash of the holders in a refusal.
-//! - If permits of format 2 refuse a request for a free lock, a server may describe entries that have just ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -186,7 +185,7 @@ impl<'a> Pair<'a> {
         self.contents = self.memory.read(NodeState::contents);
         let mut expected = contents::lines(&self.contents, self.server.connection.keys.prefix());
         expected.append(&mut self.published.lock());
-        let mut found = self.server.lines(self.steps.format).await;
+        let mut found = self.server.lines().await;
         expected.sort_unstable();
         found.sort_unstable();
         if expected == found {
@@ -253,16 +252,9 @@ impl<'a> Pair<'a> {
         if is_full {
             self.server.set_full(true).await;
         }
-        let mut found =
-            self.server.execute(op, self.contents.marker.as_ref(), self.clock.wall()).await;
+        let found = self.server.execute(op, self.contents.marker.as_ref(), self.clock.wall()).await;
         if is_full {
             self.server.set_full(false).await;
-        }
-        let is_free = !self.contents.keys.iter().any(|key| Some(&key.lock) == op.lock());
-        let is_refusal =
-            |vote: &Vote| vote.blocker().is_some_and(|it| it != Blocker::EarlierWaiter);
-        if is_free && op.acquires() && is_refusal(&expected.0.vote) && is_refusal(&found.0.vote) {
-            found.0.vote = expected.0.vote.clone();
         }
         same(&essence(op, expected), &essence(op, found))
     }
@@ -287,30 +279,18 @@ impl<'a> Pair<'a> {
     }
 
     async fn recover(&mut self, request: Request) -> Result<(), String> {
-        let (now, mut is_full) = (self.now(), false);
+        let now = self.now();
         match request {
             Request::Survey(_) => self.remove_expired_tickets().await,
             // A client changes the marker as of the latest time at which the server may write it.
             Request::Mark(_) => *self.clock.0.lock() = now.plus(SHORTEST_ALLOWANCE),
-            // In format 2, the names of copies were missing from the set of tokens.
-            Request::Index(_) => {
-                let tokens = self.server.connection.keys.tokens().to_owned();
-                self.server.prepare(redis::pipe().zrembyscore(tokens, 1, 1)).await;
-                is_full = self.steps.is_full();
-            }
             _ => {}
         }
         let client =
             RecoveryClient { node: &self.memory, timeout: Duration::from_mins(1), run_id: None };
         let expected = client.send(request.clone()).await;
         *self.clock.0.lock() = now;
-        if is_full {
-            self.server.set_full(true).await;
-        }
         let found = self.server.recover(request).await;
-        if is_full {
-            self.server.set_full(false).await;
-        }
         same(&expected.map(essence_of_response), &found.map(essence_of_response))
     }
 

@@ -70,7 +70,7 @@ pub(super) struct Server {
 fn known(marker: Option<&StoredMarker>) -> KnownState {
     KnownState {
         max_lease: marker.map(StoredMarker::max_lease).unwrap_or_default(),
-        may_be_paused: marker.is_none_or(|stored| stored.format() == 4),
+        may_be_paused: marker.is_none_or(StoredMarker::has_reclaims),
     }
 }
 
@@ -212,7 +212,6 @@ impl Server {
         match request {
             Request::Mark(change) => Ok(Response::Marked(connection.mark(&change).await?.into())),
             Request::Scan(cursor) => connection.scan(cursor).await,
-            Request::Index(cursor) => connection.index(cursor).await,
             Request::Read(names) => connection.read(&names).await,
             Request::Find { start, cursor } => connection.find(&start, cursor).await,
             Request::Lacking(names) => connection.lacking(&names).await,
@@ -233,13 +232,12 @@ impl Server {
     }
 
     /// The data as lines (`dump.lua`), and a line for each release that was published since the last call.
-    pub(super) async fn lines(&mut self, format: u32) -> Vec<String> {
+    pub(super) async fn lines(&mut self) -> Vec<String> {
         let mut dump = redis::cmd("EVALSHA");
         dump.arg(self.dump.get_hash())
             .arg(0)
             .arg(self.connection.keys.prefix())
-            .arg(shared_value())
-            .arg(format);
+            .arg(shared_value());
         let text = dump.query_async::<String>(&mut self.observer).await;
         let text = text.unwrap_or_else(|error| format!("broken: {error}"));
         let mut lines: Vec<_> = text.lines().map(ToOwned::to_owned).collect();

@@ -190,9 +190,11 @@ impl Theme {
                 &[R::Shorten],
                 &[],
             ),
-            Self::OldPermits => {
-                (&[(O::AcquireShare, 4), (O::ReleaseShare, 2)], &[], &[Kind::OldPermit; 2])
-            }
+            Self::OldPermits => (
+                &[(O::AcquireShare, 4), (O::Acquire, 3), (O::ReleaseShare, 2)],
+                &[],
+                &[Kind::OldPermit; 2],
+            ),
             Self::Placeholders => (
                 &[
                     (O::Extend, 3),
@@ -269,7 +271,7 @@ pub(super) struct Steps {
     theme: Theme,
     /// Those of the theme, and all.
     kinds: [Vec<Kind>; 2],
-    pub(super) format: u32,
+    has_format_1: bool,
     run_id: String,
     ticks: u64,
     now: WallTime,
@@ -289,18 +291,15 @@ impl Steps {
         let drawn = Theme::VARIANTS[dice.index(Theme::VARIANTS.len() - 1)];
         let (theme, format) =
             (if seed % 11 == 10 { Theme::Together } else { drawn }, dice.below(40));
-        let format = match (format, theme) {
-            (0..3, Theme::Exclusive | Theme::Queues | Theme::Anything) => 1,
-            (3..10, Theme::Exclusive | Theme::Queues | Theme::Anything) => 2,
-            _ => 3,
-        };
+        let has_format_1 =
+            format < 3 && matches!(theme, Theme::Exclusive | Theme::Queues | Theme::Anything);
         // Nodes of format 1 have no prefix.
-        let channels = Channels::VARIANTS[if format == 1 { 0 } else { dice.index(4) }];
+        let channels = Channels::VARIANTS[if has_format_1 { 0 } else { dice.index(4) }];
         Self {
             channels,
             theme,
             kinds: [theme.kinds(), all_kinds()],
-            format,
+            has_format_1,
             run_id: run_id.to_owned(),
             ticks: 0,
             now: WallTime::from_micros(1_800_000_000_000_000 + dice.below(1_000) * 1_000),
@@ -314,7 +313,13 @@ impl Steps {
 
     pub(super) fn of_case(case: Case, run_id: &str) -> Self {
         let now = WallTime::from_micros(cases::START);
-        Self { theme: Theme::Anything, format: 3, now, case: Some(case), ..Self::new(0, run_id) }
+        Self {
+            theme: Theme::Anything,
+            has_format_1: false,
+            now,
+            case: Some(case),
+            ..Self::new(0, run_id)
+        }
     }
 
     /// The step of a fixed case at this tick. The first tick writes the marker.
@@ -323,7 +328,7 @@ impl Steps {
     }
 
     pub(super) fn locks(&self) -> [Resource; 2] {
-        [main_lock(), Resource::new(if self.format == 1 { "r" } else { "r*" }).unwrap()]
+        [main_lock(), Resource::new(if self.has_format_1 { "r" } else { "r*" }).unwrap()]
     }
 
     /// Whether the server should be full for this step.
@@ -408,7 +413,7 @@ impl Steps {
     }
 
     fn first(&self) -> Vec<TestStep> {
-        if self.format == 1 {
+        if self.has_format_1 {
             let fence = |lock| {
                 let (token, floor) = (self.fresh(), self.fresh());
                 let lease = self.dice.one_in(2).then_some(MAX_LEASE);
@@ -452,10 +457,10 @@ impl Steps {
         ClusterSettings::new(MAX_LEASE, MAX_LEASE, vec![1, 2, 3])
     }
 
-    /// The marker of a node that votes. In format 3, its clock may be behind those of the others.
+    /// The marker of a node that votes. Its clock may be behind those of the others.
     fn marker(&self) -> StoredMarker {
         let behind = Baseline { offset: -300_000, width: 10, at: self.now };
-        let baseline = (self.format == 3 && self.dice.one_in(4)).then_some(behind);
+        let baseline = (!self.has_format_1 && self.dice.one_in(4)).then_some(behind);
         let mut marker = Marker {
             cluster: Self::cluster(),
             nonce: None,
@@ -471,7 +476,6 @@ impl Steps {
             generations: Arc::new(Generations::first(0, 3)),
             phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
             settings: Self::settings(),
-            is_indexed: true,
             promotion: None,
             evictions: EvictionRecord::default(),
             reclaims_from: None,
@@ -492,7 +496,7 @@ impl Steps {
             });
             marker.floor_base = FencingToken::new(self.now.plus(MAX_LEASE).as_micros());
         }
-        StoredMarker { marker, recovery: (self.format == 3).then_some(recovery) }
+        StoredMarker { marker, recovery: Some(recovery) }
     }
 
     fn write(&self, marker: StoredMarker) -> TestStep {

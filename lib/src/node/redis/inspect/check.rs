@@ -172,10 +172,8 @@ impl Checker {
         if let Some(sign) = sign.filter(|_| is_signed) {
             return Ok(Err(sign.problem.clone()));
         }
-        let joins_format_2 = context.cluster().is_some_and(|known| known.settings.is_none());
-        let problem =
-            unfit_by_eviction(facts, &found.marked, joins_format_2, connection.latest().may_evict)
-                .or_else(|| unfit_as_cache(facts, &found.marked, settings.stores_identities));
+        let problem = unfit_by_eviction(facts, &found.marked, connection.latest().may_evict)
+            .or_else(|| unfit_as_cache(facts, &found.marked, settings.stores_identities));
         match problem.filter(|_| !connection.allows_eviction) {
             Some(problem) => Ok(Err(problem)),
             None => Box::pin(self.apply_init(found)).await,
@@ -196,12 +194,8 @@ impl Checker {
 
     /// Records a loss of data if the slot still has the generation that was seen to move.
     async fn renew_redirected(&mut self, found: Found) -> Result<Found, Fault> {
-        let settings = found.marked.recovery().map(|recovery| &recovery.settings);
-        let Some(settings) = settings.filter(|_| self.redirected.is_some()) else {
-            return Ok(found);
-        };
-        let change = Change::Renew { generation: self.redirected, settings: settings.clone() };
-        self.connection.change(found, &change).await
+        let Some(generation) = self.redirected else { return Ok(found) };
+        self.connection.change(found, &Change::Renew { generation }).await
     }
 
     async fn guard(&mut self, loss: DataLoss) -> Result<Found, Fault> {
@@ -209,7 +203,7 @@ impl Checker {
         let Marked { time, run, stored } = &found.marked;
         let restored =
             self.voting.take().filter(|it| stored.is_none() && it.may_restore(run, *time));
-        let change = match (restored, self.context.cluster().and_then(|it| it.settings.clone())) {
+        let change = match (restored, self.context.cluster().map(|it| it.settings.clone())) {
             (Some(marker), _) => Change::Restore(Box::new(marker)),
             (None, Some(settings)) => Change::Guard(loss, settings),
             (None, None) => Change::Command(MarkerCommand::Guard(loss)),

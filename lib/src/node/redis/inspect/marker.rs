@@ -68,7 +68,7 @@ impl CachedMarker {
     /// Whether this may be a single node that waits, and takes reclaims.
     pub(crate) fn may_be_paused(&self, now: Moment) -> bool {
         self.marker.as_ref().is_none_or(|stored| {
-            stored.format() == 4 && (stored.is_paused(self.time) || self.read_at + RECENT < now)
+            stored.has_reclaims() && (stored.is_paused(self.time) || self.read_at + RECENT < now)
         })
     }
 
@@ -240,7 +240,7 @@ pub(super) fn ask_for_marker(write: &mut Pipeline, keys: &Keys) {
 pub(super) fn text(marker: &Value) -> Result<String, Fault> {
     match marker {
         Value::Nil => Ok(String::new()),
-        // In format 1, the marker is a hash.
+        // Only the first format has a marker that is no text.
         Value::ServerError(error) if error.code() == "WRONGTYPE" => Err(format::older(1)),
         Value::ServerError(error) => Err(errors::of_answer("GET", error.clone())),
         marker => values::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),

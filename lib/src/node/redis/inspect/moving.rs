@@ -9,6 +9,7 @@ use crate::core::clocks::Span;
 use crate::core::members::clock_monitor::ClockSample;
 use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::members::moving::{Stage, Staged};
+use crate::core::time::{Moment, WallTime};
 use crate::core::vote::Fault;
 use crate::node::redis::codec::{errors, values};
 use crate::node::redis::connect::info::Sections;
@@ -19,7 +20,9 @@ use crate::node::redis::ops::commands;
 const ALLOWANCE: Duration = Duration::from_secs(10);
 
 impl Server {
-    pub(crate) async fn staged(&mut self) -> Result<Staged, Fault> {
+    /// Reads the marker's text and the server's state, but does not parse the text. The times are those of the request and
+    /// the answer.
+    pub(crate) async fn marker_text(&mut self) -> Result<(String, Marked, [Moment; 2]), Fault> {
         let (connection, mut read) = (&mut self.0, Pipeline::new());
         read.cmd("GET").arg(connection.keys.marker()).cmd("TIME");
         let sent = connection.clock.now();
@@ -30,6 +33,11 @@ impl Server {
         let run = connection.run(sections, &mut answers)?;
         let [value, time] = &answers[..] else { return Err(unreadable()) };
         let (text, time) = (text(value)?, values::time(time).ok_or_else(unreadable)?);
+        Ok((text, Marked { time, run, stored: None }, [sent, received]))
+    }
+
+    pub(crate) async fn staged(&mut self) -> Result<Staged, Fault> {
+        let (text, Marked { time, run, .. }, [sent, received]) = self.marker_text().await?;
         let (stage, stored) = match Stage::of(&text) {
             (stage, "") => (stage, None),
             (stage, inner) => {
@@ -43,15 +51,26 @@ impl Server {
 
     /// Writes the marker if it is still the one that was `seen`, and reads it again.
     pub(crate) async fn replace(&mut self, seen: &Staged, new: &str) -> Result<Staged, Fault> {
-        let write = commands::mark(&self.0.keys, &seen.text, new, seen.marked.time.plus(ALLOWANCE));
+        self.replace_text(&seen.text, new, seen.marked.time.plus(ALLOWANCE)).await?;
+        self.staged().await
+    }
+
+    /// Writes the marker if it still has the text that was `seen`, and the `latest` time has not passed.
+    pub(crate) async fn replace_text(
+        &mut self,
+        seen: &str,
+        new: &str,
+        latest: WallTime,
+    ) -> Result<(), Fault> {
+        let write = commands::mark(&self.0.keys, seen, new, latest);
         let mut answers = self.0.send(&write).await?;
         if answers.iter().any(commands::lacks_script) {
             self.0.load_scripts().await?;
             answers = self.0.send(&write).await?;
         }
-        if let Some(Value::ServerError(error)) = answers.pop() {
-            return Err(errors::of_answer("EVALSHA", error));
+        match answers.pop() {
+            Some(Value::ServerError(error)) => Err(errors::of_answer("EVALSHA", error)),
+            _ => Ok(()),
         }
-        self.staged().await
     }
 }

@@ -17,6 +17,7 @@ use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Entry, digits};
 use crate::core::stored::minimum::rest;
 use crate::core::stored::revocation;
+use crate::core::stored::unconverted;
 use crate::core::time::{WallTime, micros, millis_ceil};
 use crate::core::token::FencingToken;
 use crate::node::redis::codec::arguments::{Extension, Joined, release_sign};
@@ -214,8 +215,9 @@ fn acquire(
 ) {
     let [queue, expiry] = turn.map(|_| queue_keys(keys, resource)).unwrap_or_default();
     let key = keys.of(resource.as_str());
-    let all = [&key, keys.tokens(), keys.marker(), &queue, &expiry];
-    let keys = if turn.is_some() { &all } else { &all[..3] };
+    let sign = [keys.prefix(), &resource.companion(unconverted::SUFFIX)].concat();
+    let all = [&key, keys.tokens(), keys.marker(), &sign, &queue, &expiry];
+    let keys = if turn.is_some() { &all } else { &all[..4] };
     let (value, lease, token) = asked;
     let acquire = script(write, &ACQUIRE, keys);
     acquire.arg(value).arg(lease).arg(token.as_u64()).arg(u8::from(mode == AcquireMode::Adopt));

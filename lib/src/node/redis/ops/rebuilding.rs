@@ -19,7 +19,7 @@ use crate::core::vote::{Fault, FaultKind};
 use crate::node::recovery::Response;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts;
-use crate::node::redis::scripts::{COPY_SHARES, INDEX, READ, SCAN, STORE};
+use crate::node::redis::scripts::{COPY_SHARES, READ, SCAN, STORE};
 
 /// The number of names that one script call looks at, so that other commands wait about a millisecond at most.
 const PAGE: u32 = 500;
@@ -75,10 +75,6 @@ impl Connection {
 
     pub(crate) async fn scan(&mut self, cursor: u64) -> Result<Response, Fault> {
         self.page(&SCAN, cursor, None).await
-    }
-
-    pub(crate) async fn index(&mut self, cursor: u64) -> Result<Response, Fault> {
-        self.page(&INDEX, cursor, None).await
     }
 
     pub(crate) async fn read(&mut self, names: &[Resource]) -> Result<Response, Fault> {

@@ -10,8 +10,9 @@ use super::KnownState;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::Reading;
 use crate::core::op::{Op, Turn};
-use crate::core::shared::{Access, MOST_OLD_PERMITS, PermitNumbers, Take, is_recorded};
+use crate::core::shared::{Access, PermitNumbers, Take, is_recorded};
 use crate::core::stored::entry::{Call, Entry};
+use crate::core::stored::unconverted;
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Reply, Vote};
@@ -93,14 +94,12 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
     };
     match op {
         Op::AcquireShare { owner, take, lease, round_id: of, token, turn, .. } => {
-            let share = share(write, (keys, lock), take, turn.is_some());
+            let share = share(write, (keys, lock), turn.is_some());
             share.arg(field(owner.as_str(), take.access == Access::Upgrade));
             share.arg(Entry::Call(*of).head()).arg(millis_ceil(*lease)).arg(token.as_u64());
             share.arg(take.access.total()).arg(take.start).arg(take.priority);
-            if turn.is_none() && is_usual(take, *of, *token) {
-                share.arg(take.low_start);
-            } else {
-                share.arg(take.low_start.unwrap_or_default()).arg(terms(take));
+            if turn.is_some() || !is_usual(take, *of, *token) {
+                share.arg(terms(take));
             }
             if let Some(Turn { request, ticket, accepted }) = turn {
                 share.arg(format!("{request:016x}")).arg(ticket.as_u64()).arg(u8::from(!accepted));
@@ -166,15 +165,11 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
 fn share<'a>(
     write: &'a mut Pipeline,
     of: (&Keys, &Resource),
-    take: &Take,
     has_ticket: bool,
 ) -> &'a mut Pipeline {
-    let count = if has_ticket || take.counts_old_permits { 4 } else { 2 };
-    let old = (1..=MOST_OLD_PERMITS).take_while(|_| take.counts_old_permits);
-    let old: Vec<_> = old.map(|number| format!("~permit{number}")).collect();
-    let call = begin_call(write, &SHARE, of, 1 + count + old.len()).arg(of.0.marker());
-    let call = add_keys(call, of, &["~marks", "~permits", "~queue", "~beats"][..count]);
-    if old.is_empty() { call } else { add_keys(call, of, &old) }
+    let count = if has_ticket { 4 } else { 2 };
+    let call = begin_call(write, &SHARE, of, 1 + count).arg(of.0.marker());
+    add_keys(call, of, &["~marks", unconverted::SUFFIX, "~queue", "~beats"][..count])
 }
 
 /// Whether `join.lua` may take a request that has no ticket. It reads no cutoff, so the token must not be ahead.
@@ -182,7 +177,7 @@ fn is_usual(take: &Take, round_id: Call, token: FencingToken) -> bool {
     matches!(take.access, Access::Read | Access::Permits { count: 1, .. })
         && take.taken.is_none()
         && token.as_u64() <= round_id.number()
-        && !(take.is_downgrade || take.adopts || take.counts_old_permits || is_recorded(token))
+        && !(take.is_downgrade || take.adopts || is_recorded(token))
         && !token.as_u64().is_multiple_of(TIDIES)
 }
 
@@ -296,7 +291,7 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         (Op::AcquireShare { .. }, "newer", [highest] | [highest, _, _]) => {
             Vote::Newer { number: text(highest)?.parse().ok()? }
         }
-        (_, "old-permits" | "exists", []) => Vote::Exists,
+        (_, "exists", []) => Vote::Exists,
         (_, "absent", []) => Vote::Absent,
         (_, "not-a-lock", []) => Vote::NotALock,
         (Op::ExtendShare { .. }, "extended", [left, head, _, _]) => {

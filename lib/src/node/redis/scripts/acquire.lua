@@ -1,6 +1,6 @@
 -- Acquires a lock that is contended or held by its owner already, or joins its queue.
 -- KEYS[1]  the lock   KEYS[2]  the highest token of each lock   KEYS[3]  the marker
--- KEYS[4]  the queue: requests by their tickets   KEYS[5]  the expiry of each ticket, in microseconds
+-- KEYS[4]  see unconverted.lua   KEYS[5]  the queue: requests by their tickets   KEYS[6]  the expiry of each ticket, in microseconds
 -- ARGV[1]  the value that the lock would get (see core/stored/entry.rs)   ARGV[2]  the lease in milliseconds, or
 --          0 to wait only   ARGV[3]  the token   ARGV[4]  1 to adopt the value of another request of the owner
 -- ARGV[5]  the request that waits, if it does   ARGV[6]  its ticket   ARGV[7]  1 if the ticket is new
@@ -10,7 +10,7 @@
 -- A request's first round usually sends SET NX and ZADD instead. This script also sees who has the key:
 --
 --   the key has                                the script
---   nothing                                    stores the value, unless waiters are ahead (queued)
+--   nothing                                    stores the value, unless waiters are ahead (queued) or holders lack entries (held)
 --   another owner                              refuses: held, or queued if waiters are ahead
 --   an earlier round of this request           replaces the value, unless waiters are ahead (queued)
 --   any other value of this owner              replies newer; or, if told to adopt with the highest token, pins it
@@ -28,16 +28,16 @@ local clock = call('TIME')
 local now = clock[1] * 1000000 + clock[2]
 
 if waiter then
-  ahead, length, accepted = join(KEYS[2], KEYS[3], KEYS[4], KEYS[5], now, waiter, ARGV[6], ARGV[7])
+  ahead, length, accepted = join(KEYS[2], KEYS[3], KEYS[5], KEYS[6], now, waiter, ARGV[6], ARGV[7])
   if not ahead then return {'queue-full', length, 0} end
-  if ARGV[2] == '0' then return {'queued', ahead, length or call('ZCARD', KEYS[4]), accepted} end
+  if ARGV[2] == '0' then return {'queued', ahead, length or call('ZCARD', KEYS[5]), accepted} end
 end
 
 -- Lua creates these functions in each call, and a request that only waits needs none.
 --include entry.lua
 --include revoked.lua
---include cutoff.lua
 --include request.lua
+--include unconverted.lua
 local stored = redis.pcall('GET', KEYS[1])
 if type(stored) == 'table' then return {'not-a-lock', accepted} end
 local value, lease = ARGV[1], ARGV[2]
@@ -67,6 +67,9 @@ elseif ahead > 0 then
   return {'queued', ahead, length, accepted}
 elseif stored then
   return {'held', call('PTTL', KEYS[1]), stored, accepted}
+else
+  local sign = redis.pcall('GET', KEYS[4])
+  if is_unconverted(sign) then return {'held', call('PTTL', KEYS[4]), sign, accepted} end
 end
 
 local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
@@ -77,15 +80,7 @@ local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
 --   3. The late repetition, with 120, which adopts.
 -- Only the undo of step 2 can still delete the value. If step 3 pinned it, N1 would keep a released lock for its lease.
 if fenced == 1 or not is_pinned then call('SET', KEYS[1], value, 'PX', lease) end
--- The rest is for a token above its round's sequence number, as clients up to release 0.3.0 propose it. Other rounds need
--- no check of the cutoff: a cutoff raises the highest token, so `raise` has refused them.
-local number = number_in(ARGV[1])
-if fenced == 1 and ARGV[3] + 0 > number + 0 then
-  -- The value shows only the sequence number. A's round takes N1 with the number 100 and the token 200. B wins N2 and N3
-  -- with the token 150, and would delete A's value as overtaken (stale.lua). But after B's release, A's round can still
-  -- take N2, and would count N1, which is free for C. So the node records the token, and stale.lua spares the value.
-  call('ZADD', KEYS[2], 'GT', ARGV[3], 'TOKEN_AHEAD' .. KEYS[1])
-  if is_cut_off(KEYS[2], KEYS[1], number) then fenced, floor = 0, ARGV[3] + 0 end
-end
+-- No token is above its round's sequence number, and a cutoff raises the highest token. So `raise` has refused a round that
+-- is cut off.
 if fenced == 1 then return {'granted', accepted} end
 return {'unfenced', floor, accepted}

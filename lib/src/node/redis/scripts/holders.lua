@@ -133,7 +133,7 @@ local function remove_expired()
   for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '(' .. digits(now_ms))) do
     local field = string.match(member, '^%d+(.*)')
     local holder = read(field)
-    -- Clients up to release 0.6.0 keep the index after an eviction of the hash, and may give the owner a new entry.
+    -- The index may outlast an eviction of the hash, and the owner may have a new entry.
     call('ZREM', INDEX, member)
     if not holder then call('ZREM', INDEX, field) elseif holder.expiry < now_ms then remove(field, holder) end
   end

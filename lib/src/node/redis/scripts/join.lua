@@ -1,10 +1,10 @@
 -- The usual case of share.lua: a new holder asks for one permit, which is free, and all others have its total. This has
 -- the same result as the rest of that script, with less CPU time. In all other cases, it changes no entry.
 
-if not ARGV[9] then
+if not ARGV[8] then
   local call, sub, KEYS, ARGV = redis.call, string.sub, KEYS, ARGV
-  local lock, holders, index, field, total, permit, low = KEYS[1], KEYS[2], KEYS[3], ARGV[1], ARGV[5], ARGV[6], ARGV[8]
-  -- One command looks at three keys. The count is above 1 if there are reservations or old permits, and else 1 if the
+  local lock, holders, index, field, total, permit = KEYS[1], KEYS[2], KEYS[3], ARGV[1], ARGV[5], ARGV[6]
+  -- One command looks at three keys. The count is above 1 if there are reservations or KEYS[7], and else 1 if the
   -- hash exists.
   local found = call('EXISTS', holders, KEYS[6], KEYS[6], KEYS[7], KEYS[7])
   local value, is_granted = found > 1 or redis.pcall('GET', lock), false
@@ -15,8 +15,6 @@ if not ARGV[9] then
       --include newest.lua
       newest = nil
     end
-    -- A reader passes the low permits only if all of them are taken.
-    if low and (low == permit or call('ZCOUNT', index, '1', '100') < 100) then permit = low end
     terms = ' ' .. total .. ' ' .. permit
     is_granted = (newest and sub(newest, 14) == terms or call('ZRANK', index, total) and call('ZCOUNT', index, permit, permit) == 0)
       and not call('HGET', holders, field) and call('ZADD', KEYS[4], 'GT', 'CH', ARGV[4], lock) == 1
@@ -24,7 +22,7 @@ if not ARGV[9] then
     -- The first holder: see `begin` and `unify` in holders.lua.
     local floor = call('ZSCORE', KEYS[4], lock) or 0
     local base = floor - floor % 64 + 63
-    permit, is_granted = low or permit, ARGV[4] + 0 > base
+    is_granted = ARGV[4] + 0 > base
     terms = ' ' .. total .. ' ' .. permit
     if is_granted then
       call('ZADD', KEYS[4], ARGV[4], lock)

@@ -7,9 +7,8 @@
 --include revoked.lua
 --include released.lua
 local copy, lease = entry(ARGV[1]), tonumber(ARGV[2])
-local format, base = string.match(redis.call('GET', KEYS[3]) or '', '^(%d+) %d+ %d+ (%d+)')
--- A node that has lost data has forgotten releases. From format 3 on, its rebuild deletes such copies.
-if not format or format == '2' and tonumber(base) >= tonumber(copy.number) then return 0 end
+-- A node without a marker has lost its data, and has forgotten releases. Later, its rebuild deletes such copies.
+if not string.find(redis.call('GET', KEYS[3]) or '', '^[34] ') then return 0 end
 if released_up_to(KEYS[2], KEYS[1], 'w' .. copy.owner) >= copy.number then return 0 end
 
 local value, present = ARGV[1], redis.call('GET', KEYS[1])

@@ -1,16 +1,14 @@
 -- Acquires an entry of a shared lock: for a reader, for permits, or for an upgrade.
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   KEYS[6]  the reservations of waiters (see waiter.lua)
--- KEYS[7]  the number of permits in format 2   KEYS[8], KEYS[9]  the queue and the expiry of each ticket, if needed
--- KEYS[10…]  the permits of format 2, if they are to be counted
+-- KEYS[7]  see unconverted.lua   KEYS[8], KEYS[9]  the queue and the expiry of each ticket, if needed
 -- ARGV[1]  the field   ARGV[2]  the head of its entry   ARGV[3]  the lease in milliseconds   ARGV[4]  the token
--- ARGV[5…8]  the total, the first permit to try, the priority, and the first of the low permits to try before, if any
---          (see `Take` in core/shared.rs)
--- ARGV[9]  unless join.lua may take the request: the number of permits, the lowest and the highest one, 1 for a
+-- ARGV[5…7]  the total, the first permit to try, and the priority (see `Take` in core/shared.rs)
+-- ARGV[8]  unless join.lua may take the request: the number of permits, the lowest and the highest one, 1 for a
 --          downgrade, `!` to adopt the entry of another request of the owner,
 --          `@` with the step that a conversion follows, and `=` with the permits that the owner has on other nodes, if any
--- ARGV[10…12]  see tickets.lua
+-- ARGV[9…11]  see tickets.lua
 -- Replies  permit (granted by join.lua); or granted total permits | unfenced total permits floor | held ttl value |
---          refused ttl acquired_at | old-permits | newer number, with the total and the permits of an entry that
+--          refused ttl acquired_at | newer number, with the total and the permits of an entry that
 --          the request could adopt | absent | not-a-lock | queued position length | queue-full length,
 --          and last, for a new ticket: 1 if it is higher than all before it, or else the highest
 
@@ -22,18 +20,19 @@
 --include request.lua
 --include holders.lua
 --include tickets.lua
+--include unconverted.lua
 local field, head, token = ARGV[1], ARGV[2], ARGV[4]
-local total, start, priority, low = ARGV[5] + 0, ARGV[6] + 0, ARGV[7], tonumber(ARGV[8]) or 0
+local total, start, priority = ARGV[5] + 0, ARGV[6] + 0, ARGV[7]
 local count, lowest, highest, downgrade, taken = 1, 1, math.min(total, UPGRADABLE_PERMIT - 1), '0', nil
-if ARGV[9] then
-  count, lowest, highest, downgrade = string.match(ARGV[9], '^(%d+) (%d+) (%d+) (%d)')
-  count, lowest, highest, taken = count + 0, lowest + 0, highest + 0, string.match(ARGV[9], '=(.*)')
+if ARGV[8] then
+  count, lowest, highest, downgrade = string.match(ARGV[8], '^(%d+) (%d+) (%d+) (%d)')
+  count, lowest, highest, taken = count + 0, lowest + 0, highest + 0, string.match(ARGV[8], '=(.*)')
 end
 local now = clock[1] * 1000000 + clock[2]
 
 local ahead, length, accepted = 0, 0, 0
-if ARGV[10] then
-  ahead, length, accepted = join(TOKENS, KEYS[5], KEYS[8], KEYS[9], now, ARGV[10], ARGV[11], ARGV[12])
+if ARGV[9] then
+  ahead, length, accepted = join(TOKENS, KEYS[5], KEYS[8], KEYS[9], now, ARGV[9], ARGV[10], ARGV[11])
   if not ahead then return {'queue-full', length, 0} end
 end
 
@@ -50,27 +49,17 @@ end
 -- The permits for a new entry, or nil and the reply.
 local function free_permits(is_shared)
   local has_more = call('EXISTS', KEYS[6], KEYS[7]) > 0
-  local old_total, old, highest_old = has_more and redis.pcall('GET', KEYS[7]), {}, 0
-  if old_total and not KEYS[10] then return nil, {'old-permits', accepted} end
-  for i = 10, #KEYS do
-    local permit = redis.pcall('GET', KEYS[i])
-    if type(permit) == 'string' and owner_in(permit) == sub(field, 2) then
-      -- The owner repeats its request. It releases this permit once it has the entry.
-      if i - 9 >= lowest then start, low = i - 9, 0 end
-    elseif permit then
-      old[i - 9], highest_old = true, i - 9
-    end
-  end
+  local sign = has_more and redis.pcall('GET', KEYS[7])
+  if is_unconverted(sign) then return nil, {'held', call('PTTL', KEYS[7]), sign, accepted} end
   if total == 0 then
-    if highest_old > 0 or conflicts(field, 0, '') then return nil, refusal() end
+    if conflicts(field, 0, '') then return nil, refusal() end
     return ''
   end
   local is_mixed = is_shared and not is_uniform(total, '')
-  if highest_old > total or is_mixed and call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then
+  if is_mixed and call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then
     return nil, refusal(BEYOND_TOTAL)
   end
   local limit, reservation_limit, reservation_expiry = highest, math.huge, nil
-  if old_total then limit = math.min(limit, type(old_total) == 'string' and tonumber(owner_in(old_total)) or 0) end
   if is_mixed then limit = math.min(limit, lowest_total(field)) end
   local reservations = has_more and call('ZRANGEBYSCORE', KEYS[6], digits(now_ms), '+inf', 'WITHSCORES') or {}
   for i = 1, #reservations, 2 do
@@ -88,7 +77,7 @@ local function free_permits(is_shared)
     if used == 0 then
       for permit = from, to do
         if #found == count then return end
-        if not old[permit] then found[#found + 1] = permit end
+        found[#found + 1] = permit
       end
     elseif used <= to - from then
       local middle = math.floor((from + to) / 2)
@@ -99,13 +88,9 @@ local function free_permits(is_shared)
   if wanted then
     for _, permit in ipairs(wanted) do search(math.max(permit, lowest), math.min(permit, limit)) end
   else
-    local function search_around(first, last)
-      search(first, math.min(first, last))
-      search(first + 1, last)
-      search(lowest, math.min(first - 1, last))
-    end
-    if low > 0 then search_around(low, math.min(100, limit)) end
-    search_around(start, limit)
+    search(start, math.min(start, limit))
+    search(start + 1, limit)
+    search(lowest, math.min(start - 1, limit))
   end
   if #found == count then
     if count == 1 then return digits(found[1]) end
@@ -121,14 +106,14 @@ local has_entries = state == 'shared' or state == 'placeholder'
 if has_entries then remove_expired() end
 local own = has_entries and read(field)
 
-local adopts = ARGV[9] and string.find(ARGV[9], '!', 1, true)
+local adopts = ARGV[8] and string.find(ARGV[8], '!', 1, true)
 local function newer(number)
   if adopts or not own then return {'newer', number, accepted} end
   return {'newer', number, math.min(total, own.total), own.permits, accepted}
 end
 
 local has_key, writer
-local step = ARGV[9] and string.match(ARGV[9], '@(%d+)')
+local step = ARGV[8] and string.match(ARGV[8], '@(%d+)')
 if downgrade == '1' then
   local lock = state == 'exclusive' and entry(value)
   has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
@@ -175,7 +160,7 @@ if has_key or writer then
     remove(field, own)
   end
   -- An undo would leave a gap for another writer.
-  head, permits = number_in(head) .. '+' .. number_in(head) .. ' ', digits(low > 0 and low or start)
+  head, permits = number_in(head) .. '+' .. number_in(head) .. ' ', digits(start)
 elseif own then
   local numbers = numbers_of(own.permits)
   total, permits, expiry = math.min(total, own.total), own.permits, math.max(expiry, own.expiry)

@@ -50,9 +50,8 @@ end
 -- The value of another Redlock client is no entry. That client ignores cutoffs.
 if not (is_timely and lock) then return {'undone', 0} end
 if ARGV[1] == 'overtake' then
-  local ahead = call('ZSCORE', TOKENS, 'TOKEN_AHEAD' .. LOCK) or 0
   -- The node does not know the token of a value that a rebuild has copied.
-  if not lock.request or sub(lock.request, 1, 6) == 'COPY_TAG' or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
+  if not lock.request or sub(lock.request, 1, 6) == 'COPY_TAG' then return {'undone', 0} end
 end
 local shares_lock = total and total > 0
 if state == 'exclusive' then

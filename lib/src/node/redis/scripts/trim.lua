@@ -3,7 +3,7 @@
 -- ARGV[1]  how long tokens are kept, in microseconds   ARGV[2]  the most tokens that one call deletes
 -- Replies  the number of old tokens that are left
 
-local format, highest = string.match(redis.call('GET', KEYS[1]) or '', '^([234]) (%d+)')
+local highest = string.match(redis.call('GET', KEYS[1]) or '', '^[34] (%d+)')
 if not highest then return 0 end
 local oldest = string.format('%.0f', highest - ARGV[1])
 local names = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', oldest, 'LIMIT', 0, ARGV[2])
@@ -15,7 +15,7 @@ local keys = {}
 for _, name in ipairs(names) do
   if string.find(name, 'RECORD', 1, true) ~= 1 then keys[#keys + 1] = name end
 end
-if format ~= '2' and keys[1] and redis.pcall('EXISTS', unpack(keys)) ~= 0 then
+if keys[1] and redis.pcall('EXISTS', unpack(keys)) ~= 0 then
   local later = string.format('%.0f', highest - ARGV[1] / 2)
   for _, name in ipairs(keys) do
     if redis.pcall('EXISTS', name) ~= 0 then redis.call('ZADD', KEYS[2], later, name) end

@@ -87,7 +87,7 @@ impl Session<'_> {
         warnings.extend(environment.settings.init.zip(stored).and_then(|(it, of)| it.mismatch(of)));
         warnings
             .extend(stored.and_then(|it| unprotected(it.settings()?, environment.settings.init)));
-        if stored.is_some_and(|it| it.format() == 4) && self.task.context.forbids_reclaims() {
+        if stored.is_some_and(StoredMarker::has_reclaims) && self.task.context.forbids_reclaims() {
             warnings.push(UNFENCED.to_owned());
         }
         let wait =

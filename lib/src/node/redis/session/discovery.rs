@@ -176,7 +176,7 @@ impl Discovery {
         is_idle: bool,
         back_off: Duration,
     ) -> Option<Duration> {
-        let Terms { discovery_time, recovery_wait, has_format_4, .. } = self.confirmation.terms;
+        let Terms { discovery_time, recovery_wait, has_reclaims, .. } = self.confirmation.terms;
         let interval = if self.failure.as_ref().is_some_and(is_slow_dns) {
             // An idle client stays confirmed, too, since its next request could not wait for a look-up.
             RETRY_AFTER.max(discovery_time / 3)
@@ -185,7 +185,7 @@ impl Discovery {
         } else if is_idle {
             // An idle client needs a confirmation only before its next vote.
             IDLE_INTERVAL
-        } else if !has_format_4 {
+        } else if !has_reclaims {
             self.interval_with_spare_time()
         } else if self.uses == 0 {
             // A holder that only renews now and then would need too many look-ups to stay confirmed.
@@ -212,7 +212,7 @@ impl Discovery {
 
     /// Whether this is a single node whose recovery wait is so long that it [covers](Self::covers) most renewals.
     pub(crate) fn has_long_wait(&self) -> bool {
-        self.has_format_4() && self.confirmation.terms.recovery_wait >= LONG_WAIT
+        self.has_reclaims() && self.confirmation.terms.recovery_wait >= LONG_WAIT
     }
 
     /// Whether look-ups would cost the server more than the client's locks do. They then begin as late as they can.
@@ -259,8 +259,8 @@ impl Discovery {
         self.waking.publish(Some(self.confirmation));
     }
 
-    pub(crate) const fn has_format_4(&self) -> bool {
-        self.confirmation.terms.has_format_4
+    pub(crate) const fn has_reclaims(&self) -> bool {
+        self.confirmation.terms.has_reclaims
     }
 
     /// Whether each vote counts at this moment, which may be in the past.
@@ -368,7 +368,7 @@ mod tests {
             );
             let (discovery_time, recovery_wait) = (SHORT_DISCOVERY, Duration::from_secs(wait));
             it.follow(
-                Terms { discovery_time, recovery_wait, has_peers: false, has_format_4: true },
+                Terms { discovery_time, recovery_wait, has_peers: false, has_reclaims: true },
                 false,
             );
             it.uses = uses;

@@ -324,7 +324,8 @@ impl Session<'_> {
             .zip(self.voting.as_ref())
             .is_some_and(|(it, voting)| voting.may_restore(it.run, it.time));
         let is_urgent = is_emptied || reading.as_ref().is_some_and(Reading::shows_new_loss);
-        if let Some(stored) = marker.filter(|it| it.format() == 4 && !self.discovery.has_format_4())
+        if let Some(stored) =
+            marker.filter(|it| it.has_reclaims() && !self.discovery.has_reclaims())
         {
             // The next check would be too late after an upgrade.
             self.discovery.follow(self.terms_of(stored), self.connection.latest().replicates);

@@ -28,7 +28,7 @@ const LONGEST_WAIT: Duration = Duration::from_millis(50);
 impl Inner {
     /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
-        if !(blocked.is_empty() || self.has_format_2()) {
+        if !blocked.is_empty() {
             // A release that is under way would be denied if it found its values gone before it counts as slow.
             let slow = slow_after(self.settings.node_timeout).min(LONGEST_WAIT);
             let rest = if slow > FIRST_BACK_OFF {
@@ -91,7 +91,7 @@ impl Inner {
         let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
         let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
         let lease = lock.remaining(self.clock.now());
-        if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() || lease.is_zero() {
+        if outcome != Some(HoldOutcome::Done) || lease.is_zero() {
             return;
         }
         let delete = Op::DeleteStale {

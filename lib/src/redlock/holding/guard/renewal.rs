@@ -170,18 +170,6 @@ impl Client {
         self.inner.event(&Event::LockLost { name, reason, held });
     }
 
-    /// Renews a lock that has no guard until it is lost.
-    pub(in crate::redlock) async fn until_lost(
-        &self,
-        grant: &Grant,
-        lease: Duration,
-        renewal: &Renewal,
-    ) -> LossReason {
-        let is_revoked = AtomicBool::new(false);
-        let renew = || async { outcome(self.renew(grant, lease).await, grant, &is_revoked) };
-        renewal.until_lost(&*self.inner.clock, renew).await
-    }
-
     async fn renew(&self, grant: &Grant, lease: Duration) -> Result<Extension, Error> {
         self.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await
     }

@@ -10,7 +10,7 @@ use crate::config::shown;
 /// DNS caches and load balancers may lead clients to an old primary for this long.
 const STALE_ADDRESS: Duration = Duration::from_mins(2);
 
-/// What a failover of a single node of format 4 does to its holders, by its URL if that has no fence.
+/// What a failover of a single node with reclaims does to its holders, by its URL if that has no fence.
 pub(in crate::cli::cluster) fn failover_note(unfenced_url: Option<&str>) -> String {
     let Some(url) = unfenced_url else {
         let fenced = "holders keep their locks through a restart and through a failover, if all clients have this URL \
@@ -36,7 +36,7 @@ pub(in crate::cli::cluster) fn old_primary_note(recovery_wait: Duration) -> Stri
     )
 }
 
-/// What a single node of format 4 gives up if its recovery wait is shorter than its maximum lease.
+/// What a single node with reclaims gives up if its recovery wait is shorter than its maximum lease.
 pub(in crate::cli::cluster) fn short_pause_note(recovery_wait: Duration) -> String {
     format!(
         "each holder with a lease above {} must renew its lock within the pause of {}: if the holder is cut \
@@ -98,9 +98,9 @@ impl Deployment {
 
     fn holders(&self, server: &Server, said: &mut Assessment) {
         if !self.has_reclaims {
-            let upgrade = "so that holders keep their locks during the pause, run `everlock cluster upgrade \
-                           --format 4` once no program of release 0.3.0 is left";
-            said.change.extend((!self.has_old_format).then(|| upgrade.to_owned()));
+            let upgrade =
+                "so that holders keep their locks during the pause, run `everlock cluster upgrade`";
+            said.change.push(upgrade.to_owned());
             return;
         }
         let when = if self.has_short_wait() { " if they renew them within the pause" } else { "" };
@@ -156,7 +156,7 @@ impl Deployment {
     }
 
     fn old_primary(&self, server: &Server, said: &mut Assessment) {
-        if server.has_sentinels || self.has_old_format {
+        if server.has_sentinels {
             return;
         }
         if server.unfenced_url.is_none() {

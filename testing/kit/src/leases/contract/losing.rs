@@ -201,6 +201,8 @@ pub async fn a_pause_beyond_the_ttl_ends_the_lease(subject: &dyn Subject) {
     holder.is_lost_within(SOON).await;
     assert_eq!(holder.losses(), [LossReason::Expired]);
     assert!(!holder.is_alive(), "no renewal brings it back");
+    // The time of the pause passes for the backend, too.
+    tokio::time::sleep(bench.ttl).await;
     assert!(holder.acquire().await, "a new acquire succeeds");
 }
 

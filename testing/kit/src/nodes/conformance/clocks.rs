@@ -6,7 +6,7 @@ use everlock::operator::Cause;
 use everlock::protocol::Vote;
 use everlock::testing::{Baseline, ClockRecord, ClockStep, ClockUpdate, Marker, MarkerCommand, Op};
 
-use super::{Bench, Make, SHORT_MAX_LEASE, SLACK, cluster};
+use super::{Bench, DISCOVERY, Make, SHORT_MAX_LEASE, SLACK, cluster};
 
 impl Bench {
     async fn baseline(&self, offset: i64) -> Baseline {
@@ -73,12 +73,12 @@ pub async fn a_clock_jump_starts_one_guard(make: Make<'_>) {
         let late = bench.note(None, bench.baseline(1).await, step).await;
         assert_eq!(late, noted, "{step:?}");
     }
-    let left = noted.voting_from.saturating_since(bench.now().await);
-    assert!(left <= SHORT_MAX_LEASE + SLACK);
+    let left = bench.begin_wait().await;
+    assert!(left <= SHORT_MAX_LEASE + DISCOVERY + SLACK);
     bench.pass(left + Duration::from_millis(5)).await;
     assert_eq!(bench.ask(Op::Ping).await, Vote::Pong);
     // The clock jumps again, and this client has seen the first jump.
-    let (from, by) = (noted.clock.baseline, -by);
+    let (from, by) = (bench.marker().await.clock.baseline, -by);
     let second = bench.note(from, baseline, ClockStep::Jumped { by }).await;
     assert!(second.voting_from > noted.voting_from);
     assert_eq!(second.cause, Some(Cause::Jumped { by }));

@@ -7,7 +7,8 @@ use everlock::protocol::Vote;
 use everlock::testing::{DataLoss, MarkerCommand, Op};
 
 use super::{
-    Bench, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, SLACK, cluster, fenced, leased, plain,
+    Bench, DISCOVERY, LEASE, MAX_LEASE, Make, SHORT_MAX_LEASE, SLACK, cluster, fenced, leased,
+    plain,
 };
 
 const BRIEF: Duration = Duration::from_millis(50);
@@ -39,7 +40,7 @@ impl Bench {
             }
             guarded(&vote);
             let waited = self.now().await.saturating_since(started);
-            assert!(waited < 3 * SHORT_MAX_LEASE, "the guard does not end");
+            assert!(waited < 3 * SHORT_MAX_LEASE + DISCOVERY, "the guard does not end");
             self.pass(BRIEF).await;
         }
     }
@@ -102,6 +103,7 @@ pub async fn a_node_waits_for_the_maximum_lease_after_a_loss(make: Make<'_>) {
         guarded(&bench.acquire_now("b").await);
         bench.guard(SHORT_MAX_LEASE, false).await;
         guarded(&bench.acquire_now("b").await);
+        bench.begin_wait().await;
         bench.until_it_votes().await;
         let waited = bench.now().await.saturating_since(before);
         assert!(waited >= SHORT_MAX_LEASE, "voted after {waited:?}");
@@ -144,6 +146,8 @@ pub async fn a_later_client_does_not_change_a_guard(make: Make<'_>) {
     for durable in [false, true] {
         let bench = Bench::open_with(make, SHORT_MAX_LEASE, durable).await;
         bench.subject.forget();
+        bench.guard(SHORT_MAX_LEASE, false).await;
+        let mut left = bench.begin_wait().await;
         let first = bench.guard(SHORT_MAX_LEASE, durable).await;
         assert_eq!(first.nonce, None, "the node is active");
         if durable {
@@ -152,7 +156,8 @@ pub async fn a_later_client_does_not_change_a_guard(make: Make<'_>) {
         for _ in 0..3 {
             bench.pass(BRIEF).await;
             let later = bench.guard(SHORT_MAX_LEASE, durable).await;
-            assert_eq!(later.voting_from, first.voting_from);
+            left = left.saturating_sub(BRIEF);
+            assert_eq!(guarded(&bench.ask(Op::Ping).await).0, Some(left));
             assert_eq!(later.floor_base, first.floor_base);
         }
     }

@@ -76,9 +76,11 @@ pub async fn old_tokens_are_rejected_after_a_data_loss(make: Make<'_>) {
     };
     assert_eq!(bench.ask(under(1, highest)).await, Vote::Granted);
     bench.subject.forget();
-    let base = bench.guard(SHORT_MAX_LEASE, false).await.floor_base;
+    bench.guard(SHORT_MAX_LEASE, false).await;
+    let left = bench.begin_wait().await;
+    let base = bench.marker().await.floor_base;
     assert!(base >= highest);
-    bench.pass(SHORT_MAX_LEASE + Duration::from_millis(50)).await;
+    bench.pass(left + Duration::from_millis(50)).await;
     let vote = bench.ask(under(2, base)).await;
     assert_eq!(vote, Vote::Unfenced { floor: Some(base) });
     bench.undo("a", 2, 2).await;

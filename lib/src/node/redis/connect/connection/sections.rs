@@ -16,7 +16,7 @@ impl Connection {
         self.known.latest()
     }
 
-    /// The sections without which no answer of a node with this marker counts. Format 2 has no place for them.
+    /// The sections without which no answer of a node with this marker counts. A prepared marker needs none.
     pub(in crate::node::redis) fn sections_for(&self, marker: Option<&StoredMarker>) -> Sections {
         let record = match marker.map(|stored| &stored.recovery) {
             Some(None) => return Sections::NONE,

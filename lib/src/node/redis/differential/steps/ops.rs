@@ -15,6 +15,7 @@ use crate::core::stored::entry::{Call, Entry};
 use crate::core::stored::heir::Heir;
 use crate::core::stored::revocation;
 use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
+use crate::core::stored::unconverted;
 use crate::core::time::{micros, millis_ceil};
 use crate::core::token::FencingToken;
 use crate::node::redis::differential::contents::millis;
@@ -247,23 +248,18 @@ impl Steps {
         }
     }
 
-    /// A permit of format 2, or their number.
+    /// The sign of unconverted permits, with or without the mark of an upgrade.
     pub(super) fn old_permit(&self, data: &Contents) -> Op {
-        let number = Some(self.pick(&[1, 1, 2, 3, 4])).filter(|_| !self.dice.one_in(3));
-        let owner = number
-            .map_or_else(|| OwnerId::new(self.total().to_string()).unwrap(), |_| self.owner());
-        let (lock, round_id) =
-            (main_lock().old_permit(number).unwrap(), Call::new(self.fresh(), 0));
-        let (lease, token) = (self.lease(data), FencingToken::new(round_id.number()));
-        Op::Acquire {
+        let lock = Resource::new(main_lock().companion(unconverted::SUFFIX)).unwrap();
+        let (owner, acquired_at) = (OwnerId::new("3").unwrap(), self.fresh());
+        let number = if self.dice.one_in(2) { unconverted::CONVERTED } else { acquired_at };
+        Op::Copy {
             lock,
             owner,
-            lease,
+            number,
+            acquired_at,
+            lease: self.lease(data),
             min_hold: Duration::ZERO,
-            round_id,
-            token,
-            mode: AcquireMode::Plain,
-            turn: None,
         }
     }
 
@@ -294,17 +290,16 @@ impl Steps {
             _ => 7,
         };
         let reservations = data.waiters.iter().rev().take(6).map(|it| it.ticket.as_u64());
-        let taken = self.dice.one_in(rarity).then(|| self.numbers(access));
+        let numbers = self.dice.one_in(rarity).then(|| self.numbers(access));
         let take = Take {
             access,
             start: if access == Access::Read {
-                self.pick(&[101, 102, 10_000])
+                self.pick(&[1, 2, 100, 10_000])
             } else {
                 access.permit(self.dice.below(60))
             },
-            low_start: (access == Access::Read).then(|| self.pick(&[1, 2, 99, 100, 100])),
-            is_above_floors: taken.is_some() && !self.dice.one_in(8),
-            taken,
+            is_above_floors: numbers.is_some() && !self.dice.one_in(8),
+            taken: numbers,
             priority: self
                 .any(reservations)
                 .filter(|_| self.dice.one_in(3))
@@ -313,7 +308,6 @@ impl Steps {
             adopts: self.dice.one_in(if subject.entry.is_some() { 2 } else { 10 }),
             follows: (is_conversion && self.dice.one_in(2))
                 .then(|| self.number(data, subject.entry)),
-            counts_old_permits: self.theme == Theme::OldPermits && !self.dice.one_in(5),
         };
         let round_id = self.round_id(data, subject.entry);
         let token = self.token_of_share(data, round_id, take.is_above_floors);

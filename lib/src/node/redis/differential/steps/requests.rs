@@ -30,10 +30,7 @@ impl Steps {
         let claim = if self.dice.one_in(15) { CLAIM + 1 } else { CLAIM };
         let request = match kind {
             R::Mark => return self.changes(),
-            // Only format 3 keeps the names of all held locks.
-            R::Scan | R::Find if self.format < 3 => return Vec::new(),
             R::Scan => Request::Scan(0),
-            R::Index => Request::Index(0),
             R::Read => {
                 let others = data.keys.iter().chain(&data.tombstones).map(|it| it.lock.clone());
                 Request::Read(self.locks().into_iter().chain(others).collect())
@@ -161,9 +158,7 @@ impl Steps {
             C::WaitAtOnce => Change::WaitAtOnce(loss, settings),
             C::Restore => Change::Restore(Box::new(self.marker())),
             C::Activate => Change::Activate { nonce: "nonce".to_owned(), position, settings },
-            C::Upgrade => Change::Upgrade { position, settings },
-            C::Indexed => Change::Indexed(self.run()),
-            C::Renew => Change::Renew { generation: (self.format == 3).then_some(0), settings },
+            C::Renew => Change::Renew { generation: 0 },
             C::Returned => Change::Returned { generation: 0 },
             C::Number => Change::Number { position, generation },
             C::Announce => Change::Announce { known, settings, were_lost: self.dice.one_in(2) },

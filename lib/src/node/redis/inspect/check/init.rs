@@ -57,7 +57,7 @@ impl Checker {
         let (environment, now) = (&self.context.environment, found.marked.time);
         let id = uuid_v7(&*environment.entropy, now).to_string();
         let known = self.context.cluster();
-        let known = known.and_then(|it| Some((it.cluster.clone(), it.settings.clone()?)));
+        let known = known.map(|it| (it.cluster.clone(), it.settings.clone()));
         let (cluster, settings) = known.unwrap_or_else(|| {
             let cluster = ClusterInfo { id: id.clone(), nodes: 1, max_lease: init.limits().0 };
             (cluster, init.settings(address_hash(&self.id), now))

@@ -1,6 +1,6 @@
 //! Translates a marker of format 1 into one of format 2.
 //!
-//! The translation does not depend on the present time or the present run of the server. So clients of format 2
+//! The translation does not depend on the present time or the present run of the server. So clients
 //! notice a restart or a jump of the clock that happened before the upgrade, or during it.
 
 use std::collections::HashMap;
@@ -31,7 +31,7 @@ pub(super) fn translate(fields: &HashMap<&str, &str>) -> Option<Marker> {
         voting_from: WallTime::from_micros(number("voting_from")?),
         floor_base: FencingToken::new(number("floor_base")?),
         // The node has voted for up to a second after this time, which the headroom covers. Fences have expired
-        // only if their tokens are a day older, and format 2 refuses all tokens that are an hour older.
+        // only if their tokens are a day older, and later formats refuse all tokens that are an hour older.
         highest_time: WallTime::from_micros(number("high_water")?).plus(HEADROOM),
         durable: field("durable")? == "1",
         clock: ClockRecord {

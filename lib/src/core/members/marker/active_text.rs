@@ -1,9 +1,10 @@
-//! The text of a marker of format 3: the words of format 2, and those of [`Recovery`] after them.
+//! The text of an active marker: the words of `text.rs`, and those of [`Recovery`] after them.
 //!
-//! Scripts read the first six words. Three of them differ from format 2: the third is the allowed lead of a token
-//! in milliseconds, the fifth the time from which the node votes, and the sixth the id of the claim.
+//! Scripts read the first six words. The third is the allowed lead of a token in milliseconds, the fifth the time from
+//! which the node votes, and the sixth the id of the claim.
 //!
-//! Format 4 has two more words after the settings: the end of the old discovery time, and the beginning of reclaims.
+//! The first word is 3, or 4 with reclaims. Then two more words follow the settings: the end of the old discovery time,
+//! and the beginning of reclaims.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,17 +18,13 @@ use crate::core::members::generation::Generations;
 use crate::core::members::settings::ClusterSettings;
 use crate::core::time::{WallTime, millis_ceil};
 
+/// The word after the generations. An upgrade writes it last, and clients refuse a marker with another one.
+const COMPLETE: &str = "1";
+
 impl fmt::Display for StoredMarker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(Recovery {
-            generations,
-            phase,
-            settings,
-            is_indexed,
-            promotion,
-            evictions,
-            reclaims_from,
-        }) = &self.recovery
+        let Some(Recovery { generations, phase, settings, promotion, evictions, reclaims_from }) =
+            &self.recovery
         else {
             return self.marker.fmt(f);
         };
@@ -45,16 +42,15 @@ impl fmt::Display for StoredMarker {
                 format!("rebuilding:{}:{copied}", until.as_micros())
             }
         };
-        text::write(f, if settings.format() == 4 { "4" } else { "3" }, &common)?;
+        text::write(f, &settings.format().to_string(), &common)?;
         let position = Some(generations.position).filter(|position| *position != NO_POSITION);
         write!(
             f,
-            " {} {phase} {} {} {} {} {} {} {} {} {} {} {}",
+            " {} {phase} {} {} {} {COMPLETE} {} {} {} {} {} {} {}",
             millis_ceil(self.marker.cluster.max_lease),
             position.map_or_else(|| NONE.to_owned(), |position| position.to_string()),
             generations.own,
             joined(&generations.known),
-            u8::from(*is_indexed),
             promotion.as_deref().unwrap_or(NONE),
             settings.version,
             millis_ceil(settings.max_lease),
@@ -68,7 +64,6 @@ impl fmt::Display for StoredMarker {
         }
         // The marker is read with each write, so it is shorter on servers that evict no keys.
         match settings.old_leases_end {
-            // Release 0.3.0 ignores this word.
             Some(end) => write!(f, " {evictions} {}", end.as_micros()),
             None if *evictions == EvictionRecord::default() => Ok(()),
             None => write!(f, " {evictions}"),
@@ -94,12 +89,12 @@ fn millis(word: &str) -> Option<Duration> {
 }
 
 impl StoredMarker {
-    /// Reads the value of `everlock~marker`. `None` unless it has format 2, 3 or 4.
+    /// Reads the value of `everlock~marker`. `None` if clients can't use it.
     pub(crate) fn parse(value: &str) -> Option<Self> {
         let mut words = value.split(' ');
         let version = words.next()?;
         if !matches!(version, "3" | "4") {
-            return text::parse(value).map(Self::from);
+            return text::parse_prepared(value).map(Self::from);
         }
         let mut marker = text::read(&mut words)?;
         let (from, claim) = (std::mem::take(&mut marker.voting_from), marker.nonce.take());
@@ -107,7 +102,7 @@ impl StoredMarker {
         let mut word = || words.next();
         marker.cluster.max_lease = millis(word()?)?;
         let phase = match word()?.split(':').collect::<Vec<_>>()[..] {
-            // Release 0.3.0 stores the start of the server here. It does not show when the loss was.
+            // The number has no meaning, but stored markers may have any.
             ["lost", started] => time(started).and(Some(Phase::Lost))?,
             ["numbered", started] => time(started).and(Some(Phase::Numbered))?,
             [NONE] => Phase::VotesFrom { time: from, claim: None },
@@ -129,10 +124,10 @@ impl StoredMarker {
             own: word()?.parse().ok()?,
             known: numbers(word()?, nodes)?,
         };
+        word().filter(|word| *word == COMPLETE)?;
         let mut recovery = Recovery {
             generations: Arc::new(generations),
             phase,
-            is_indexed: word()? == "1",
             promotion: Some(word()?).filter(|word| *word != NONE).map(Arc::from),
             settings: ClusterSettings {
                 version: word()?.parse().ok()?,
@@ -169,7 +164,7 @@ mod tests {
         for (head, recovery) in [
             ("3 5 2002 4 9 -", "- 2 7 0,0,7 1 -"),
             ("3 5 2002 4 9 42", "rebuilding:8:1000 2 7 0,0,7 1 f00d"),
-            ("3 5 2002 4 0 -", "numbered:0 0 7 7,0,0 0 -"),
+            ("3 5 2002 4 0 -", "numbered:0 0 7 7,0,0 1 -"),
             ("3 5 2002 4 0 -", "lost:0 - 0 0,0,0 1 -"),
         ] {
             for evictions in ["", " 5:100:10:1:0:77", " 5:100:10:1:0:77 88"] {
@@ -187,11 +182,11 @@ mod tests {
     }
 
     #[test]
-    fn the_start_of_a_server_that_an_earlier_release_has_stored_is_ignored() {
+    fn the_number_after_a_loss_is_ignored() {
         for phase in ["lost", "numbered"] {
             let parse = |started: u64| {
                 let text =
-                    format!("3 5 2002 4 0 - {COMMON} {phase}:{started} 0 7 7,0,0 0 - {SETTINGS}");
+                    format!("3 5 2002 4 0 - {COMMON} {phase}:{started} 0 7 7,0,0 1 - {SETTINGS}");
                 StoredMarker::parse(&text).expect(&text)
             };
             assert_eq!(parse(6), parse(0));
@@ -199,10 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_with_impossible_generations_is_refused() {
-        for recovery in
-            ["- 3 7 0,0,7 1 -", "- - 7 0,0,7 1 -", "- 2 7 0,7 1 -", "rebuilding:8:1 2 7 0,0,7 1 -"]
-        {
+    fn a_marker_with_impossible_generations_or_an_unfinished_upgrade_is_refused() {
+        for recovery in [
+            "- 2 7 0,0,7 0 -",
+            "- 3 7 0,0,7 1 -",
+            "- - 7 0,0,7 1 -",
+            "- 2 7 0,7 1 -",
+            "rebuilding:8:1 2 7 0,0,7 1 -",
+        ] {
             let text = format!("3 5 2002 4 9 - {COMMON} {recovery} {SETTINGS}");
             assert_eq!(StoredMarker::parse(&text), None, "{text}");
         }

@@ -19,21 +19,19 @@ mod marker;
 
 use std::sync::LazyLock;
 
-use redis::{FromRedisValue, Pipeline, Script, Value};
+use redis::{Pipeline, Value};
 
-use crate::core::members::marker::Marker;
-use crate::core::members::marker::stored::StoredMarker;
+use super::raw::{Converted, PAGE, call, decode, last_answer};
+use crate::core::members::marker::{Marker, text};
+use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::keys::{MARKER_KEY, TOKENS_KEY};
-use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::format::{Converted, UPGRADING, damaged, unreadable};
+use crate::node::redis::format::{Connection, UPGRADING, damaged, unreadable};
 
 /// A copy of the marker that clients of format 1 use for a second.
 const GATE_KEY: &str = "everlock~gate";
 /// The suffix to the first segment of a lock's key that makes it the key of its fence.
 const FENCE: &str = "~fence";
-/// About this many keys are read at once, so that neither the client nor the server needs much memory or time.
-const PAGE: usize = 1_000;
 
 const STOP: &str = include_str!("format1/stop.lua");
 const CONVERT: &str = include_str!("format1/convert.lua");
@@ -65,13 +63,16 @@ pub(super) fn parse_stopped(text: &str) -> Option<Marker> {
     marker::translate(&fields.collect())
 }
 
-/// Counts the fences and the held locks.
-pub(super) async fn count(connection: &mut Connection) -> Result<Converted, Fault> {
-    convert_all(connection, "").await
+/// Counts the fences and the held locks. Also returns the highest token that is not above `most`.
+pub(crate) async fn count(
+    connection: &mut Connection,
+    most: FencingToken,
+) -> Result<(Converted, FencingToken), Fault> {
+    convert_all(connection, "", most).await
 }
 
 /// Upgrades a node of this cluster, or finishes its upgrade. Several clients may do that at once.
-pub(super) async fn upgrade(
+pub(crate) async fn upgrade(
     connection: &mut Connection,
     cluster: &str,
 ) -> Result<Converted, Fault> {
@@ -79,18 +80,23 @@ pub(super) async fn upgrade(
     let mut text: String = call(connection, STOP, &keys, &[&STOPPED, cluster]).await?;
     let mut converted = Converted::default();
     if let Some(marker) = parse_stopped(&text).filter(|marker| marker.cluster.id == cluster) {
-        converted = convert_all(connection, &text).await?;
+        converted = convert_all(connection, &text, FencingToken::ZERO).await?.0;
         text = call(connection, FINISH, &keys, &[&text, &marker.to_string()]).await?;
     }
-    if StoredMarker::parse(&text).is_some_and(|stored| stored.marker.cluster.id == cluster) {
+    // The markers of all later formats begin with the same words.
+    if text::read(&mut text.split(' ').skip(1)).is_some_and(|marker| marker.cluster.id == cluster) {
         return Ok(converted);
     }
     Err(Fault::maybe_executed(FaultKind::Unexpected, "its marker has changed during the upgrade"))
 }
 
 /// Converts all fences while the marker is `stopped`. If that is empty, it only counts them.
-async fn convert_all(connection: &mut Connection, stopped: &str) -> Result<Converted, Fault> {
-    let (mut cursor, mut converted) = (0, Converted::default());
+async fn convert_all(
+    connection: &mut Connection,
+    stopped: &str,
+    most: FencingToken,
+) -> Result<(Converted, FencingToken), Fault> {
+    let (mut cursor, mut converted, mut highest) = (0, Converted::default(), FencingToken::ZERO);
     loop {
         let mut scan = Pipeline::new();
         scan.cmd("SCAN").arg(cursor).arg("MATCH").arg(format!("*{FENCE}*")).arg("COUNT").arg(PAGE);
@@ -101,12 +107,15 @@ async fn convert_all(connection: &mut Connection, stopped: &str) -> Result<Conve
         if !pairs.is_empty() {
             let mut keys = vec![MARKER_KEY, GATE_KEY, TOKENS_KEY];
             keys.extend(pairs.iter().flat_map(|(fence, lock)| [*fence, lock.as_str()]));
-            let (tokens, locks): (u64, u64) = call(connection, CONVERT, &keys, &[stopped]).await?;
+            let args = [stopped, &most.to_string()];
+            let (tokens, locks, token): (u64, u64, u64) =
+                call(connection, CONVERT, &keys, &args).await?;
+            highest = highest.max(FencingToken::new(token));
             converted.tokens += tokens;
             converted.locks += locks;
         }
         if next == 0 {
-            return Ok(converted);
+            return Ok((converted, highest));
         }
         cursor = next;
     }
@@ -117,32 +126,6 @@ fn lock_of(fence: &str) -> Option<String> {
     let (first, rest) = fence.split_at(fence.find(':').unwrap_or(fence.len()));
     let first = first.strip_suffix(FENCE).filter(|first| !first.contains('~'))?;
     Some(format!("{first}{rest}"))
-}
-
-/// Loads and calls a script. Nodes' users may call scripts by their hashes only.
-async fn call<T: FromRedisValue>(
-    connection: &mut Connection,
-    code: &str,
-    keys: &[&str],
-    args: &[&str],
-) -> Result<T, Fault> {
-    let mut call = Pipeline::new();
-    call.cmd("SCRIPT").arg("LOAD").arg(code);
-    call.cmd("EVALSHA").arg(Script::new(code).get_hash()).arg(keys.len()).arg(keys).arg(args);
-    last_answer(connection, &call).await
-}
-
-async fn last_answer<T: FromRedisValue>(
-    connection: &mut Connection,
-    commands: &Pipeline,
-) -> Result<T, Fault> {
-    decode(connection.send(commands).await?.pop().ok_or_else(unreadable)?)
-}
-
-fn decode<T: FromRedisValue>(answer: Value) -> Result<T, Fault> {
-    let decoded = redis::from_redis_value(answer.extract_error()?);
-    let detail = "the server's answer can't be read";
-    decoded.map_err(|_| Fault::maybe_executed(FaultKind::Unexpected, detail))
 }
 
 #[cfg(test)]
