@@ -26,6 +26,7 @@ mod serve;
 mod signals;
 mod status;
 mod steps;
+mod table;
 mod tune;
 mod waiting;
 

@@ -1,49 +1,51 @@
 //! Counts durations in a bounded number of buckets.
 //!
-//! Invariant: a bucket stands for its upper bound. So a quantile is never too low, and at most 1/32 too high.
+//! Invariant: a bucket stands for its upper bound. So a quantile is never too low, and at most 1 % too high.
 
-use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// Shorter durations have a bucket for each millisecond. Longer ones have 32 for each doubling.
-const EXACT: u64 = 64;
 /// Longer than any lease or wait. Longer durations count as this one.
 pub(super) const LONGEST: u64 = 7 * 24 * 3_600_000;
 
 /// In JSON, it is a list of pairs in any order: `[[milliseconds, count], …]`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "Vec<(u64, u64)>", into = "Vec<(u64, u64)>")]
-pub(crate) struct Histogram(BTreeMap<u64, u64>);
+pub(crate) struct Histogram(hdrhistogram::Histogram<u32>);
+
+impl Default for Histogram {
+    fn default() -> Self {
+        Self(hdrhistogram::Histogram::new(2).expect("two digits are a valid precision"))
+    }
+}
 
 impl Histogram {
-    /// Counts a duration this many times.
+    /// Counts a duration this many times, or until its bucket is full.
     pub(crate) fn record(&mut self, millis: u64, count: u64) {
+        let millis = millis.min(LONGEST);
+        let room = u32::MAX - self.0.count_at(millis);
+        let count = u32::try_from(count).unwrap_or(room).min(room);
         if count > 0 {
-            let bucket = self.0.entry(upper_bound(millis)).or_default();
-            *bucket = bucket.saturating_add(count);
+            self.0.record_n(millis, count).expect("the histogram grows to each duration");
         }
     }
 
     pub(crate) fn count(&self) -> u64 {
-        self.0.values().copied().fold(0, u64::saturating_add)
+        self.0.len()
     }
 
     /// The shortest duration that this share of all does not exceed. `None` if the histogram is empty.
     pub(crate) fn quantile(&self, share: f64) -> Option<u64> {
-        let wanted = share * float(self.count());
-        let mut seen = 0.0;
-        let reached = self.buckets().find(|(_, count)| {
-            seen += float(*count);
-            seen >= wanted
-        });
-        reached.or_else(|| self.buckets().next_back()).map(|(millis, _)| millis)
+        // For the share 0, the crate gives the lower bound of a bucket.
+        let share = share.max(f64::MIN_POSITIVE);
+        (!self.0.is_empty()).then(|| self.0.value_at_quantile(share).min(LONGEST))
     }
 
     /// The durations and their counts, the shortest first.
-    pub(super) fn buckets(&self) -> impl DoubleEndedIterator<Item = (u64, u64)> {
-        self.0.iter().map(|(millis, count)| (*millis, *count))
+    pub(super) fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
+        let all = self.0.iter_recorded();
+        all.map(|it| (it.value_iterated_to().min(LONGEST), it.count_at_value().into()))
     }
 
     /// The mean of a function of the durations. 0 if the histogram is empty.
@@ -75,15 +77,6 @@ impl From<Histogram> for Vec<(u64, u64)> {
     }
 }
 
-fn upper_bound(millis: u64) -> u64 {
-    let millis = millis.min(LONGEST);
-    if millis < EXACT {
-        return millis;
-    }
-    let shift = millis.ilog2() + 1 - EXACT.ilog2();
-    (millis | ((1 << shift) - 1)).min(LONGEST)
-}
-
 #[allow(clippy::cast_precision_loss, reason = "estimates don't need the last digits")]
 pub(super) const fn float(number: u64) -> f64 {
     number as f64
@@ -100,6 +93,12 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn the_largest_numbers_of_a_file_fill_one_bucket() {
+        let histogram = Histogram::from(vec![(u64::MAX, u64::MAX), (LONGEST, 7)]);
+        assert_eq!(Vec::from(histogram), [(LONGEST, u32::MAX.into())]);
+    }
+
     proptest! {
         #[test]
         fn a_quantile_is_never_too_low_and_little_too_high(
@@ -111,7 +110,7 @@ mod tests {
             let rank = integer((share * float(histogram.count())).ceil()).max(1);
             let exact = all[usize::try_from(rank).unwrap() - 1];
             let estimate = histogram.quantile(share).unwrap();
-            prop_assert!((exact..=exact + exact / 32).contains(&estimate), "{estimate} for {exact}");
+            prop_assert!((exact..=exact + exact / 100).contains(&estimate), "{estimate} for {exact}");
         }
     }
 }

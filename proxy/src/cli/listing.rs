@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::client::{ClientArgs, KeyArgs, ListClient, Owner};
 use super::output::{JsonArg, Result, is_json, print, print_stderr, show_result};
+use super::table::columns;
 use crate::api::{Leftover, ListedHolder, ListedLock, keep_first};
 use crate::config::{number, shown};
 use crate::printable;
@@ -23,9 +24,7 @@ const DEFAULT_LIMIT: u32 = 50;
 const MAX_RESTARTS: u32 = 2;
 const HEAD: [&str; 7] = ["KEY", "KIND", "WAITERS", "HELD", "REMAINING", "ACQUISITION", "NOTE"];
 /// The widths of the columns if the rows are not known before.
-const WIDTHS: [usize; 7] = [32, 11, 7, 8, 9, 16, 0];
-/// A longer key shifts only its own row.
-const MAX_WIDTH: usize = 48;
+const WIDTHS: [u16; 6] = [32, 11, 7, 8, 9, 16];
 
 pub(super) const LIST_AFTER: &str = "\
 Locks with waiters are first, and then those that have been held longest. WAITERS is a lower bound:
@@ -83,11 +82,11 @@ impl ListArgs {
 async fn show_all(client: &ListClient) -> Result<usize> {
     let (mut page, mut total) = (client.page(None).await?, 0);
     if !is_json() {
-        println!("{}", line(&HEAD.map(str::to_owned), &WIDTHS));
+        println!("{}", columns([HEAD], &WIDTHS));
     }
     loop {
         total += page.locks.len();
-        let text = text(&page.locks, &WIDTHS);
+        let text = text(&page.locks);
         if !text.is_empty() && print(&text).is_err() {
             // This reports the error, unless the reader has closed the pipe.
             println!("{text}");
@@ -123,7 +122,7 @@ async fn show_first(client: &ListClient, limit: usize) -> Result<usize> {
     match (locks.is_empty(), is_json()) {
         (true, true) => {}
         (true, false) => println!("no lock is held"),
-        (false, true) => println!("{}", text(&locks, &WIDTHS)),
+        (false, true) => println!("{}", text(&locks)),
         (false, false) => println!("{}", table(&locks)),
     }
     if total > limit {
@@ -136,26 +135,16 @@ async fn show_first(client: &ListClient, limit: usize) -> Result<usize> {
 
 /// The titles, and a row for each holder.
 pub(super) fn table(locks: &[ListedLock]) -> String {
-    let head = HEAD.map(str::to_owned);
-    let mut widths = HEAD.map(str::len);
-    for row in locks.iter().flat_map(rows) {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().clamp(*width, MAX_WIDTH);
-        }
-    }
-    let all = std::iter::once(head).chain(locks.iter().flat_map(rows));
-    all.map(|row| line(&row, &widths)).collect::<Vec<_>>().join("\n")
+    columns(std::iter::once(HEAD.map(str::to_owned)).chain(locks.iter().flat_map(rows)), &[])
 }
 
 /// A line of JSON for each lock, or a row for each holder.
-fn text(locks: &[ListedLock], widths: &[usize; 7]) -> String {
+fn text(locks: &[ListedLock]) -> String {
     let json = |lock| serde_json::to_string(lock).expect("a lock can be written as JSON");
-    let lines: Vec<_> = if is_json() {
-        locks.iter().map(json).collect()
-    } else {
-        locks.iter().flat_map(rows).map(|row| line(&row, widths)).collect()
-    };
-    lines.join("\n")
+    if is_json() {
+        return locks.iter().map(json).collect::<Vec<_>>().join("\n");
+    }
+    columns(locks.iter().flat_map(rows), &WIDTHS)
 }
 
 fn rows(lock: &ListedLock) -> impl Iterator<Item = Row> {
@@ -201,12 +190,6 @@ pub(super) fn describe_leftover(leftover: &Leftover) -> String {
 
 pub(super) fn rest(remaining: Option<u64>) -> String {
     remaining.map_or_else(|| "without end".to_owned(), |left| format!("for {} more", time(left)))
-}
-
-fn line(row: &Row, widths: &[usize; 7]) -> String {
-    let cells: Vec<_> =
-        row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-    cells.join("  ").trim_end().to_owned()
 }
 
 /// A time in its two largest units, without spaces, such as `2h5m`.

@@ -23,6 +23,8 @@ use crate::millis::millis_up;
 /// Time for the proxy's response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PATH: &str = "/insights";
+/// The limit for a file, since a group may need 50 KB of memory. A proxy reports at most 64.
+const MAX_GROUPS: usize = 1_000;
 
 #[derive(Args)]
 pub(super) struct TuneArgs {
@@ -150,6 +152,9 @@ fn parse(text: &str) -> Result<(Value, Report), String> {
             return Err("it has no groups, keys or samples".to_owned());
         }
         json = json!({"scope": "", "version": "", "groupsForgotten": 0, "groups": [{"samples": json}]});
+    }
+    if json["groups"].as_array().is_some_and(|groups| groups.len() > MAX_GROUPS) {
+        return Err(format!("it has more than {MAX_GROUPS} groups"));
     }
     let report = serde_path_to_error::deserialize(&json).map_err(|error| error.to_string())?;
     Ok((json, report))

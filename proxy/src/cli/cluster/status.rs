@@ -14,6 +14,7 @@ use super::assessment::{Deployment, HashSlots, Move, Server};
 use super::known_locks::KnownLocks;
 use super::row::Row;
 use crate::cli::output::{JsonArg, Result, is_json};
+use crate::cli::table::columns;
 use crate::config::{NodeAccess, shown};
 use crate::handlers::pause::PauseNotice;
 
@@ -197,12 +198,7 @@ impl State {
         let mut lines = vec![titles.collect::<Vec<_>>()];
         lines
             .extend(rows.iter().map(|row| row.cells().into_iter().map(|(_, cell)| cell).collect()));
-        let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
-        for line in &lines {
-            let cells = line.iter().enumerate();
-            let cells = cells.map(|(column, cell)| format!("{cell:0$}", width(column)));
-            println!("{}", cells.collect::<Vec<_>>().join("  ").trim_end());
-        }
+        println!("{}", columns(lines, &[]));
         let clusters = rows.iter().filter_map(|row| row.cluster.as_deref());
         for cluster in clusters.collect::<BTreeSet<_>>() {
             println!("cluster {cluster}");

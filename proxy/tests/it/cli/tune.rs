@@ -88,10 +88,12 @@ async fn the_goals_change_the_advice() {
 
 #[tokio::test]
 async fn bad_input_is_named() {
+    let many = json!({"groups": vec![json!({}); 1_001]}).to_string();
     for (input, flags, code, part) in [
         (r#"{"holds":3}"#, &[][..], 1, "holds: invalid type"),
         (r#"{"ready":true}"#, &[], 1, "no groups, keys or samples"),
         ("<html>", &[], 1, "not a copy of /insights"),
+        (&many, &[], 1, "more than 1000 groups"),
         ("{}", &["--failure", "2"], 2, "between 0 and 1"),
     ] {
         let (status, output) = tune(input, flags).await;
