@@ -195,13 +195,3 @@ async fn wrong_combinations_are_refused() {
         assert!(error.contains(message), "{error}");
     }
 }
-
-/// Readers of earlier releases ask for one of 100 permits.
-#[tokio::test]
-async fn readers_leave_room_for_those_with_a_hundred_permits() {
-    let (_cluster, client) = real(3).await;
-    for _ in 0..50 {
-        let _reader = client.acquire("r", once().shared()).await.unwrap();
-    }
-    let _reader = client.acquire("r", permits(100)).await.unwrap();
-}

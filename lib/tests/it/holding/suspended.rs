@@ -72,8 +72,8 @@ async fn votes_do_not_count_after_a_suspension_that_may_outlast_a_cutoff() {
         sleep(SECOND).await;
         assert_eq!(world.left() > 0, succeeds, "{missed:?}");
 
-        // Only the client's clock has leapt, and its tokens with it. The nodes' clocks catch up.
-        sleep(missed).await;
+        // The nodes' clocks have not leapt, so the tokens of the first client are too high for them.
+        let (client, clock) = world.client_with_clock(2, 0).await;
         let grant = client.acquire("other", once().lease(lease)).await.unwrap();
         suspend_at(&world, &clock, missed, is_extension);
         let extended = client.extend(&grant, lease).await;

@@ -344,7 +344,7 @@ async fn a_move_keeps_format_4_only_for_a_single_server() {
 async fn several_nodes_have_no_format_4() {
     let cluster = bare().memory_nodes(3).cluster().unwrap();
     let error = cluster.init_with(with_format(4, LEASE)).await.unwrap_err();
-    assert!(error.to_string().contains("2 or 3 with several nodes"), "{error}");
+    assert!(error.to_string().contains("4 for a single server"), "{error}");
     let error = cluster.upgrade_to(4).await.unwrap_err();
     assert!(error.to_string().contains("4 for a single server"), "{error}");
 }

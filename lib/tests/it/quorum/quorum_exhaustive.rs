@@ -210,11 +210,14 @@ async fn extensions_follow_the_counting_rule() {
         }
         world.heal();
         sleep(SECOND).await;
-        // A failed extension neither releases nor restores a lock. Others restore all lost locks, and replace stale ones.
-        let mut expected = answers.count(Answer::Ours);
-        if result.is_ok() {
-            expected = world.memory.len();
-        }
+        // An extension restores all lost values, and replaces stale ones. A failed one restores none. It deletes our values
+        // only if a quorum has replied that it has none of them.
+        let lacking = answers.count(Answer::Others) + answers.count(Answer::Nothing);
+        let expected = match result {
+            Ok(_) => world.memory.len(),
+            Err(_) if answers.is_quorum(lacking) => 0,
+            Err(_) => answers.count(Answer::Ours),
+        };
         assert_eq!(world.held_by("r", ours), expected, "{what}");
     })
     .await;

@@ -170,7 +170,12 @@ impl Subject for QuorumSubject {
     }
 
     fn suspend(&self, owner: &str, time: Duration) -> bool {
-        self.process(owner).0.suspend(time)
+        let (process, _, links) = &*self.process(owner);
+        // The nodes' clocks don't leap, so the next token is too high. The one after it fits once their time has moved.
+        for link in links {
+            link.always(Mishap::RequestDelayed(Duration::from_millis(1)));
+        }
+        process.suspend(time)
     }
 
     fn revoke<'a>(&'a self, name: &'a str) -> Waiting<'a, bool> {

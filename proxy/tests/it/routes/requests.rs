@@ -64,9 +64,12 @@ async fn invalid_bodies_are_refused_with_the_field_and_its_bounds() {
         let answer = client.post(&format!("/lock/{route}"), body).await;
         assert_eq!(answer.status, 400, "{row}: {answer:?}");
         assert!(answer.message().contains(message), "{row}: {answer:?}");
-        let expected = json!({
+        let mut expected = json!({
             outcome: false, "code": "invalid_request", "message": answer.message(),
         });
+        if message.starts_with("wait is") || message.starts_with("retryAttempts ×") {
+            expected["maxWait"] = 300_000.into();
+        }
         assert_eq!(answer.json, expected, "{row}");
     }
     let answer = client.try_acquire("k", "u").await;

@@ -132,8 +132,8 @@ async fn a_proxy_and_a_job_wait_for_a_cluster_that_is_unreachable_at_the_start()
     let urls = [servers.url()];
     operate("init", &urls, &[]).await;
     servers.server(0).pause();
-    let mut job =
-        ProcessUnderTest::spawn(BINARY, &["lock", "k", "--node", &urls[0], "--", "true"], &[]);
+    let args = ["lock", "k", "--node", &urls[0], "--identity", "acme", "--", "true"];
+    let mut job = ProcessUnderTest::spawn(BINARY, &args, &[]);
     let mut proxy = guarded(&urls, SECRET, &ADMIN).await;
     let holder = Holder::new(proxy.client(), &issue("acme", SECRET).await);
     for client in [proxy.client(), Client::new(admin_of(&mut proxy).await)] {
