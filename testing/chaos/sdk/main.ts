@@ -21,7 +21,6 @@ interface Settings {
   readonly workers: number;
   readonly maxLease: number;
   readonly clockOffset: number;
-  readonly mayIgnoreSteps: boolean;
   /** The sets of keys, each until its time. A turn uses one set. */
   readonly periods: readonly { readonly until: number; readonly keys: readonly (readonly string[])[] }[];
 }
@@ -32,7 +31,7 @@ const history = new History(settings.history, settings.clockOffset);
 
 async function work(name: string): Promise<void> {
   const dice = new Dice(`${settings.seed} ${name}`);
-  const requests = new Requests(history, settings.mayIgnoreSteps);
+  const requests = new Requests(history);
   const client = new sdk.Everlock({ endpoint: settings.endpoint, fetch: requests.fetch });
   const worker = new Worker(name, { sdk, client, history, requests, dice, maxLease: settings.maxLease });
   for (const { until, keys } of settings.periods) {

@@ -6,20 +6,15 @@ import type { History } from "./history.js";
 interface Request {
   key: string;
   uuid: string;
-  also?: readonly string[];
-  downgrade?: boolean;
 }
 
 export class Requests {
   readonly #history: History;
-  readonly #mayIgnoreSteps: boolean;
   /** When the last successful extension was sent, by key and owner. */
   readonly #renewed = new Map<string, number>();
 
-  /** @param mayIgnoreSteps - Whether the SDK or a proxy may be of a release without `step`. */
-  constructor(history: History, mayIgnoreSteps: boolean) {
+  constructor(history: History) {
     this.#history = history;
-    this.#mayIgnoreSteps = mayIgnoreSteps;
   }
 
   /** When the last successful extension of this lock was sent, or 0. */
@@ -44,12 +39,6 @@ export class Requests {
       this.#history.record({ event: "call", owner, proxy, path, what: "SDK", request, response, sent, ended });
       if (path === "/lock/extend" && response?.status === 200) {
         this.#renewed.set(`${request.key} ${owner}`, sent);
-      }
-      const downgrade = request.downgrade === true;
-      if (this.#mayIgnoreSteps && (path === "/lock/release" || downgrade) && (response?.status ?? 503) >= 500) {
-        for (const key of [request.key, ...(request.also ?? [])]) {
-          this.#history.record({ event: "unanswered", key, owner, at: sent, downgrade });
-        }
       }
     }
   };

@@ -166,14 +166,9 @@ impl RunOptions {
         self.add_primary == Some(Resharding::Rebalance)
     }
 
-    /// Whether the SDK or a proxy may be of a release without `step`.
-    pub(crate) const fn may_ignore_steps(&self) -> bool {
-        self.programs.has_other_version() || self.sdk.is_some()
-    }
-
-    /// Whether the proxies may get `?failover=fenced`, which earlier releases refuse.
+    /// Whether the proxies may get `?failover=fenced`.
     pub(crate) const fn may_fence(&self) -> bool {
-        self.nodes == 1 && !self.programs.has_other_version()
+        self.nodes == 1
     }
 
     /// The longest lease of the clients behind the load balancer, in milliseconds.

@@ -45,11 +45,6 @@ impl Programs {
         self.program.is_none()
     }
 
-    /// Whether any proxy runs another version.
-    pub(crate) const fn has_other_version(&self) -> bool {
-        self.program.is_some() || self.mixed_with.is_some()
-    }
-
     pub(crate) fn announce(&self) {
         if let Some(program) = self.replacement() {
             println!("chaos: the program is {}", program.path.display());

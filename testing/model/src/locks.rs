@@ -54,8 +54,6 @@ pub struct Config {
     pub copies: bool,
     /// Whether copies have the sequence number of the round, as the first tries do, and not a new one.
     pub first_copies: bool,
-    /// Whether the nodes have format 3, in which the floor base refuses no repairs.
-    pub format_3: bool,
     /// A limit of P4 that counts as a broken promise.
     pub forbidden: Option<Limit>,
     /// The maximum number of lost connections.
@@ -83,7 +81,6 @@ impl Default for Config {
             extends: [false; CLIENTS],
             copies: false,
             first_copies: false,
-            format_3: false,
             forbidden: None,
             lost_connections: 0,
             lost_data: false,

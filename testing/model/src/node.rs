@@ -279,19 +279,9 @@ impl Key {
     }
 
     /// Stores a copy of the owner's lock, unless the lock may have been released since this sequence number.
-    ///
-    /// `floor_base` stands in for release numbers that the node lost. It is zero in format 3, where a
-    /// rebuilt node must take copies at once.
-    pub fn repair(
-        &mut self,
-        now: Time,
-        floor_base: Token,
-        owner: usize,
-        number: u64,
-        lease: Time,
-    ) -> Repaired {
+    pub fn repair(&mut self, now: Time, owner: usize, number: u64, lease: Time) -> Repaired {
         self.expire(now);
-        if self.released.0.max(floor_base) >= number {
+        if self.released.0 >= number {
             return Repaired::Refused;
         }
         let expires = now + lease;

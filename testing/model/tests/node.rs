@@ -192,7 +192,7 @@ impl Both {
             }
             6 => {
                 let (number, lease) = (terms.round_id.number, terms.lease);
-                match self.key.repair(now, 0, owner, number, lease) {
+                match self.key.repair(now, owner, number, lease) {
                     Repaired::Stored => Vote::Granted,
                     Repaired::Other => Vote::Exists,
                     Repaired::Refused => Vote::Absent,

@@ -32,7 +32,6 @@ pub(super) struct Exchange {
 pub(super) struct Recorder {
     client: Client,
     balancer: String,
-    may_ignore_steps: bool,
     max_lease: u64,
     path: PathBuf,
     state: Mutex<State>,
@@ -58,8 +57,8 @@ impl Recorder {
         let file = BufWriter::new(File::create(&path).unwrap());
         let state = State { file, events: Vec::new(), counts: Counts::new(), failures: Vec::new() };
         let (client, balancer) = (Client::new(), balancer.to_string());
-        let (may_ignore_steps, max_lease) = (options.may_ignore_steps(), options.max_lease());
-        Self { client, balancer, may_ignore_steps, max_lease, path, state: Mutex::new(state) }
+        let max_lease = options.max_lease();
+        Self { client, balancer, max_lease, path, state: Mutex::new(state) }
     }
 
     /// Adds an event of any client to the history.
@@ -151,24 +150,6 @@ impl Recorder {
         self.state.lock().unwrap().file.flush().unwrap();
         BufReader::new(File::open(&self.path).unwrap()).lines().map(Result::unwrap)
     }
-
-    /// To a proxy that ignores `step`, a request with one is like a request without.
-    fn add_ignored_step(&self, call: &Event) {
-        let Event::Call { owner, path, request, response, sent, .. } = call else { return };
-        let downgrade = request["downgrade"] == true;
-        let is_unanswered = !response.as_ref().is_some_and(Response::is_final);
-        if is_unanswered && !request["step"].is_null() && (downgrade || path == "/lock/release") {
-            let keys = request["also"].as_array().into_iter().flatten().chain([&request["key"]]);
-            for key in keys.filter_map(Value::as_str) {
-                self.add(Event::Unanswered {
-                    key: key.into(),
-                    owner: owner.clone(),
-                    at: *sent,
-                    downgrade,
-                });
-            }
-        }
-    }
 }
 
 impl Proxies for Recorder {
@@ -200,9 +181,6 @@ impl Proxies for Recorder {
             if let Some(body) = response.as_mut().and_then(|it| it.body.as_object_mut()) {
                 body.remove("proxy");
             }
-        }
-        if self.may_ignore_steps {
-            self.add_ignored_step(&event);
         }
         self.add(event);
     }

@@ -39,7 +39,6 @@ impl Run {
             "maxLease": self.options.max_lease(),
             "workers": SDK_WORKERS,
             "clockOffset": clock_offset(),
-            "mayIgnoreSteps": self.options.may_ignore_steps(),
             "periods": self.periods(),
         });
         fs::write(&settings, text.to_string()).unwrap();

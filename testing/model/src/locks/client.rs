@@ -334,7 +334,7 @@ impl State {
     }
 
     pub(super) fn lose_data(&mut self, config: &Config, node: usize) {
-        if config.format_3 && self.nodes[node].released.iter().any(|number| *number > 0) {
+        if self.nodes[node].released.iter().any(|number| *number > 0) {
             self.note_missed_release(config, node, Limit::LostReleaseNumber);
         }
         let running = self.running();

@@ -47,8 +47,6 @@ rules! {
     repair_checks_release,
     /// The release number must be below the repair's sequence number, not equal to it.
     repair_needs_lower_release,
-    /// In format 2, the floor base must be below it, too.
-    repair_checks_floor_base,
     /// A repair leaves the key of another owner alone.
     repair_spares_others,
     /// A repair never shortens the lease of the owner's key.

@@ -115,8 +115,7 @@ impl Node {
                 None => Confirmation::Absent,
             }),
             Command::Repair(number) => {
-                let floor_base = if config.format_3 { 0 } else { marker.floor_base };
-                if rules.repair(&mut key, floor_base, owner, number) == Repaired::Stored {
+                if rules.repair(&mut key, owner, number) == Repaired::Stored {
                     let replaced = before.is_some_and(|lock| lock.owner != owner);
                     if replaced || !rules.repair_keeps_lease {
                         self.outlasts = 0;
@@ -170,7 +169,7 @@ impl Rules {
         released
     }
 
-    fn repair(&self, key: &mut Key, floor_base: Number, owner: usize, number: Number) -> Repaired {
+    fn repair(&self, key: &mut Key, owner: usize, number: Number) -> Repaired {
         let released = key.released;
         let is_equal = released.0 == number;
         if !self.repair_checks_release || is_equal && !self.repair_needs_lower_release {
@@ -179,8 +178,7 @@ impl Rules {
         if !self.repair_spares_others {
             key.lock.take_if(|lock| lock.owner != owner);
         }
-        let floor_base = if self.repair_checks_floor_base { floor_base } else { 0 };
-        let repaired = key.repair(NOW, floor_base, owner, number, LEASE);
+        let repaired = key.repair(NOW, owner, number, LEASE);
         key.released = released;
         repaired
     }

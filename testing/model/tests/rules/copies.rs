@@ -57,14 +57,6 @@ fn a_copy_without_an_inspection_restores_a_released_lock() {
     });
 }
 
-#[test]
-fn a_copy_restores_a_lock_whose_release_a_node_of_format_2_lost() {
-    breaks(NOTHING_LEFT, |config| {
-        copies_with_a_loss(config);
-        config.rules.repair_checks_floor_base = false;
-    });
-}
-
 /// A limit of P4: see `docs/internals/protocol.md`.
 #[test]
 fn a_copy_during_a_release_by_another_process_stays() {
@@ -86,10 +78,9 @@ fn a_copy_after_another_process_released_an_unpinned_value_stays() {
 
 /// A limit of P4: see `docs/internals/protocol.md`.
 #[test]
-fn a_copy_after_a_node_of_format_3_lost_a_release_stays() {
+fn a_copy_after_a_node_lost_a_release_stays() {
     breaks(NOTHING_LEFT, |config| {
         copies_with_a_loss(config);
-        config.format_3 = true;
         config.forbidden = Some(Limit::LostReleaseNumber);
     });
 }

@@ -150,11 +150,7 @@ fn of_copies() -> Vec<Named> {
             copies(config);
             config.extends = [true, false, false];
         }),
-        named::<locks::Config>("copies-loss", SHORT, |config| {
-            copies_with_a_loss(config);
-            config.format_3 = true;
-        }),
-        named::<locks::Config>("copies-loss-format-2", SHORT, copies_with_a_loss),
+        named::<locks::Config>("copies-loss", SHORT, copies_with_a_loss),
         named::<locks::Config>("copies-connection", SHORT, |config| {
             copies(config);
             other_process(config);
@@ -163,7 +159,6 @@ fn of_copies() -> Vec<Named> {
         named::<locks::Config>("copies-extend-loss", SHORT, |config| {
             copies_with_a_loss(config);
             config.extends = [true, false, false];
-            config.format_3 = true;
         }),
         named::<locks::Config>("copies-extend-connection", SHORT, |config| {
             copies(config);
