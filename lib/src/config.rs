@@ -115,7 +115,7 @@ pub struct AcquireOptions {
     ///
     /// Use it for a job that several machines start at about the same time, and that must run once.
     ///
-    /// With permits, `shared` or `exclusive`,  the limit is the cluster's maximum lease.
+    /// With permits, `shared` or `exclusive`, the limit is the cluster's maximum lease.
     /// After an earlier release, the lock then stays until its lease ends, if that is later.
     pub(crate) min_hold: Duration,
     /// Whether the nodes keep the minimum hold also without a guard.

@@ -27,7 +27,7 @@ pub(crate) struct Group {
 #[derive(Clone)]
 pub(crate) struct Opener {
     pub(crate) environment: Environment,
-    /// The application's observer, without the events of earlier releases.
+    /// The application's observer.
     pub(crate) observer: Option<Arc<dyn Observer>>,
 }
 

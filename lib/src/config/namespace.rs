@@ -68,7 +68,7 @@ impl Namespace {
             && (name.starts_with(&self.prefix) || rest.is_some_and(|rest| rest.contains(':')))
     }
 
-    /// Earlier releases used names as keys, so a program may expect to share this lock with a proxy. Two
+    /// A program that passes a whole key as a name expects to share this lock with a proxy. Two
     /// holders are worse than a line on standard error, and such a program reads no other warning.
     #[cold]
     fn warn(&self) {

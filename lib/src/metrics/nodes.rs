@@ -18,7 +18,6 @@ pub(super) struct Nodes {
     monitor: ClusterMonitor,
     /// Set by [`Event::Opened`].
     known: OnceLock<Vec<NodeMetrics>>,
-    /// Under its name, and under that of earlier releases.
     clocks_disagree: Gauge,
     quorum_available: Gauge,
     /// Held while gauges are set, so that they show the last change.

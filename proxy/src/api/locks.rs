@@ -242,7 +242,7 @@ fn check_place(
     QueuePlace::new(text, keeps).map(Some).ok_or_else(invalid)
 }
 
-/// The same without `fifo`. It has fields of its own, since proxies of earlier releases refuse a place without `fifo`.
+/// The same without `fifo`.
 fn check_precedence(
     keeps: Option<bool>,
     text: Option<&str>,

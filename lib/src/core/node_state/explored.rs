@@ -194,7 +194,7 @@ impl Order {
     }
 }
 
-/// One of three nodes .
+/// One of three nodes.
 #[derive(Clone, Debug)]
 pub struct Node(NodeState);
 

@@ -5,8 +5,8 @@
 //! other processes can acquire the lock first. If the process gets the lock again after a back-off, it doubles the back-off,
 //! since the round trips of the others may be longer.
 //!
-//! The back-off is for rivals that are on no [waiting list](super::list): those of release 0.7.0, those without pub/sub, and
-//! those on custom nodes. It ends as soon as the list shows a rival.
+//! The back-off is for rivals that are on no [waiting list](super::list): those without pub/sub.
+//! It ends as soon as the list shows a rival.
 //!
 //! Invariant: after each period other processes get a chance, unless none is subscribed to the lock's
 //! releases.

@@ -1,7 +1,7 @@
 //! Follows "Shortening the pause" in `docs/guides/maintenance.md` from `init=300s` to each recipe, while holders run.
 //!
 //! The commands and the parameters are read from the page, and their times are scaled down. If `EVERLOCK_LAST_RELEASE` is
-//! the path of the program of 0.6.0, the deployment begins with that program, and has the times of the page. That takes
+//! the path of the program of the last release, the deployment begins with that program, and has the times of the page. That takes
 //! about 12 minutes:
 //!
 //! ```console

@@ -40,7 +40,7 @@ pub(in crate::cli::cluster) fn old_primary_note(recovery_wait: Duration) -> Stri
 pub(in crate::cli::cluster) fn short_pause_note(recovery_wait: Duration) -> String {
     format!(
         "each holder with a lease above {} must renew its lock within the pause of {}: if the holder is cut \
-         off, never renews, or has a client of release 0.6.0 or earlier, the lock can get a second holder",
+         off or never renews, the lock can get a second holder",
         shown(recovery_wait),
         shown(recovery_wait + SHORT_DISCOVERY)
     )
