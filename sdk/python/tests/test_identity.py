@@ -1,0 +1,54 @@
+"""A client refuses to start if its surroundings suggest another identity or global prefix, and both ways out work."""
+
+import os
+import re
+
+import pytest
+
+from everlock import Client, ConfigurationError
+from servers import EVERLOCK, Server, cluster, flags, free_address, running, until
+
+
+def key_of(nodes: list[Server], name: str, query: str = "", **options: str) -> str:
+    with Client([node.url + query for node in nodes], node_timeout=10, **options).lock(name):
+        (key,) = {key for node in nodes for key in node.redis.keys(f"*{name}") if b"~" not in key}
+    until(lambda: not any(node.redis.exists(key) for node in nodes))
+    return key.decode()
+
+
+def keys_by_advice(nodes: list[Server], name: str, error: BaseException) -> list[str]:
+    advice = re.findall(r'`(\w+)="(\w*)"`', str(error))
+    return [key_of(nodes, name, **{option: value}) for option, value in advice]
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "before_name"),
+    [
+        ("EVERLOCK_API_KEY", "s3cret", "Evermind:ID:"),
+        ("EVERMIND_API_KEY", "s3cret", "Evermind:ID:"),
+        ("EVERLOCK_GLOBAL_PREFIX", "App", "App:anonymous:"),
+        ("EVERLOCK_GLOBAL_PREFIX", ":none", ""),
+    ],
+)
+def test_a_variable_needs_an_explicit_choice(
+    nodes: list[Server], monkeypatch: pytest.MonkeyPatch, variable: str, value: str, before_name: str
+) -> None:
+    monkeypatch.setenv(variable, value)
+    with pytest.raises(ValueError, match=rf"{variable} is set.* To keep .* stop all .* leases") as refusal:
+        key_of(nodes, "by-variable")
+    assert "s3cret" not in str(refusal.value)
+    keys = keys_by_advice(nodes, "by-variable", refusal.value)
+    assert keys == ["Evermind:anonymous:by-variable", f"{before_name}by-variable"]
+
+
+def test_a_proxy_with_api_keys_calls_for_an_identity() -> None:
+    listen = "--listen={}:{}".format(*free_address())
+    env = {**os.environ, "EVERLOCK_API_KEY_SECRETS": "0123456789abcdef" * 2}
+    with cluster() as nodes, running(EVERLOCK, "serve", listen, "--auth=keys", *flags(nodes), env=env):
+        until(lambda: all(node.redis.exists("Evermind~keys-required") for node in nodes))
+        assert key_of(nodes, "order", "?identity=shop") == "Evermind:shop:order"
+        with pytest.raises(ValueError, match="two identities"):
+            key_of(nodes, "order", "?identity=shop", identity="other")
+        with pytest.raises(ConfigurationError, match="requires API keys") as refusal:
+            key_of(nodes, "order")
+        assert keys_by_advice(nodes, "order", refusal.value) == ["Evermind:anonymous:order", "Evermind:ID:order"]
