@@ -44,7 +44,7 @@ impl NodeStatus {
     }
 }
 
-/// Whether the nodes of one [group](Cluster::groups) grant locks: a quorum votes, and the clocks of a quorum agree.
+/// Whether the nodes of one group grant locks: a quorum votes, and the clocks of a quorum agree.
 pub fn is_ready(nodes: &[NodeStatus]) -> bool {
     let quorum = majority(nodes.len());
     let samples: Vec<_> = nodes.iter().map(|node| node.used().cloned()).collect();

@@ -25,7 +25,7 @@ pub enum AcquireMode {
     Plain,
     /// With the script. If another request of the owner has the key, that stays as it is, and the vote is `Newer`.
     Script,
-    /// With the script, which [adopts](super::quorum::adoption) such a value.
+    /// With the script, which adopts such a value.
     Adopt,
 }
 
@@ -76,11 +76,11 @@ pub enum Op {
         min_hold: Duration,
     },
     /// Deletes the owner's lock, unless its sequence number is above `up_to`: `release.lua`. Only a release that goes to all
-    /// nodes may leave a [tombstone](super::rebuild::tombstone).
+    /// nodes may leave a tombstone.
     Release { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, tombstone: bool },
     /// Stores the tombstone for a release that another node has missed, under its `key`: `store_tombstone.lua`.
     StoreTombstone { key: Resource, up_to: u64 },
-    /// A release that leaves the lock for the rest of its [minimum hold](super::stored::minimum): `finish.lua`.
+    /// A release that leaves the lock for the rest of its minimum hold: `finish.lua`.
     Finish { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, min_hold: Duration },
     /// Deletes the lock if only this round has taken it: `undo.lua`.
     Undo { lock: Resource, owner: OwnerId, round_id: Call, publish: bool },
@@ -88,10 +88,10 @@ pub enum Op {
     Inspect { lock: Resource },
     /// Records a sequence number as the highest one of the lock, and deletes nothing: `release.lua`.
     RecordStep { lock: Resource, number: u64 },
-    /// Stores a [revocation](super::stored::revocation) under its `key`: `repair.lua`. `revoked.lua` reads it.
+    /// Stores a revocation under its `key`: `repair.lua`. `revoked.lua` reads it.
     Revoke { key: Resource, number: u64, acquired_at: u64, life: Duration },
 
-    /// Takes an entry of a [shared](super::shared) lock, and fences the token: `share.lua`.
+    /// Takes an entry of a shared lock, and fences the token: `share.lua`.
     AcquireShare {
         lock: Resource,
         owner: OwnerId,
@@ -135,12 +135,12 @@ pub enum Op {
     /// Returns the owner's entry: `holder.lua`.
     InspectShare { lock: Resource, owner: OwnerId, is_upgrade: bool },
 
-    /// Sets a [cutoff](super::stored::stale) if the owner has these permits, or else the whole lock: `stale.lua`.
+    /// Sets a cutoff if the owner has these permits, or else the whole lock: `stale.lua`.
     CutOff { lock: Resource, owner: OwnerId, permits: Option<Arc<PermitNumbers>>, cutoff: u64 },
     /// Sets a cutoff if the owner has nothing of the lock, and no placeholder may stand for it: `stale.lua`.
     CutOffOwner { lock: Resource, owner: OwnerId, cutoff: u64 },
     /// Deletes the values up to the cutoff that are in the way of these permits, or else of the whole lock: `stale.lua`.
-    /// For a reader or a permit, another owner's [writer](super::holding::stale_writer) stays, and the vote is `Exists`.
+    /// For a reader or a permit, another owner's writer stays, and the vote is `Exists`.
     DeleteStale {
         lock: Resource,
         owner: OwnerId,

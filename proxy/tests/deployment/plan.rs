@@ -3,7 +3,6 @@
 //! Times are in milliseconds.
 
 use everlock::internal::Entropy as _;
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Schedule;
 use everlock_testkit::simulated::Flaw;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use everlock::clock::{Clock, Moment, WallTime};
 use everlock::internal::Entropy;
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::{Event, Stopped};
 use parking_lot::Mutex;

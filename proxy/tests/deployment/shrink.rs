@@ -2,7 +2,6 @@
 
 use std::fmt::Write as _;
 
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::{Event, Response, Rule};
 use serde_json::Value;

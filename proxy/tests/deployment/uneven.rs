@@ -3,7 +3,6 @@
 //! Times are in milliseconds, and delays in microseconds.
 
 use everlock::internal::Entropy as _;
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Kind;
 use everlock_testkit::workload::single::Incident;

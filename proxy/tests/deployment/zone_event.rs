@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use everlock::AcquireOptions;
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
 use everlock_testkit::workload::single::{LOOK_UP_RETRY, MAX_LEASE};

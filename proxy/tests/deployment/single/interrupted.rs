@@ -4,7 +4,6 @@
 //! minimum hold of an hour, and a semaphore has a holder that stays. Times are in milliseconds.
 
 use everlock::internal::Entropy as _;
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Kind;
 use everlock_testkit::workload::single::{Incident, MAX_LEASE, PAUSE};

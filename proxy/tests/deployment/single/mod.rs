@@ -8,7 +8,6 @@ mod short_pause;
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
 use everlock_testkit::simulated::{Data, Server};

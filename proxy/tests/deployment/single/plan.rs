@@ -2,7 +2,6 @@
 //!
 //! Times are in milliseconds.
 
-use everlock::testing::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::workload::Verb;
 use everlock_testkit::workload::single::{Incident, MAX_LEASE};
