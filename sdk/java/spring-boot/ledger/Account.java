@@ -1,5 +1,7 @@
 package ledger;
 
+import jakarta.persistence.AttributeConverter;
+import jakarta.persistence.Convert;
 import jakarta.persistence.Entity;
 import jakarta.persistence.Id;
 import jakarta.persistence.PreUpdate;
@@ -12,6 +14,8 @@ class Account {
     @Id long id;
     long balance;
     @Transient Runnable duringFlush;
+    /** Its type has no equals, so each flush writes an account that has one. */
+    @Convert(converter = Memos.class) Memo memo;
 
     /** The pause lets two holders read the same balance. */
     void add(long amount) {
@@ -23,6 +27,21 @@ class Account {
     void flush() {
         if (duringFlush != null) {
             duringFlush.run();
+        }
+    }
+
+    static class Memo {
+    }
+
+    public static class Memos implements AttributeConverter<Memo, String> {
+        @Override
+        public String convertToDatabaseColumn(Memo memo) {
+            return memo == null ? null : "paid";
+        }
+
+        @Override
+        public Memo convertToEntityAttribute(String text) {
+            return text == null ? null : new Memo();
         }
     }
 }

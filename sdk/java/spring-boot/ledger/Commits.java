@@ -52,6 +52,13 @@ class Commits implements Ledger.Scenarios {
             entities.unwrap(Session.class).setHibernateFlushMode(FlushMode.MANUAL);
             accounts.add(id, 1);
         }));
+        var updates = new AtomicInteger();
+        ledger.count("always dirty", 1, id -> locked.required(id, () -> {
+            Account account = accounts.add(id, 1);
+            account.memo = new Account.Memo();
+            account.duringFlush = updates::incrementAndGet;
+        }));
+        Ledger.print("updates", updates);
         ledger.count("required", 8, id ->
                 transaction.executeWithoutResult(it -> locked.required(id, () -> accounts.add(id, 1))));
         cross(ledger, "requires new", id -> locked.apart(id, () -> accounts.add(id, 1)));

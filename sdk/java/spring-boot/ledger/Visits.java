@@ -28,7 +28,7 @@ class Visits implements Ledger.Scenarios {
     @Override
     public void play(Ledger ledger) throws Exception {
         var client = RestClient.create("http://127.0.0.1:" + environment.getProperty("local.server.port"));
-        for (String way : new String[] {"readme", "twice", "stale"}) {
+        for (String way : new String[] {"readme", "twice", "again", "stale"}) {
             ledger.count("view " + way, 8,
                     id -> client.post().uri("/{way}/{id}", way, id).retrieve().toBodilessEntity());
         }
@@ -44,6 +44,10 @@ class Visits implements Ledger.Scenarios {
                 payments.deposit(id, 1);
                 payments.deposit(id, 1);
             });
+            case "again" -> {
+                payments.deposit(id, 1);
+                payments.deposit(id, 1);
+            }
             default -> stalePayments.deposit(id, 1);
         }
     }

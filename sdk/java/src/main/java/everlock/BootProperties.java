@@ -37,7 +37,8 @@ final class BootProperties {
         refuseUnknownNames();
         Everlock.Builder builder = Everlock.builder();
         apply(URLS, urls -> {
-            Arguments.require(urls.length > 0, "it is empty. Give the URL of a proxy, such as http://127.0.0.1:8080");
+            Arguments.require(urls.length > 0, "it is empty. Give the URL of a proxy, such as http://127.0.0.1:8080. "
+                    + "If the application uses no lock, remove the property");
             builder.urls(urls);
         }, String[].class, new String[0]);
         apply(API_KEY, builder::apiKey, String.class, null);

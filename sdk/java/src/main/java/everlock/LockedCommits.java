@@ -10,7 +10,9 @@ import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.ResourceTransactionManager;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
 /**
@@ -18,6 +20,8 @@ import org.springframework.util.ReflectionUtils;
  * all synchronizations and other listeners, just before the commit. This class needs spring-tx 6.1.
  */
 final class LockedCommits implements TransactionExecutionListener {
+    private static final String MANUAL = "MANUAL";
+
     private final ConfigurableTransactionManager manager;
 
     private LockedCommits(ConfigurableTransactionManager manager) {
@@ -55,18 +59,39 @@ final class LockedCommits implements TransactionExecutionListener {
         if (entries.isEmpty() || status.isRollbackOnly()) {
             return;
         }
-        if (!status.isReadOnly() && flushesInCommit()) {
-            status.flush();
+        if (!status.isReadOnly()) {
+            flushNow(status);
         }
         entries.forEach(entry -> entry.tenure().requireNotLost());
     }
 
     /** JPA writes within the commit, where it may wait for rows. No other flush is safe to bring forward. */
-    private boolean flushesInCommit() {
+    private void flushNow(TransactionStatus status) {
         Object holder = manager instanceof ResourceTransactionManager it
                 ? TransactionSynchronizationManager.getResource(it.getResourceFactory()) : null;
         Object entities = property(holder, "getEntityManager");
-        return entities != null && !"MANUAL".equals(String.valueOf(property(entities, "getHibernateFlushMode")));
+        Object mode = property(entities, "getHibernateFlushMode");
+        if (entities == null || MANUAL.equals(String.valueOf(mode))) {
+            return;
+        }
+        status.flush();
+        if (mode instanceof Enum<?> usual && TransactionSynchronizationManager.isSynchronizationActive()) {
+            skipFlushOfCommit(entities, usual);
+        }
+    }
+
+    /** Hibernate would write an entity again if it can't compare one of its fields, and raise its version twice. */
+    private static void skipFlushOfCommit(Object session, Enum<?> usual) {
+        Method setMode = ClassUtils.getMethod(session.getClass(), "setHibernateFlushMode", usual.getDeclaringClass());
+        ReflectionUtils.makeAccessible(setMode);
+        ReflectionUtils.invokeMethod(setMode, session, Enum.valueOf(usual.getDeclaringClass(), MANUAL));
+        // The session may outlive the transaction, as with open-in-view.
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCompletion(int outcome) {
+                ReflectionUtils.invokeMethod(setMode, session, usual);
+            }
+        });
     }
 
     /** JPA and Hibernate need not be on the class path. The result is null if the object has no such getter. */

@@ -98,8 +98,9 @@ final class LockedKeyTexts {
 
     static IllegalArgumentException group(Class<?> type) {
         return new IllegalArgumentException("a " + type.getTypeName() + " gives one lock for its whole text, so calls "
-                + "with a common element, or with another order, would run together" + KEEP + "To lock each element"
-                + STOP + "use Everlock.mutex(a, b) in place of @Locked");
+                + "with a common element, or with another order, would run together" + KEEP + "Spring writes a list "
+                + "or an array with commas alone, as in 1,2. To lock each element" + STOP
+                + "use Everlock.mutex(a, b) in place of @Locked");
     }
 
     /** Also finds such a text if it has the object's own hash code, or stems from the target of a proxy. */
@@ -118,7 +119,8 @@ final class LockedKeyTexts {
         boolean hasHadLocks = method.equals("toString") && !inherits(type, "hashCode");
         return new IllegalArgumentException(type.getTypeName() + " has no " + method + " that follows from its value, "
                 + "so equal objects could get different locks" + (hasHadLocks ? KEEP + "To correct it" + STOP + "use"
-                        : ". Use") + " one of its properties, as in #order.id, or give it such a " + method
+                        : ". Use") + " one of its properties, as in #order.id, or "
+                + (Enum.class.isAssignableFrom(type) ? "its name()" : "give it such a " + method)
                 + ". To lock several names, use Everlock.mutex(a, b)");
     }
 

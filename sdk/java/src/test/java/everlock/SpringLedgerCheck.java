@@ -81,6 +81,8 @@ class SpringLedgerCheck {
         expect("read only", "ok 0");
         expect("stored without a flush", "false");
         expect("manual flush", "ok 0");
+        expect("always dirty", "ok 1");
+        expect("updates", "1");
     }
 
     @Test
@@ -103,6 +105,7 @@ class SpringLedgerCheck {
     void theFirstExampleIsRightUnderOpenInView() {
         expect("view readme", "ok 8");
         expect("view twice", "ok 16");
+        expect("view again", "ok 16");
         expect("view stale", "ok 1");
     }
 
