@@ -40,7 +40,7 @@ pub(crate) struct Scope {
     pub(crate) identity: Option<String>,
     pub(crate) prefix: Option<String>,
     pub(crate) spelling: Spelling,
-    /// Whether the client takes no new lock, so that the sign of API keys must not stop it.
+    /// Whether the client goes on with the work of an earlier one, so that the sign of API keys must not stop it.
     pub(crate) ignores_sign: bool,
 }
 

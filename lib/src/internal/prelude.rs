@@ -142,7 +142,7 @@ methods! {
     fn in_own_runtime(self: Self) -> Self;
     fn stores_identities(self: Self, stores_them: bool) -> Self;
     fn spelling(self: Self, spelling: Spelling) -> Self;
-    fn continues_a_lock(self: Self, continues: bool) -> Self;
+    fn continues(self: Self, continues: bool) -> Self;
     fn scope_problem(self: &Self) -> Option<ConfigError>;
     fn identity_of_url(self: &Self) -> Option<&str>;
     fn is_fenced(self: &Self) -> bool;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use everlock::internal::mistakes::{NEEDS_CLUSTER_INIT, not_initialised};
@@ -90,7 +90,11 @@ impl Fields {
 
 /// The checked settings of a client. They are plain data, so the child of a fork may use them.
 #[pyclass(frozen)]
-pub(crate) struct Settings(Arc<Fields>);
+pub(crate) struct Settings {
+    fields: Arc<Fields>,
+    /// After a fork or `close`, a client that has connected once goes on like one that has lost its connections.
+    has_started: Arc<AtomicBool>,
+}
 
 #[pymethods]
 impl Settings {
@@ -104,7 +108,7 @@ impl Settings {
                 Err(PyValueError::new_err(format!("urls: {problem}")))
             }
             Some(problem) => Err(PyValueError::new_err(problem.to_string())),
-            None => Ok(Self(Arc::new(fields))),
+            None => Ok(Self { fields: Arc::new(fields), has_started: Arc::default() }),
         }
     }
 }
@@ -112,6 +116,7 @@ impl Settings {
 struct Connection {
     runtime: Handle,
     fields: Arc<Fields>,
+    has_started: Arc<AtomicBool>,
     redlock: OnceCell<Redlock>,
     has_warned_of_pause: AtomicBool,
 }
@@ -150,7 +155,9 @@ impl Connection {
 
     async fn connect(&self) -> Result<Redlock, ConfigError> {
         let builder = self.fields.builder().observer(Arc::new(TracingObserver::new()));
+        let builder = builder.continues(self.has_started.load(Ordering::Relaxed));
         let redlock = builder.connect().await.map_err(|error| self.fields.explain(error))?;
+        self.has_started.store(true, Ordering::Relaxed);
         for warning in redlock.warnings() {
             tracing::warn!("{warning}");
         }
@@ -178,9 +185,13 @@ impl Client {
 impl Client {
     #[new]
     fn new(runtime: &Runtime, settings: &Settings) -> PyResult<Self> {
-        let (runtime, fields) = (runtime.handle()?, Arc::clone(&settings.0));
-        let (redlock, has_warned_of_pause) = (OnceCell::new(), AtomicBool::new(false));
-        Ok(Self(Local::new(Arc::new(Connection { runtime, fields, redlock, has_warned_of_pause }))))
+        Ok(Self(Local::new(Arc::new(Connection {
+            runtime: runtime.handle()?,
+            fields: Arc::clone(&settings.fields),
+            has_started: Arc::clone(&settings.has_started),
+            redlock: OnceCell::new(),
+            has_warned_of_pause: AtomicBool::new(false),
+        }))))
     }
 
     fn acquire(&self, request: &Request, wait: f64, own: Option<&Hold>) -> PyResult<Call> {

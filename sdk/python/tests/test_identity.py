@@ -2,11 +2,12 @@
 
 import os
 import re
+from contextlib import contextmanager
 
 import pytest
 
 from everlock import Client, ConfigurationError
-from servers import EVERLOCK, Server, cluster, flags, free_address, running, until
+from servers import EVERLOCK, Server, cluster, flags, free_address, program, running, until
 
 
 def key_of(nodes: list[Server], name: str, query: str = "", **options: str) -> str:
@@ -41,14 +42,40 @@ def test_a_variable_needs_an_explicit_choice(
     assert keys == ["Evermind:anonymous:by-variable", f"{before_name}by-variable"]
 
 
-def test_a_proxy_with_api_keys_calls_for_an_identity() -> None:
+@contextmanager
+def proxy_with_keys(nodes: list[Server]):
     listen = "--listen={}:{}".format(*free_address())
     env = {**os.environ, "EVERLOCK_API_KEY_SECRETS": "0123456789abcdef" * 2}
-    with cluster() as nodes, running(EVERLOCK, "serve", listen, "--auth=keys", *flags(nodes), env=env):
+    with running(EVERLOCK, "serve", listen, "--auth=keys", *flags(nodes), env=env):
         until(lambda: all(node.redis.exists("Evermind~keys-required") for node in nodes))
+        yield
+
+
+def test_a_proxy_with_api_keys_calls_for_an_identity() -> None:
+    with cluster() as nodes, proxy_with_keys(nodes):
         assert key_of(nodes, "order", "?identity=shop") == "Evermind:shop:order"
         with pytest.raises(ValueError, match="two identities"):
             key_of(nodes, "order", "?identity=shop", identity="other")
         with pytest.raises(ConfigurationError, match="requires API keys") as refusal:
             key_of(nodes, "order")
         assert keys_by_advice(nodes, "order", refusal.value) == ["Evermind:anonymous:order", "Evermind:ID:order"]
+
+
+def test_a_client_that_has_started_goes_on_after_a_fork_and_after_close() -> None:
+    code = """
+        def work(name):
+            with locks.lock(name):
+                print(name)
+        work("first")
+        input()
+        if os.fork() == 0:
+            work("child")
+            os._exit(0)
+        os.wait()
+        locks.close()
+        work("closed")
+    """
+    with cluster() as nodes, program(nodes, code) as worker:
+        assert worker.stdout.readline() == "first\n"
+        with proxy_with_keys(nodes):
+            assert worker.communicate("\n")[0].split() == ["child", "closed"]

@@ -33,8 +33,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// States whether the client only extends or releases a lock that its owner has already. This is for the command.
-    pub(crate) const fn continues_a_lock(mut self, continues: bool) -> Self {
+    /// States whether the client goes on with the work of an earlier one, as `everlock extend` and a forked Python client do.
+    pub(crate) const fn continues(mut self, continues: bool) -> Self {
         self.scope.ignores_sign = continues;
         self
     }

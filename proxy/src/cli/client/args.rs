@@ -94,7 +94,7 @@ struct DirectArgs {
     awaits_set_up: bool,
     /// Whether the command extends or releases the lock of an earlier one.
     #[arg(skip)]
-    continues_a_lock: bool,
+    continues: bool,
     #[command(flatten)]
     nodes: NodeAccess,
     /// First part of all keys on the nodes, as `everlock serve` has it. With :none, KEY itself is
@@ -143,7 +143,7 @@ impl ClientArgs {
 
     /// For a command that extends or releases a lock. A proxy with API keys may have started since the acquire.
     pub(in crate::cli) const fn continuing(mut self) -> Self {
-        self.direct.continues_a_lock = true;
+        self.direct.continues = true;
         self
     }
 
@@ -278,7 +278,7 @@ fn check_unused_flags(matches: &ArgMatches, uses_nodes: bool) -> Result<()> {
         .get_arguments()
         .find(|arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine));
     match given.and_then(Arg::get_long) {
-        Some(flag) => Err(format!("--{flag} has an effect only with {needed}").into()),
+        Some(flag) => Err(format!("--{flag} has an effect only with {needed}: remove it").into()),
         None => Ok(()),
     }
 }
@@ -296,7 +296,7 @@ impl DirectArgs {
             let builder = identity
                 .fold(nodes.builder(), RedlockBuilder::identity)
                 .global_prefix(self.global_prefix.as_str())
-                .continues_a_lock(self.continues_a_lock)
+                .continues(self.continues)
                 .node_timeout(self.settings.node_timeout)
                 .drift_factor(self.settings.drift_factor)
                 .observer(std::sync::Arc::new(super::nodes::Notices))
