@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::client::{ClientArgs, KeyArgs, ListClient, Owner};
 use super::output::{JsonArg, Result, is_json, print, print_stderr, show_result};
-use super::table::columns;
+use super::table::{columns, line};
 use crate::api::{Leftover, ListedHolder, ListedLock, keep_first};
 use crate::config::{number, shown};
 use crate::printable;
@@ -25,6 +25,8 @@ const MAX_RESTARTS: u32 = 2;
 const HEAD: [&str; 7] = ["KEY", "KIND", "WAITERS", "HELD", "REMAINING", "ACQUISITION", "NOTE"];
 /// The widths of the columns if the rows are not known before.
 const WIDTHS: [u16; 6] = [32, 11, 7, 8, 9, 16];
+/// A longer key shifts only its own row.
+const WIDEST: u16 = 48;
 
 pub(super) const LIST_AFTER: &str = "\
 Locks with waiters are first, and then those that have been held longest. WAITERS is a lower bound:
@@ -82,7 +84,7 @@ impl ListArgs {
 async fn show_all(client: &ListClient) -> Result<usize> {
     let (mut page, mut total) = (client.page(None).await?, 0);
     if !is_json() {
-        println!("{}", columns([HEAD], &WIDTHS));
+        println!("{}", line(HEAD, &WIDTHS));
     }
     loop {
         total += page.locks.len();
@@ -135,16 +137,19 @@ async fn show_first(client: &ListClient, limit: usize) -> Result<usize> {
 
 /// The titles, and a row for each holder.
 pub(super) fn table(locks: &[ListedLock]) -> String {
-    columns(std::iter::once(HEAD.map(str::to_owned)).chain(locks.iter().flat_map(rows)), &[])
+    let all = std::iter::once(HEAD.map(str::to_owned)).chain(locks.iter().flat_map(rows));
+    columns(all.collect(), WIDEST)
 }
 
 /// A line of JSON for each lock, or a row for each holder.
 fn text(locks: &[ListedLock]) -> String {
     let json = |lock| serde_json::to_string(lock).expect("a lock can be written as JSON");
-    if is_json() {
-        return locks.iter().map(json).collect::<Vec<_>>().join("\n");
-    }
-    columns(locks.iter().flat_map(rows), &WIDTHS)
+    let lines: Vec<_> = if is_json() {
+        locks.iter().map(json).collect()
+    } else {
+        locks.iter().flat_map(rows).map(|row| line(row, &WIDTHS)).collect()
+    };
+    lines.join("\n")
 }
 
 fn rows(lock: &ListedLock) -> impl Iterator<Item = Row> {

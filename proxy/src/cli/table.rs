@@ -4,12 +4,19 @@ use comfy_table::{ColumnConstraint, Row, Table, Width, presets};
 
 const GAP: u16 = 2;
 
-/// The lines of these rows. The first columns have at least these `widths`, so that the pages of a list fit together.
-pub(super) fn columns(rows: impl IntoIterator<Item = impl Into<Row>>, widths: &[u16]) -> String {
+/// The lines of these rows. A cell that is wider than `widest` shifts only its own row.
+pub(super) fn columns(rows: Vec<impl Into<Row> + Clone>, widest: u16) -> String {
+    let widths = Table::new().add_rows(rows.iter().cloned()).column_max_content_widths();
+    let widths: Vec<_> = widths.into_iter().map(|width| width.min(widest)).collect();
+    rows.into_iter().map(|row| line(row, &widths)).collect::<Vec<_>>().join("\n")
+}
+
+/// One row, whose first columns have at least these `widths`.
+pub(super) fn line(row: impl Into<Row>, widths: &[u16]) -> String {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).add_rows(rows);
-    let least = |width: &u16| ColumnConstraint::LowerBoundary(Width::Fixed(width + GAP));
-    table.set_constraints(widths.iter().map(least));
+    table.load_style(presets::NOTHING).add_row(row);
+    let least = |width: &u16| Width::Fixed(width.saturating_add(GAP));
+    table.set_constraints(widths.iter().map(least).map(ColumnConstraint::LowerBoundary));
     for column in table.column_iter_mut() {
         column.set_padding((0, GAP));
     }
@@ -21,9 +28,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wide_characters_and_pages_keep_their_columns() {
-        assert_eq!(columns([["注文", "a"], ["order", "b"]], &[]), "注文   a\norder  b");
-        assert_eq!(columns([["k", "a"]], &[4]), "k     a");
-        assert_eq!(columns(None::<[&str; 2]>, &[4]), "");
+    fn wide_characters_keep_their_columns() {
+        assert_eq!(columns(vec![["注文", "a"], ["order", "b"]], 9), "注文   a\norder  b");
+    }
+
+    #[test]
+    fn a_long_cell_shifts_only_its_row() {
+        assert_eq!(columns(vec![["k", "a"], ["too long", "b"]], 4), "k     a\ntoo long  b");
     }
 }

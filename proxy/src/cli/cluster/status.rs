@@ -198,7 +198,7 @@ impl State {
         let mut lines = vec![titles.collect::<Vec<_>>()];
         lines
             .extend(rows.iter().map(|row| row.cells().into_iter().map(|(_, cell)| cell).collect()));
-        println!("{}", columns(lines, &[]));
+        println!("{}", columns(lines, u16::MAX));
         let clusters = rows.iter().filter_map(|row| row.cluster.as_deref());
         for cluster in clusters.collect::<BTreeSet<_>>() {
             println!("cluster {cluster}");
