@@ -23,11 +23,9 @@ const LONGEST_REFUSAL: u64 = 12_000;
 /// A client learns within this time that the server takes connections again.
 pub const LOOK_UP_RETRY: u64 = 1_300;
 
-/// Format 4. Its maximum lease and its recovery wait are twice the longest lease of the clients.
+/// The maximum lease and the recovery wait are twice the longest lease of the clients.
 pub fn init_options(longest_lease: u64) -> InitOptions {
-    InitOptions::new()
-        .format(4)
-        .limits(Limits::new().max_lease(Duration::from_millis(2 * longest_lease)))
+    InitOptions::new().limits(Limits::new().max_lease(Duration::from_millis(2 * longest_lease)))
 }
 
 /// How long a server refuses connections. With a replica, the design tolerates half of the length that was drawn.
