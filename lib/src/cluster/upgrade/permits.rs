@@ -26,7 +26,7 @@ const CONVERT: &str = include_str!("permits/convert.lua");
 /// The highest number of permits, which is also that of readers.
 const MOST_PERMITS: u16 = 100;
 /// A renewal, or a writer of 0.9.0 that waits, may be in the way.
-const MAX_TRIES: usize = 3;
+const MAX_TRIES: usize = 5;
 const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// A node that takes part, until it fails.
@@ -50,8 +50,8 @@ struct Seen {
 
 /// The fault of a node that [has unconverted permits](Member::has_unconverted).
 pub(super) fn left() -> Fault {
-    let why = "it has permits of format 2 without entries, whose names wait until they end: try again when a \
-               quorum votes and no writer waits for them";
+    let why = "some of its readers or permits of format 2 are not converted yet: try again, while most nodes \
+               vote and no writer waits for those locks";
     Fault::unsent(FaultKind::Unsuitable, why)
 }
 

@@ -36,7 +36,6 @@ pub(in crate::cli) struct InitArgs {
     /// The format of a new cluster. With 4, holders outlive most restarts of a single server, and
     /// fenced failovers [default: 4 for a single server, otherwise 3]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_FORMAT")]
-    #[arg(value_parser = clap::value_parser!(u32).range(3..=4))]
     format: Option<u32>,
     /// In a Redis Cluster: the number of groups of nodes over which the locks are spread, up to 256.
     /// It can't be changed later [default: 2 for three primaries; otherwise two thirds of them, at least 4]

@@ -24,7 +24,6 @@ pub(in crate::cli) struct UpgradeArgs {
     /// The format to upgrade to. With 4, holders outlive most restarts of a single server
     /// [default: 4 for a single server, otherwise 3]
     #[arg(long, value_name = "N")]
-    #[arg(value_parser = clap::value_parser!(u32).range(3..=4))]
     format: Option<u32>,
     /// Show what the upgrade would do, and upgrade nothing
     #[arg(long)]
@@ -153,7 +152,9 @@ fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
     let state = match (dry_run, upgrade.is_complete()) {
         (true, _) => "this dry run has upgraded nothing".to_owned(),
         (false, true) => format!("it has format {format}"),
-        (false, false) => "repair the nodes that are left, and run this command again".to_owned(),
+        (false, false) => {
+            "some nodes are left: follow their advice above, and run this command again".to_owned()
+        }
     };
     let (id, count, lease) = (&cluster.id, cluster.nodes, shown(cluster.max_lease));
     println!("cluster {id} of {count} nodes, with leases of up to {lease}: {state}");
