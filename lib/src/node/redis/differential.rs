@@ -49,8 +49,8 @@ fn same<T: PartialEq + std::fmt::Debug>(expected: &T, found: &T) -> Result<(), S
     Err(format!("  in memory:     {expected:?}\n  on the server: {found:?}"))
 }
 
-fn seeds() -> std::ops::Range<u64> {
-    let all = 0..number_in("EVERLOCK_SCRIPT_SEEDS").unwrap_or(SEEDS);
+fn seeds(by_default: u64) -> std::ops::Range<u64> {
+    let all = 0..number_in("EVERLOCK_SCRIPT_SEEDS").unwrap_or(by_default);
     number_in("EVERLOCK_SCRIPT_SEED").map_or(all, |seed| seed..seed + 1)
 }
 
@@ -95,8 +95,8 @@ async fn the_nodes_agree_in_each_fixed_case() {
 async fn both_nodes_have_the_same_replies_and_data() {
     let mut server = Server::start().await;
     let (mut kinds, mut counts) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, u64>::new());
-    let is_single = seeds().count() == 1;
-    for seed in seeds() {
+    let is_single = seeds(SEEDS).count() == 1;
+    for seed in seeds(SEEDS) {
         let (difference, history) = compare(&mut server, seed).await;
         for step in &history {
             if is_single {

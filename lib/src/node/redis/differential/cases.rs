@@ -168,6 +168,15 @@ fn shared_locks() -> Vec<Vec<Op>> {
     for last in [c.release(3), c.release(5), c.extend(7), b.acquire(7)] {
         cases.push([&newest[..], &[last]].concat());
     }
+    // The release of the newest entry raises the highest token. An entry with a shorter lease does not become the newest.
+    cases.push([&newest[..4], &[c.release(5)]].concat());
+    let brief = Client { lease: SECOND, ..b };
+    cases.push(vec![
+        Client { lease: 2 * SECOND, ..a }.acquire(1),
+        c.acquire(2),
+        c.release(2),
+        brief.acquire(3),
+    ]);
     cases
 }
 

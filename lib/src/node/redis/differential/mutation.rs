@@ -21,7 +21,8 @@ use super::server::Server;
 use super::{assemble, compare, compare_cases, files, seeds, waiting_list};
 use crate::node::redis::scripts::File;
 
-const TRIES: u64 = 8;
+const SEEDS: u64 = 1_200;
+const TRIES: u64 = 120;
 const SURVIVORS: &str = "src/node/redis/differential/survivors.txt";
 
 fn listed_survivors() -> BTreeSet<String> {
@@ -47,7 +48,7 @@ async fn seeds_that_reach(
     };
     server.replace_scripts(&assemble(&probed).iter().map(around).collect::<Vec<_>>()).await;
     let mut reaching = BTreeMap::<_, Vec<_>>::new();
-    for seed in seeds() {
+    for seed in seeds(SEEDS) {
         if let (Some(difference), _) = compare(server, seed).await {
             panic!("seed {seed} differs without any mutant:\n{difference}");
         }
