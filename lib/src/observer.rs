@@ -15,8 +15,6 @@ use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::validity::LossReason;
 use crate::core::vote::{Fault, Vote};
 
-pub(crate) use self::health::{ClusterMonitor, NodeHealth};
-
 /// An event of a client or of one of its nodes.
 #[derive(Debug)]
 #[non_exhaustive]

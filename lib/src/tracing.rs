@@ -39,7 +39,8 @@ use crate::core::members::marker::Cause;
 use crate::core::names::NodeId;
 use crate::core::vote::Vote;
 use crate::error::messages::{MAY_HAVE_LOST, paused};
-use crate::observer::{ClusterMonitor, CommandTrace, Event, Observer, Trace};
+use crate::observer::health::ClusterMonitor;
+use crate::observer::{CommandTrace, Event, Observer, Trace};
 
 const TARGET: &str = "everlock";
 

@@ -11,7 +11,8 @@ use super::{Counters, Source, names};
 use crate::core::members::look_up_faults::is_warning;
 use crate::core::names::NodeId;
 use crate::core::vote::{FaultKind, Vote};
-use crate::observer::{ClusterMonitor, Event, NodeHealth};
+use crate::observer::Event;
+use crate::observer::health::{ClusterMonitor, NodeHealth};
 
 pub(super) struct Nodes {
     source: Source,
