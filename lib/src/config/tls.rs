@@ -92,19 +92,6 @@ impl NodeTls {
         ca.into_iter().chain(self.identity_paths.clone().map(Files::Identity)).collect()
     }
 
-    /// The trusted authorities in PEM format, for the redis crate. It refuses all of them if it can't parse one.
-    #[cfg(not(everlock_own_tls))]
-    pub(crate) fn authorities(&self) -> Vec<u8> {
-        let pem = |certificate: CertificateDer<'_>| {
-            let text = data_encoding::BASE64_MIME.encode(&certificate);
-            format!("-----BEGIN CERTIFICATE-----\n{text}-----END CERTIFICATE-----\n").into_bytes()
-        };
-        let is_valid = |it: &CertificateDer<'_>| RootCertStore::empty().add(it.clone()).is_ok();
-        self.ca
-            .clone()
-            .unwrap_or_else(|| default_certificates().filter(is_valid).flat_map(pem).collect())
-    }
-
     /// Checks the certificates without connecting.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let bad = |problem| ConfigError::BadTls { problem };
@@ -216,9 +203,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_of_the_redis_crate_trust_the_public_authorities_by_default() {
-        let trusted = certificates(&NodeTls::default().authorities()).unwrap();
-        assert!(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().all(|root| trusted.contains(root)));
-        assert!(NodeTls::default().client("rediss://localhost").is_ok());
+    fn the_public_authorities_are_trusted_by_default() {
+        let mut public = RootCertStore::empty();
+        public.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
+        assert!(!public.is_empty());
+        assert!(public.roots.iter().all(|root| DEFAULT_AUTHORITIES.roots.contains(root)));
     }
 }

@@ -4,8 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::Client;
-
 use super::methods::methods;
 use crate::clock::{Moment, WallTime};
 use crate::cluster::{Cluster, NodeStatus, Placement};
@@ -92,7 +90,6 @@ methods! {
     NodeTlsInternal for NodeTls;
     fn ca_of_file(self: Self, path: &Path, pem: &[u8]) -> Self;
     fn identity_of_files(self: Self, paths: [&Path; 2], certificate: &[u8], key: &[u8]) -> Self;
-    fn client(self: &Self, url: &str) -> Result<Client, String>;
 }
 
 methods! {

@@ -13,13 +13,12 @@ use std::collections::HashMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use redis::io::tcp::TcpSettings;
-use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use self::parameters::{PARAMETERS, decoded};
 use self::tls::TlsFiles;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
-use crate::config::{self, Credentials, NodeTls};
+use crate::config::{self, Credentials};
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
 
@@ -45,8 +44,6 @@ const SENTINEL_TLS: &str = "the URL's sentinel_tls is neither true nor false";
 const TWICE: &str = "the URL names the same host and port twice";
 const NO_DATABASE: &str = "a Redis Cluster has only database 0: end the URL after its hosts, and \
      separate applications with ?prefix=";
-const NOT_ONE_SERVER: &str =
-    "the URL is that of Sentinels or of a Redis Cluster, and not that of one server";
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -256,7 +253,6 @@ impl Target {
 
 /// A URL with one host.
 struct Server {
-    info: ConnectionInfo,
     address: Address,
     access: Access,
     parameters: HashMap<String, String>,
@@ -306,7 +302,7 @@ impl Server {
         let (address, access) = Access::of(&info)?;
         let files = TlsFiles::of(&parameters, access.encryption)?;
         let init = parameters::init(&parameters)?;
-        Ok(Self { info, address, access: Access { is_resp2, files, ..access }, parameters, init })
+        Ok(Self { address, access: Access { is_resp2, files, ..access }, parameters, init })
     }
 
     fn target(&self, servers: Servers) -> Target {
@@ -362,30 +358,5 @@ impl<'a> List<'a> {
     /// A standard URL that has all other parts.
     fn with_path(&self, path: &str) -> String {
         format!("{}://{}host/{path}{}", self.scheme, self.login, self.end)
-    }
-}
-
-impl NodeTls {
-    /// A client for the server at this URL, with these certificates. Applications can use it for other data
-    /// on the same nodes. It does not connect yet.
-    ///
-    /// The URLs of Sentinels and of a Redis Cluster are refused. The error has no part of the URL.
-    ///
-    /// With [`--cfg everlock_own_tls`](crate#tls), the client has the application's TLS, and certificates are refused.
-    pub(crate) fn client(&self, url: &str) -> Result<Client, String> {
-        if !matches!(Target::parse(url)?.servers, Servers::One(_)) {
-            return Err(NOT_ONE_SERVER.to_owned());
-        }
-        let Server { info, access, .. } = Server::parse(url.trim(), &[])?;
-        let mut settings = info.redis_settings().clone().set_skip_set_lib_name();
-        if let Some(credentials) = access.credentials() {
-            settings = settings.set_password(credentials.password);
-        }
-        let tcp = TcpSettings::default().set_nodelay(true);
-        let info = info.set_redis_settings(settings).set_tcp_settings(tcp);
-        if access.encryption == Encryption::None {
-            return Client::open(info).map_err(|error| error.category().to_owned());
-        }
-        tls::client(info, &access.files.added_to(self)?)
     }
 }

@@ -245,16 +245,6 @@ fn with_custom_nodes_a_wait_ends_also_after_the_runtime_of_the_client() {
     });
 }
 
-#[test]
-fn clients_for_applications_use_the_protocol_of_the_url() {
-    let protocol = |url| {
-        let client = everlock::NodeTls::default().client(url).unwrap();
-        client.get_connection_info().redis_settings().protocol()
-    };
-    assert_eq!(protocol("redis://host"), redis::ProtocolVersion::RESP2);
-    assert_eq!(protocol("redis://host?protocol=resp3"), redis::ProtocolVersion::RESP3);
-}
-
 #[tokio::test]
 async fn urls_can_select_a_socket_a_database_and_a_protocol() {
     let cluster = RedisCluster::start(3);

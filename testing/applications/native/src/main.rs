@@ -10,10 +10,5 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert!(early.is_err_and(|error| error.to_string().contains("`install_default`")));
 
     rustls::crypto::ring::default_provider().install_default().expect("the first provider");
-    work::run(&url).await?;
-
-    everlock::NodeTls::default().client(&url)?.get_connection()?;
-    let private = everlock::NodeTls::default().ca(std::fs::read(std::env::var("SSL_CERT_FILE")?)?);
-    assert!(private.client(&url).is_err(), "an authority must not be ignored");
-    Ok(())
+    work::run(&url).await
 }

@@ -1,4 +1,4 @@
-//! An application for release 0.6.0, whose pool has TLS only through everlock's features. Don't adapt it.
+//! An application whose pool has TLS only through everlock's features.
 
 #[path = "../../work.rs"]
 mod work;
@@ -7,6 +7,7 @@ mod work;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).ok_or("give the URL of a server")?;
     work::run(&url).await?;
-    everlock::NodeTls::default().client(&format!("{url}#insecure"))?.get_connection()?;
+    let insecure = everlock::Redlock::builder().node_urls([format!("{url}?init=test#insecure")]);
+    insecure.connect().await?.mutex("reports").lock().await?.release().await?;
     Ok(())
 }

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use redis::{Client, ConnectionAddr, ConnectionInfo};
+use redis::{ConnectionAddr, ConnectionInfo};
 
 use super::Encryption;
 use crate::config::NodeTls;
@@ -86,26 +86,4 @@ impl TlsFiles {
 pub(super) fn encrypted(info: ConnectionInfo, insecure: bool) -> Option<ConnectionInfo> {
     let ConnectionAddr::Tcp(host, port) = info.addr().clone() else { return None };
     Some(info.set_addr(ConnectionAddr::TcpTls { host, port, insecure, tls_params: None }))
-}
-
-/// A client of the redis crate with these certificates.
-#[cfg(not(everlock_own_tls))]
-pub(super) fn client(info: ConnectionInfo, tls: &NodeTls) -> Result<Client, String> {
-    crate::config::crypto_provider()?;
-    // Imports would break an application's `cargo doc`, which does not pass the `--cfg` to rustdoc.
-    let identity = |(client_cert, client_key)| redis::ClientTlsConfig { client_cert, client_key };
-    let (client_tls, root_cert) = (tls.identity.clone().map(identity), Some(tls.authorities()));
-    let client = Client::build_with_tls(info, redis::TlsCertificates { client_tls, root_cert });
-    client.map_err(|error| error.category().to_owned())
-}
-
-/// A client of the redis crate, which takes certificates only with rustls.
-#[cfg(everlock_own_tls)]
-pub(super) fn client(info: ConnectionInfo, tls: &NodeTls) -> Result<Client, String> {
-    if tls.ca.is_some() || tls.identity.is_some() {
-        let problem = "with `--cfg everlock_own_tls`, certificates can't be passed to the redis \
-                       crate: create the client with that crate";
-        return Err(problem.to_owned());
-    }
-    Client::open(info).map_err(|error| error.category().to_owned())
 }
