@@ -28,6 +28,7 @@ pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::files as tls_files;
 pub(crate) use self::tls::provider::crypto_provider;
+pub(crate) use self::tls::system::SystemAuthorities;
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::OwnerId;
 use crate::core::shared::MOST_PERMITS;

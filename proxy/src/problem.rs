@@ -21,7 +21,8 @@ use utoipa::{PartialSchema, ToSchema};
 
 /// The message of a request that fails because of a node's certificate. It has no address and no path.
 pub(crate) const OF_UNKNOWN_AUTHORITY: &str = "Redis has a certificate of an authority that the proxy does not \
-    know: an operator must add that authority to the file of the proxy's --node-ca or ssl_ca_certs";
+    know: an operator must add that authority to the file of the proxy's --node-ca or ssl_ca_certs, or without these to \
+    its SSL_CERT_FILE or the authorities of its system";
 
 /// The reason of an error. The comments are also in the documentation.
 #[derive(

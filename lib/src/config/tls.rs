@@ -3,9 +3,10 @@
 pub(crate) mod files;
 mod hosts;
 pub(crate) mod provider;
+pub(crate) mod system;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
@@ -16,25 +17,15 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 
 use self::files::{Files, absolute};
 use self::hosts::ForHosts;
+use self::system::SystemAuthorities;
 use super::text::strict_pem;
 use crate::error::ConfigError;
-
-static DEFAULT_AUTHORITIES: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
-    let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(default_certificates());
-    Arc::new(authorities)
-});
-
-/// The system's authorities and Mozilla's, since many containers have none.
-fn default_certificates() -> impl Iterator<Item = CertificateDer<'static>> {
-    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned();
-    public.chain(rustls_native_certs::load_native_certs().certs)
-}
 
 /// Certificates for nodes with `rediss://` URLs.
 ///
 /// By default, Mozilla's public authorities are trusted, and those of the system. The variables `SSL_CERT_FILE` and
-/// `SSL_CERT_DIR` replace the system's. A URL that ends with `#insecure` accepts any certificate.
+/// `SSL_CERT_DIR` replace the system's. Changes of these files count for each new connection, but the certificate stores
+/// of macOS and Windows are read only once. A URL that ends with `#insecure` accepts any certificate.
 ///
 /// The certificates that you give here never change. To renew them while the client runs, name their files in the
 /// [URLs](crate::RedlockBuilder::node_urls) instead, as in `rediss://host?ssl_ca_certs=/etc/redis/ca.crt`. Those files are
@@ -49,6 +40,8 @@ pub struct NodeTls {
     pub(crate) ca_path: Option<PathBuf>,
     /// The files that `identity` came from.
     identity_paths: Option<[PathBuf; 2]>,
+    /// The default authorities, if they have changed since the process first read them.
+    pub(crate) system: Option<Arc<RootCertStore>>,
 }
 
 impl NodeTls {
@@ -146,7 +139,11 @@ impl NodeTls {
     }
 
     fn trusted(&self) -> Arc<RootCertStore> {
-        let Some(pem) = &self.ca else { return Arc::clone(&DEFAULT_AUTHORITIES) };
+        let Some(pem) = &self.ca else {
+            return Arc::clone(
+                self.system.as_ref().unwrap_or_else(|| &SystemAuthorities::first().store),
+            );
+        };
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(certificates(pem).unwrap_or_default());
         Arc::new(authorities)
@@ -196,17 +193,4 @@ impl ServerCertVerifier for AnyCertificate {
 fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     all.ok().filter(|all| !all.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_public_authorities_are_trusted_by_default() {
-        let mut public = RootCertStore::empty();
-        public.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-        assert!(!public.is_empty());
-        assert!(public.roots.iter().all(|root| DEFAULT_AUTHORITIES.roots.contains(root)));
-    }
 }

@@ -84,7 +84,7 @@ impl Files {
         }
     }
 
-    fn warning(&self, problem: &str) -> String {
+    pub(super) fn warning(&self, problem: &str) -> String {
         match self {
             Self::Authorities(path) => format!(
                 "the authorities in {} can't be used ({problem}), so the last good ones stay in use: \

@@ -6,14 +6,15 @@
 //! Invariant: only usable files replace the certificates. If the file system hangs, it blocks one thread of the
 //! blocking pool, and delays only the first connections, by at most [`READ_WITHIN`].
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::config::NodeTls;
 use crate::config::tls_files::{Content, Files};
+use crate::config::{NodeTls, SystemAuthorities};
 use crate::observer::{Event, Observer};
 
 /// A slower read takes effect for a later connection.
@@ -32,15 +33,20 @@ impl ClientCertificates {
         Self { common: common.clone(), observer, followed: Mutex::default() }
     }
 
-    /// Begins with the content that `tls` has, unless another URL has the same files.
-    pub(super) fn follow(&self, tls: NodeTls) -> Arc<Certificates> {
+    /// Begins with the content that `tls` has, unless another URL has the same files. With `is_insecure`, no
+    /// authorities are needed.
+    pub(super) fn follow(&self, tls: NodeTls, is_insecure: bool) -> Arc<Certificates> {
         let (files, mut followed) = (tls.files(), self.followed.lock());
-        if let Some(same) = followed.iter().find(|it| it.files == files) {
+        let trusts_system = tls.ca.is_none() && !is_insecure;
+        let is_same =
+            |it: &&Arc<Certificates>| it.files == files && it.system.is_some() == trusts_system;
+        if let Some(same) = followed.iter().find(is_same) {
             return Arc::clone(same);
         }
         let new = Arc::new(Certificates {
             seen: Arc::new(vec![Seen::default(); files.len()].into()),
             files,
+            system: trusts_system.then(|| Mutex::new(Arc::clone(SystemAuthorities::first()))),
             is_overdue: AtomicBool::new(false),
             used: Mutex::new(Arc::new(tls)),
             observer: self.observer.clone(),
@@ -53,6 +59,8 @@ impl ClientCertificates {
 /// The certificates of the URLs that have the same files.
 pub(super) struct Certificates {
     files: Vec<Files>,
+    /// The default authorities at the last read, if they are the ones in use.
+    system: Option<Mutex<Arc<SystemAuthorities>>>,
     /// One for each of `files`. It is locked during a read.
     seen: Arc<tokio::sync::Mutex<Vec<Seen>>>,
     /// Whether the last connection has stopped waiting for a read.
@@ -74,10 +82,18 @@ impl Certificates {
         Arc::clone(&self.used.lock())
     }
 
+    /// The file or folder in which a further authority takes effect.
+    pub(super) fn place_of_authorities(&self) -> Option<PathBuf> {
+        match &self.system {
+            Some(system) => system.lock().place().map(PathBuf::from),
+            None => self.used().ca_path.clone(),
+        }
+    }
+
     /// Reads the files again.
     pub(super) async fn refresh(self: &Arc<Self>) {
         let hangs = self.is_overdue.load(Ordering::Relaxed) && self.seen.try_lock().is_err();
-        if self.files.is_empty() || hangs {
+        if self.files.is_empty() && self.system.is_none() || hangs {
             return;
         }
         let read = async {
@@ -87,6 +103,7 @@ impl Certificates {
                 for (files, seen) in this.files.iter().zip(seen.iter_mut()) {
                     this.read(files, seen).await;
                 }
+                this.read_system().await;
             });
             task.await
         };
@@ -105,6 +122,23 @@ impl Certificates {
             Ok(Some(renewed)) => *self.used.lock() = Arc::new(renewed),
             Err(warning) if earlier.as_ref() != Some(&warning) => self.warn(&warning),
             _ => {}
+        }
+    }
+
+    async fn read_system(&self) {
+        let Some(system) = &self.system else { return };
+        let known = Arc::clone(&system.lock());
+        let earlier = Arc::clone(&known.store);
+        let read = tokio::task::spawn_blocking(move || known.renewed());
+        let Ok((renewed, warnings)) = read.await else { return };
+        if !Arc::ptr_eq(&earlier, &renewed.store) {
+            let mut tls = NodeTls::clone(&self.used());
+            tls.system = Some(Arc::clone(&renewed.store));
+            *self.used.lock() = Arc::new(tls);
+        }
+        *system.lock() = Arc::new(renewed);
+        for warning in &warnings {
+            self.warn(warning);
         }
     }
 

@@ -52,9 +52,10 @@ impl Handshakes {
         if access.encryption == Encryption::None {
             return Ok(None);
         }
+        let is_insecure = access.encryption == Encryption::Insecure;
         let this = Self {
-            certificates: all.follow(access.files.added_to(&all.common)?),
-            is_insecure: access.encryption == Encryption::Insecure,
+            certificates: all.follow(access.files.added_to(&all.common)?, is_insecure),
+            is_insecure,
             hosts: hosts.iter().copied().map(str::to_owned).collect(),
             connector: Arc::default(),
             has_succeeded: Arc::default(),
@@ -129,7 +130,7 @@ impl Handshakes {
             return;
         }
         let (problem, remedy) = if unknown_authority(error).is_some() {
-            let remedy = self.certificates.used().ca_path.as_ref().map_or_else(
+            let remedy = self.certificates.place_of_authorities().map_or_else(
                 || "restart this client with that authority".to_owned(),
                 |path| format!("add that authority to {}, which needs no restart", path.display()),
             );
