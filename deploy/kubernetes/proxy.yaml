@@ -11,8 +11,9 @@ data:
   EVERLOCK_ADMIN_TOKEN_FILE: /secrets/admin-token
   # Each may take 50 KiB. If you raise this, also raise the limit of memory below.
   EVERLOCK_MAX_WAITERS: "10000"
-  # Limits for each identity on each proxy. Through three proxies, one fills about half of a node's 200 MB at most.
-  EVERLOCK_IDENTITY_MAX_STORED: 32MiB
+  # Limits for each identity on each proxy. By default, it may also fill a quarter of a node's maxmemory through each.
+  # With 200 MB and three proxies, that is 90 new names a second. For more, give the nodes more memory. With more than
+  # three proxies, set EVERLOCK_IDENTITY_MAX_STORED, so that their sum leaves room for other identities.
   EVERLOCK_IDENTITY_RATE: "2000"
   EVERLOCK_IDENTITY_MAX_WAITERS: "2500"
   # The proxy continues to serve until Kubernetes has removed its endpoint everywhere.

@@ -123,6 +123,11 @@ pub trait Node: Send + Sync + fmt::Debug {
         false
     }
 
+    /// The most bytes that its server may use, by the last answer that said so. `None` if it has no such limit.
+    fn max_memory(&self) -> Option<u64> {
+        None
+    }
+
     /// The cause and the remedy, if the caller's own set-up makes its requests time out.
     fn timeout_advice(&self) -> Option<&'static str> {
         None

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::{AuthMode, Limits, Settings};
-use crate::identity::{Authenticator, Identity, IdentityLimits, Storage};
+use crate::identity::{Authenticator, Identity, IdentityLimits, Storage, StorageLimit};
 use crate::insights::Insights;
 use crate::metrics::Metrics;
 use crate::problem::{Code, Problem};
@@ -88,10 +88,11 @@ impl App {
         authenticator: Authenticator,
         recorders: Recorders,
     ) -> Arc<Self> {
+        let limit = StorageLimit::new(authenticator.max_stored, authenticator.has_keys(), &redlock);
         Arc::new(Self {
             metrics: recorders.metrics,
             insights: recorders.insights,
-            storage: Storage::new(authenticator.max_stored),
+            storage: Storage::new(limit),
             authenticator,
             identity_limits: IdentityLimits::new(limits.identity_rate, limits.identity_max_waiters),
             checked: Mutex::default(),
@@ -135,7 +136,7 @@ impl App {
             ),
             (
                 "everlock_identity_stored_limit_bytes",
-                self.authenticator.max_stored.unwrap_or(0),
+                self.storage.limit().unwrap_or(0),
                 "What one identity may store; 0 without a limit.",
             ),
             ("everlock_connections", self.connections.len(), "Open connections to the API."),

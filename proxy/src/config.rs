@@ -28,6 +28,7 @@ pub use self::auth::{Auth, AuthMode};
 pub(crate) use self::certificate::Pem;
 pub use self::certificate::ServerTls;
 pub use self::limits::Limits;
+pub(crate) use self::limits::{MIN_MAX_STORED, MaxStored};
 pub use self::listen::Listen;
 pub(crate) use self::nodes::CertificateWarnings;
 pub use self::nodes::{ClientSettings, NodeAccess};
@@ -163,9 +164,10 @@ pub struct Settings {
     #[arg(long, value_name = "TIME", value_parser = limits::timeout())]
     pub(crate) header_timeout: Option<Duration>,
     /// About the most memory on each node that one identity may fill through this proxy, such as
-    /// 32MiB. A key counts for an hour after its last use. Further keys get status 429
-    #[arg(long, value_name = "SIZE", value_parser = parse::size(64 << 10, 1 << 31))]
-    pub(crate) identity_max_stored: Option<usize>,
+    /// 32MiB, or none. A key counts for an hour after its last use. Further keys get status 429. With
+    /// API keys, the default is a quarter of the lowest maxmemory of the nodes, if any has one
+    #[arg(long, value_name = "SIZE", value_parser = limits::max_stored)]
+    pub(crate) identity_max_stored: Option<MaxStored>,
     /// Number of threads that serve. One for two CPU cores by default
     #[arg(long, value_name = "N", value_parser = number(1, MAX_THREADS))]
     pub threads: Option<usize>,

@@ -30,7 +30,7 @@ pub(crate) use self::limits::IdentityLimits;
 pub(crate) use self::prefixes::prefix_in_use;
 pub(crate) use self::restore::{Transfer, restore};
 pub(crate) use self::revocations::Revocations;
-pub(crate) use self::storage::{Storage, Stored};
+pub(crate) use self::storage::{Storage, StorageLimit, Stored};
 pub(crate) use self::store::Store;
 pub(crate) use self::usage::reindex::reindex;
 

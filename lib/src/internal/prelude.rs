@@ -126,6 +126,7 @@ methods! {
     fn sweep_leftovers(self: &Self, prefix: &str);
     fn has_reclaims(self: &Self) -> bool;
     fn queued_attempts(self: &Self) -> usize;
+    fn max_memory(self: &Self) -> Option<u64>;
     fn data_nodes(self: &Self) -> Vec<DataNode>;
     fn now(self: &Self) -> Moment;
     fn wall_time(self: &Self) -> WallTime;

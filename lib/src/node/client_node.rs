@@ -217,6 +217,10 @@ impl Node for ClientNode {
         self.0.node.has_waiting_lists()
     }
 
+    fn max_memory(&self) -> Option<u64> {
+        self.0.node.max_memory()
+    }
+
     fn timeout_advice(&self) -> Option<&'static str> {
         self.0.environment.background.timeout_advice()
     }

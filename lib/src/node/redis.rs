@@ -253,6 +253,10 @@ impl Node for RedisNode {
         self.subscriptions.is_some()
     }
 
+    fn max_memory(&self) -> Option<u64> {
+        Some(self.status.read().max_memory()).filter(|bytes| *bytes > 0)
+    }
+
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {
         Box::pin(async move { self.connection().await?.facts().await })
     }

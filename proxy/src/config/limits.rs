@@ -16,6 +16,8 @@ const MAX_COUNT: usize = 1_000_000;
 /// RFC 9110 recommends that servers accept at least this much.
 const MIN_MAX_HEADER: usize = 8 * 1024;
 const MAX_SIZE: usize = 1024 * 1024;
+/// The lowest limit on what an identity stores.
+pub(crate) const MIN_MAX_STORED: usize = 64 << 10;
 
 /// The limits on requests and connections, of one client or of all together.
 #[derive(Args, Clone, Debug)]
@@ -28,8 +30,8 @@ pub struct Limits {
     #[arg(long, value_name = "TIME", default_value = "300s")]
     #[arg(value_parser = duration(Duration::ZERO, MAX_MAX_WAIT))]
     pub max_wait: Duration,
-    /// Let web pages of this origin call the API: `https://app.example.com`, or * for all. May be
-    /// given several times
+    /// Let web pages of this origin call the API: `https://app.example.com`, or * for all.
+    /// Without API keys, a page at the proxy's own host name needs it, too. May be given several times
     #[arg(long, value_name = "ORIGIN", value_parser = origin)]
     pub allow_origin: Vec<String>,
     // The default leaves room for holders while `--max-waiters` connections wait.
@@ -77,6 +79,21 @@ pub struct Limits {
 
 pub(super) fn timeout() -> impl Parser<Duration> {
     duration(Duration::from_millis(100), MAX_TIMEOUT)
+}
+
+/// A value of `--identity-max-stored`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MaxStored {
+    Bytes(usize),
+    Unlimited,
+}
+
+pub(super) fn max_stored(text: &str) -> Result<MaxStored, String> {
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Ok(MaxStored::Unlimited);
+    }
+    let bytes = size(MIN_MAX_STORED, 1 << 31)(text);
+    bytes.map(MaxStored::Bytes).map_err(|problem| format!("{problem}, or none"))
 }
 
 impl Limits {

@@ -18,7 +18,7 @@ use super::links::{Link, Links};
 use super::revocations::Revocations;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, report};
-use crate::config::{AuthMode, Settings};
+use crate::config::{AuthMode, MaxStored, Settings};
 use crate::problem::{Code, Problem};
 
 /// Verifies API keys, if they are required.
@@ -29,8 +29,8 @@ pub struct Authenticator {
     /// Whether clients may revoke the locks of their identity.
     pub(crate) allows_revoke: bool,
     pub(crate) forcing: Forcing,
-    /// The most bytes that an identity may store on the nodes.
-    pub(crate) max_stored: Option<usize>,
+    /// The most that an identity may store on the nodes, if the operator has chosen that.
+    pub(crate) max_stored: Option<MaxStored>,
 }
 
 struct Keys {
@@ -107,6 +107,11 @@ impl Authenticator {
     pub(crate) fn is_ready(&self) -> bool {
         let keys = self.keys.as_ref();
         keys.is_none_or(|keys| keys.revocations.is_ready())
+    }
+
+    /// Whether requests need API keys.
+    pub(crate) const fn has_keys(&self) -> bool {
+        self.keys.is_some()
     }
 
     /// Whether clients can create API keys from licences.

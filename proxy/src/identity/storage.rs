@@ -6,6 +6,8 @@
 //! Invariant: without a limit, the memory for an identity is constant. With one, it is a fraction of the limit, and of
 //! what the identity holds.
 
+mod limit;
+
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
@@ -14,6 +16,7 @@ use everlock::clock::Moment;
 use hyper::header::RETRY_AFTER;
 use parking_lot::Mutex;
 
+pub(crate) use self::limit::StorageLimit;
 use super::{Caller, Identity};
 use crate::problem::{Code, Problem};
 
@@ -84,18 +87,23 @@ impl Account {
 }
 
 pub(crate) struct Storage {
-    limit: Option<usize>,
+    limit: StorageLimit,
     hasher: RandomState,
     accounts: Mutex<HashMap<Identity, Account>>,
 }
 
 impl Storage {
-    pub(crate) fn new(limit: Option<usize>) -> Self {
+    pub(crate) fn new(limit: StorageLimit) -> Self {
         Self { limit, hasher: RandomState::new(), accounts: Mutex::default() }
     }
 
-    pub(crate) const fn has_limit(&self) -> bool {
-        self.limit.is_some()
+    /// The most bytes that an identity may store now.
+    pub(crate) fn limit(&self) -> Option<usize> {
+        self.limit.bytes()
+    }
+
+    pub(crate) fn has_limit(&self) -> bool {
+        self.limit().is_some()
     }
 
     /// The bytes of the identity that has the most.
@@ -124,6 +132,7 @@ impl Storage {
             next_warning: now,
             missed: (0, now),
         };
+        let limit = self.limit();
         let mut accounts = self.accounts.lock();
         let account = accounts.entry(caller.account().clone()).or_insert_with(new);
         account.sweep(now);
@@ -131,7 +140,7 @@ impl Storage {
             account.missed = (0, now + KEPT);
         }
         let result = work(account);
-        if let Some(limit) = self.limit
+        if let Some(limit) = limit
             && account.bytes > limit / 100 * WARN_AT
             && now >= account.next_warning
         {
@@ -140,7 +149,8 @@ impl Storage {
                 identity = caller.account().as_str(),
                 bytes = account.bytes,
                 limit,
-                "an identity is close to --identity-max-stored: raise it, or use fewer new keys"
+                "an identity is close to {}",
+                self.limit.warning()
             );
         }
         result
@@ -164,14 +174,14 @@ impl Storage {
         now: Moment,
         held: Duration,
     ) -> Result<(), Problem> {
-        let Some(limit) = self.limit else { return Ok(()) };
+        let Some(limit) = self.limit() else { return Ok(()) };
         self.with(caller, now, |account| {
             let new = all.iter().filter(|it| !account.records.contains_key(&self.id(**it)));
             let added: usize = new.map(|it| it.bytes()).sum();
             if added > 0 && account.bytes + added > limit {
                 let wait = account.first_expiry.unwrap_or(now).saturating_since(now) + SWEEP_EVERY;
                 let header = Some(Box::new((RETRY_AFTER, wait.as_secs().into())));
-                return Err(Problem { header, ..full(limit) });
+                return Err(Problem { header, ..self.full(limit) });
             }
             self.insert(account, all, now, held);
             Ok(())
@@ -201,8 +211,9 @@ impl Storage {
         now: Moment,
     ) -> Result<bool, Problem> {
         let added: usize = all.iter().map(|it| it.bytes()).sum();
-        self.with(caller, now, |account| match self.limit {
-            Some(limit) if account.bytes + added > limit => Err(full(limit)),
+        let limit = self.limit();
+        self.with(caller, now, |account| match limit {
+            Some(limit) if account.bytes + added > limit => Err(self.full(limit)),
             _ => Ok(account.missed.0 < MAX_MISSED_BYTES),
         })
     }
@@ -212,15 +223,16 @@ impl Storage {
         let added: usize = all.iter().map(|it| it.bytes()).sum();
         self.with(caller, now, |account| account.missed.0 += added);
     }
-}
 
-fn full(limit: usize) -> Problem {
-    let message = format!(
-        "this identity would store more than {} KiB on the nodes, which is --identity-max-stored: each \
-         key counts for an hour after its last use. Such keys still work, and so do held locks",
-        limit / 1024
-    );
-    Problem::new(Code::TooManyRequests, message)
+    fn full(&self, limit: usize) -> Problem {
+        let message = format!(
+            "this identity would store more than {} KiB on the nodes, which is {}: each key \
+             counts for an hour after its last use. Such keys still work, and so do held locks",
+            limit / 1024,
+            self.limit.source()
+        );
+        Problem::new(Code::TooManyRequests, message)
+    }
 }
 
 #[cfg(test)]
@@ -238,7 +250,7 @@ mod tests {
             (Stored::Key("k"), 24 * KEPT, 24 * KEPT),
             (entry(1), KEPT / 60, KEPT / 60),
         ] {
-            let storage = Storage::new(Some(600));
+            let storage = Storage::new(StorageLimit::Fixed(Some(600)));
             let fits =
                 |stored, after| storage.reserve(&caller, &[stored], start + after, held).is_ok();
             assert!(!fits(entry(5), Duration::ZERO));

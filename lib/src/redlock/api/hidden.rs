@@ -81,6 +81,12 @@ impl Redlock {
         self.client.groups.iter().map(|group| group.attempts.waiting()).sum()
     }
 
+    /// The lowest `maxmemory` of the nodes in bytes, if any has one. This is for the proxy.
+    pub(crate) fn max_memory(&self) -> Option<u64> {
+        let nodes = self.client.groups.iter().flat_map(|group| group.nodes.iter());
+        nodes.filter_map(|node| node.max_memory()).min()
+    }
+
     /// The nodes that the proxy keeps its own data on.
     pub(crate) fn data_nodes(&self) -> Vec<DataNode> {
         self.client.inner.nodes.iter().filter_map(|node| node.data()).collect()

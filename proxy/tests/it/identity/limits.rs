@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use everlock_testkit::{RedisCluster, eventually};
+use everlock_testkit::{RedisCluster, ReservedPort, eventually};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::support::{Proxy, SOON, init};
+use crate::support::{Answer, Client, Proxy, SOON, init};
 
 use super::setup::{Holder, SECRET, guarded, issue};
 
@@ -185,4 +185,104 @@ async fn an_identity_over_each_limit_keeps_the_locks_that_another_proxy_has_gran
         let calm = Holder::new(proxy.client(), &issue("calm", SECRET).await);
         assert_eq!(calm.try_acquire(&long(999), "u").await.status, 200);
     }
+}
+
+/// One server with this `maxmemory`.
+async fn server_of(memory: &'static str) -> RedisCluster {
+    let nodes = RedisCluster::start_with(1, |_, server| server.config("maxmemory", memory));
+    init(&nodes.urls()).await;
+    nodes
+}
+
+/// Takes up to `count` locks with minimum holds of a day. Returns the first refusal.
+async fn hoard(holder: &Holder, count: usize) -> Option<Answer> {
+    for number in 0..count {
+        let body = json!({"key": long(number), "uuid": "u", "minHold": 86_400_000, "wait": 0});
+        let answer = holder.post("/lock/acquire", &body).await;
+        if answer.status != 200 {
+            return Some(answer);
+        }
+    }
+    None
+}
+
+#[tokio::test]
+async fn by_default_an_identity_leaves_most_of_a_server_to_the_others() {
+    let nodes = server_of("4mb").await;
+    let proxy = guarded(&nodes.urls(), SECRET, &PATIENT).await.ready().await;
+    let greedy = Holder::new(proxy.client(), &issue("greedy", SECRET).await);
+    let calm = Holder::new(proxy.client(), &issue("calm", SECRET).await);
+    let locks = hold_each_kind(&greedy).await;
+    let refused = hoard(&greedy, 10_000).await.unwrap();
+    assert_eq!(refused.status, 429, "{refused:?}");
+    for part in ["1024 KiB", "a quarter of their maxmemory", "--identity-max-stored"] {
+        assert!(refused.message().contains(part), "{refused:?}");
+    }
+    for number in 0..50 {
+        assert_eq!(calm.try_acquire(&long(number), "u").await.status, 200);
+    }
+    renew_and_release(&greedy, &locks).await;
+
+    nodes[0].command(&["CONFIG", "SET", "maxmemory", "8mb"]);
+    let has_room = async || greedy.try_acquire(&long(20_000), "u").await.status == 200;
+    assert!(eventually(SOON, has_room).await, "the remedy needs no restart");
+}
+
+#[tokio::test]
+async fn the_default_stays_while_the_smallest_node_is_down() {
+    let nodes = RedisCluster::start(3);
+    init(&nodes.urls()).await;
+    nodes[0].command(&["CONFIG", "SET", "maxmemory", "4mb"]);
+    let proxy = guarded(&nodes.urls(), SECRET, &PATIENT).await.ready().await;
+    let greedy = Holder::new(proxy.client(), &issue("greedy", SECRET).await);
+    assert_eq!(hoard(&greedy, 2_000).await.unwrap().status, 429);
+    nodes.kill(0);
+    for _ in 0..20 {
+        assert_eq!(greedy.try_acquire(&long(20_000), "u").await.status, 429);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Waits until a proxy with API keys and these flags shows this limit.
+async fn has_limit(nodes: &RedisCluster, flags: &[&str], bytes: usize) {
+    let port = ReservedPort::take();
+    let listen = port.addr().to_string();
+    let flags = [flags, &["--admin-listen", &listen]].concat();
+    let _proxy = guarded(&nodes.urls(), SECRET, &flags).await.ready().await;
+    let (admin, name) = (Client::new(port.addr()), "everlock_identity_stored_limit_bytes");
+    let limit = async || {
+        let metrics = admin.get("/metrics").await.text;
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<usize>().ok())
+    };
+    let is_shown = eventually(SOON, async || limit().await == Some(bytes)).await;
+    assert!(is_shown, "{flags:?}: {:?} is not {bytes}", limit().await);
+}
+
+#[tokio::test]
+async fn the_smallest_node_decides_the_default_and_the_flag_replaces_it() {
+    let nodes = RedisCluster::start(3);
+    init(&nodes.urls()).await;
+    has_limit(&nodes, &[], 0).await;
+    nodes[1].command(&["CONFIG", "SET", "maxmemory", "80mb"]);
+    nodes[2].command(&["CONFIG", "SET", "maxmemory", "40mb"]);
+    has_limit(&nodes, &[], 10 << 20).await;
+    has_limit(&nodes, &["--identity-max-stored", "30MiB"], 30 << 20).await;
+    has_limit(&nodes, &["--identity-max-stored", "none"], 0).await;
+}
+
+#[tokio::test]
+async fn without_api_keys_the_only_identity_may_use_more_than_a_quarter() {
+    let nodes = server_of("4mb").await;
+    let proxy = Proxy::over_urls(&nodes.urls(), &PATIENT).await.ready().await;
+    let refused = hoard(&Holder::new(proxy.client(), "unused"), 800).await;
+    assert!(refused.is_none(), "{refused:?}");
+}
+
+#[tokio::test]
+async fn the_limit_in_kubernetes_follows_the_memory_of_the_nodes() {
+    let manifest = include_str!("../../../../deploy/kubernetes/proxy.yaml");
+    let given =
+        manifest.lines().find_map(|it| it.trim().strip_prefix("EVERLOCK_IDENTITY_MAX_STORED: "));
+    let flags = given.map_or_else(Vec::new, |size| vec!["--identity-max-stored", size]);
+    has_limit(&server_of("200mb").await, &flags, 50 << 20).await;
 }

@@ -101,6 +101,8 @@ pub(crate) struct Latest {
     /// Whether the server writes an append-only file.
     pub(crate) appends: bool,
     pub(crate) evicted_keys: u64,
+    /// The server's `maxmemory` in bytes; 0 if it has none, or hides it.
+    pub(crate) max_memory: u64,
     /// The number of connections that the server has.
     pub(crate) clients: u64,
     /// When the watched sections were last asked for, alone or with all others.
@@ -171,6 +173,7 @@ impl Known {
             latest.lacks_replication_id = info.random_id("master_replid").is_none();
         }
         latest.may_evict = info.may_evict();
+        latest.max_memory = info.number("maxmemory");
         latest.appends = info.field("aof_enabled") == Some("1");
         latest.asked_at = latest.asked_at.max(Some(asked_at));
         for (name, last) in CHECKED_FIELDS.iter().zip(checked) {

@@ -20,6 +20,17 @@ pub(crate) struct Status {
     pub(crate) admission: Option<Admission>,
     /// The number of the last request for a check that it has answered.
     pub(crate) checked: u64,
+    /// The server's `maxmemory` before the last change of this status.
+    earlier_max_memory: u64,
+}
+
+impl Status {
+    /// The server's `maxmemory`, or 0. It stays known while there is no connection.
+    pub(crate) fn max_memory(&self) -> u64 {
+        let connection = self.connection.as_ref().and_then(|it| it.as_ref().ok());
+        let latest = connection.map(Connection::latest).filter(|it| it.asked_at.is_some());
+        latest.map_or(self.earlier_max_memory, |it| it.max_memory)
+    }
 }
 
 #[derive(Default)]
@@ -68,7 +79,10 @@ impl StatusWriter {
     }
 
     pub(crate) fn change(&self, change: impl FnOnce(&mut Status)) {
-        change(&mut self.0.status.write());
+        let mut status = self.0.status.write();
+        status.earlier_max_memory = status.max_memory();
+        change(&mut status);
+        drop(status);
         self.0.changed.notify_waiters();
     }
 }
