@@ -11,6 +11,7 @@
 //! functions with large ones return their future instead, and all handlers but that of acquires are boxed.
 
 pub(crate) mod headers;
+mod origins;
 mod overload;
 mod unknown_fields;
 
@@ -127,7 +128,7 @@ async fn respond(
         return Ok(answer);
     }
     let route = route.of_method(&parts.method)?;
-    headers::check_origin(origins, parts)?;
+    origins::check(origins, app.authenticator.has_keys(), parts)?;
     let (headers, limits) = (&parts.headers, &app.limits);
     // Authenticates before the body is read.
     let caller = async || {

@@ -3,8 +3,9 @@
 //! With a token, every request except health checks and files must contain it. Without a token, the
 //! listener is on loopback or in a trusted network. Pages of other sites in the operator's browser could
 //! then send requests to it, under a host name that resolves to this address (DNS rebinding). So on
-//! loopback the host must be `localhost` or an IP address. `--admin-host` adds names, and applies that check on
-//! any address, such as that of a container whose port is published on loopback.
+//! loopback the host must be `localhost` or an IP address. On other addresses, such as that of a container
+//! whose port is published on loopback, that applies only to browsers, since scrapers use any name.
+//! `--admin-host` adds names, and applies the check to all clients on any address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -47,7 +48,8 @@ impl Access {
             return Err(Problem::invalid("a request has one Host header"));
         }
         let local = self.listen.ip().to_canonical().is_loopback();
-        let allows_any = self.hosts.is_empty() && (self.token.is_some() || !local);
+        let allows_any =
+            self.hosts.is_empty() && (self.token.is_some() || !local && !is_of_browser(headers));
         if allows_any || is_local_or_address(host) || self.is_listed(host) {
             return Ok(());
         }
@@ -81,6 +83,13 @@ impl Access {
                        the host must be localhost or an address";
         Err(Problem::new(Code::Forbidden, message))
     }
+}
+
+/// Whether a browser may have sent the request. A page can change `Accept-Language`, but can't remove it, and can't
+/// set the other two. Node.js also sends a language, but with `Sec-Fetch-Mode` alone, which no browser does.
+fn is_of_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(FETCH_SITE)
+        || headers.contains_key(header::ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode")
 }
 
 /// Whether the host of a request is an address, `localhost` or empty.

@@ -107,19 +107,6 @@ pub(super) fn preflight(origins: &[String], parts: &Parts, route: &Route) -> Opt
     Some(answer)
 }
 
-/// Returns an error if a page of another origin sends a request that changes something. Browsers send
-/// some of these without a preflight request, and only hide the response from the page.
-pub(super) fn check_origin(origins: &[String], parts: &Parts) -> Result<(), Problem> {
-    let site = parts.headers.get(FETCH_SITE).map(HeaderValue::as_bytes);
-    let is_foreign = matches!(site, Some(b"cross-site" | b"same-site"));
-    let reads = [Method::GET, Method::HEAD].contains(&parts.method);
-    if !is_foreign || reads || allowed(origins, &parts.headers).is_some() {
-        return Ok(());
-    }
-    let message = "web pages of this origin may not call the API: see --allow-origin";
-    Err(Problem::new(Code::Forbidden, message))
-}
-
 /// Lets the page that sent the request read the response, if its origin is [`allowed`].
 pub(super) fn expose(origin: Option<HeaderValue>, response: &mut HeaderMap) {
     if let Some(origin) = origin {

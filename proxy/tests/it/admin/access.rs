@@ -92,6 +92,25 @@ async fn a_public_admin_listener_without_a_token_logs_a_warning() {
 }
 
 #[tokio::test]
+async fn an_open_listener_refuses_browsers_under_other_host_names() {
+    let (_proxy, bound) = dev(&["--admin-listen", ANY, "--allow-unauthenticated-admin"], &[]).await;
+    let admin = Client::new(([127, 0, 0, 1], bound.addr().port()).into());
+    let (named, language) = (("host", "rebound.example:9090"), ("accept-language", "*"));
+    let mode = ("sec-fetch-mode", "cors");
+    for page in ["/insights", "/config", "/metrics"] {
+        for browser in [&[named, language][..], &[named, mode, ("sec-fetch-site", "same-origin")]] {
+            let answer = asked(&admin, page, browser).await;
+            assert_eq!(answer.status, 400, "{page} {browser:?}");
+            assert!(answer.message().contains("--admin-host"), "{answer:?}");
+        }
+        // The second has the headers of `fetch` in Node.js.
+        for other in [&[named][..], &[named, language, mode], &[language]] {
+            assert_eq!(asked(&admin, page, other).await.status, 200, "{page} {other:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_loopback_listener_refuses_other_host_names() {
     let (_proxy, admin) = dev(&ADMIN, &[]).await;
     for page in ["/metrics", "/config", "/"] {

@@ -1,8 +1,10 @@
 //! Requests from web pages (CORS).
 
+use everlock_testkit::RedisCluster;
 use serde_json::json;
 
-use crate::support::{Answer, Client, Local};
+use crate::identity::setup::{SECRET, guarded, issue};
+use crate::support::{Answer, Client, Local, Proxy, init};
 
 const PAGE: &str = "https://app.example.com";
 const OTHER: &str = "https://other.example.com";
@@ -88,4 +90,59 @@ async fn other_origins_cannot_change_a_lock() {
         assert_eq!(client.send("GET", "/openapi.json", &link, "").await.status, 200);
         assert_eq!(client.try_acquire("k", "u").await.status, 200);
     }
+}
+
+/// The headers of a page that calls its own origin. Without HTTPS, browsers send no `Sec-Fetch-Site`.
+const REBOUND: [(&str, &str); 2] =
+    [("host", "rebound.example:8080"), ("origin", "http://rebound.example:8080")];
+
+#[tokio::test]
+async fn without_api_keys_a_page_cannot_use_the_proxy_under_its_own_name() {
+    let nodes = RedisCluster::start(1);
+    let proxy = Proxy::over(&nodes, &["--allow-origin", PAGE]).await.ready().await;
+    let client = proxy.client();
+    assert_eq!(client.acquire(json!({"key": "k", "uuid": "u", "lease": 60_000})).await.status, 200);
+    let named = ("host", "locks.example:8080");
+    for page in [
+        &REBOUND[..],
+        &[REBOUND[0], REBOUND[1], ("sec-fetch-site", "same-origin")],
+        &[REBOUND[0], ("origin", "null")],
+        &[named, ("origin", OTHER)],
+        &[named, ("origin", "http://localhost.example")],
+        &[named, ("origin", "http://192.0.2.1")],
+    ] {
+        for (path, body) in [
+            ("/lock/list", "{}"),
+            ("/lock/revoke", r#"{"key":"k"}"#),
+            ("/lock/release", r#"{"key":"k","uuid":"u"}"#),
+            ("/lock/acquire", r#"{"key":"new"}"#),
+        ] {
+            let answer = client.send("POST", path, page, body).await;
+            assert_eq!((answer.status, answer.code()), (403, "forbidden"), "{page:?} {path}");
+            assert!(answer.message().contains("--allow-origin"), "{answer:?}");
+        }
+    }
+    for caller in [
+        &[named][..],
+        &[named, ("origin", PAGE)],
+        &[("origin", "http://localhost:3000")],
+        &[("origin", "http://[::1]:3000")],
+        &[("host", "192.0.2.1"), ("origin", "http://192.0.2.1:8080")],
+        &[named, ("origin", "https://192.0.2.1"), ("sec-fetch-site", "same-origin")],
+    ] {
+        let body = r#"{"key":"k","uuid":"u","extendBy":60000}"#;
+        let answer = client.send("POST", "/lock/extend", caller, body).await;
+        assert_eq!(answer.status, 200, "{caller:?}: {answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn with_api_keys_a_page_of_the_same_origin_needs_no_flag() {
+    let nodes = RedisCluster::start(1);
+    init(&nodes.urls()).await;
+    let proxy = guarded(&nodes.urls(), SECRET, &[]).await.ready().await;
+    let (client, bearer) = (proxy.client(), format!("Bearer {}", issue("acme", SECRET).await));
+    assert_eq!(client.send("POST", "/lock/list", &REBOUND, "{}").await.status, 401);
+    let page = [REBOUND[0], REBOUND[1], ("authorization", &bearer)];
+    assert_eq!(client.send("POST", "/lock/list", &page, "{}").await.status, 200);
 }
