@@ -15,6 +15,7 @@
 //! [`shares`] and [`share_tokens`] explore the readers and permits, and [`permits`] those from before an upgrade.
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`reclaims`] explores holders that keep their locks while a single node waits.
+//! [`succession`] explores how long such a node waits if its old server may run on.
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`copy_retries`] explores extensions by name that fill free nodes, and [`strays`] the permits of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
@@ -62,6 +63,7 @@ pub mod share_tokens;
 pub mod shares;
 pub mod stale;
 pub mod strays;
+pub mod succession;
 pub mod tickets;
 pub mod together;
 pub mod tokens;

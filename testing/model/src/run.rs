@@ -36,6 +36,7 @@ impl Explorable for stale::Config {}
 impl Explorable for stale::entries::Config {}
 impl Explorable for stale::times::Config {}
 impl Explorable for strays::Config {}
+impl Explorable for crate::succession::Config {}
 impl Explorable for revocations::Config {}
 impl Explorable for settings::Config {}
 impl Explorable for settings::lost::Config {}

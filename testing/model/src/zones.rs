@@ -4,6 +4,9 @@
 //! may be announced only to each other, so that no old server ever hears of them. A holder takes the lock once; a
 //! renewal follows the same rules. The promises say what a rival could do after that.
 //!
+//! A successor has another address or shows a promotion, so each client but 0.9.0 adds the stale time to its wait.
+//! [`super::succession`] explores that decision.
+//!
 //! Clients have no state here. Each may be connected to any servers, its last look-up may be as late as DNS allows,
 //! and all later ones may fail. Time passes in ticks, and the discovery time is one tick. [`super::generations`] has
 //! the steps of a rebuild, which is one step here.
@@ -34,6 +37,8 @@ rules! {
     floor_covers_wait,
     /// A slow look-up counts from its start, and not from its end.
     counts_from_start,
+    /// A successor that is not rebuilt also waits for the stale time.
+    waits_for_stale_time,
 }
 
 /// The configuration of the model.
@@ -41,7 +46,11 @@ rules! {
 pub struct Config {
     /// For so many ticks after a change, DNS may still lead to the old server.
     pub stale: u8,
-    /// Whether that time begins again for an address that changes during the wait of another successor.
+    /// The stale time that the clients assume. It is zero if all of them are 0.9.0.
+    pub stale_time: u8,
+    /// Whether a client of 0.9.0 may begin a wait, which then lacks the stale time.
+    pub is_mixed: bool,
+    /// Whether `stale` begins again for an address that changes during the wait of another successor.
     pub stale_again: bool,
     /// A look-up may end so many ticks after DNS has given it the address.
     pub slow: u8,
@@ -53,7 +62,15 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { stale: 0, stale_again: false, slow: 0, lease: WAIT, rules: Rules::default() }
+        Self {
+            stale: 0,
+            stale_time: 0,
+            is_mixed: false,
+            stale_again: false,
+            slow: 0,
+            lease: WAIT,
+            rules: Rules::default(),
+        }
     }
 }
 
@@ -114,6 +131,8 @@ pub enum Action {
     Replace { node: usize, told: Server },
     /// All nodes but one get successors, which are announced only to each other.
     ReplaceOthers { node: usize },
+    /// The wait that has just begun for this node is one of 0.9.0.
+    Shorten { node: usize },
     /// A successor copies the data of two peers, and votes.
     Rebuild { node: usize, peers: [Server; 2] },
     /// The holder takes the lock.
@@ -189,6 +208,11 @@ impl State {
 }
 
 impl Config {
+    /// The whole wait of a successor.
+    const fn pause(self) -> u8 {
+        PAUSE + if self.rules.waits_for_stale_time { self.stale_time } else { 0 }
+    }
+
     /// Whether a client may count a voting server for this lease.
     fn counts(self, state: &State, server: Server, lease: u8) -> bool {
         let Server::Old(node) = server else { return true };
@@ -215,7 +239,7 @@ impl Config {
         let waiting = state.nodes.iter().filter(|it| it.waits > Some(0) && !self.stale_again);
         let left = waiting.map(|it| it.stale).fold(self.stale, u8::min);
         let own = &mut state.nodes[node];
-        (own.waits, own.stale) = (Some(PAUSE), left);
+        (own.waits, own.stale) = (Some(self.pause()), left);
         // Its floor is above all tokens from the past.
         own.new.refuses_token = state.held.is_some();
     }
@@ -235,13 +259,16 @@ impl Model for Config {
             if others(node).iter().all(|other| state.nodes[*other].waits.is_none()) {
                 actions.push(Action::ReplaceOthers { node });
             }
+            if self.is_mixed && own.waits == Some(self.pause()) {
+                actions.push(Action::Shorten { node });
+            }
             if own.waits.is_none() {
                 let servers = others(node).into_iter().flat_map(|other| state.servers(other));
                 actions.extend(servers.map(|told| Action::Replace { node, told }));
             }
             for peers @ [one, two] in state.pairs_without(node).filter(|_| own.waits > Some(0)) {
                 // The look-ups of a rebuild begin only after its node has begun to wait.
-                let slow = self.slow.min(own.waits.map_or(0, |left| PAUSE - left));
+                let slow = self.slow.min(own.waits.map_or(0, |left| self.pause() - left));
                 let are_found = state.may_find(one, slow) && state.may_find(two, slow);
                 if state.agree(&[Server::New(node), one, two])
                     && (are_found || !self.rules.look_up_peers)
@@ -271,6 +298,7 @@ impl Model for Config {
                     state.nodes[told].new.knows[node] = true;
                 }
             }
+            Action::Shorten { node } => state.nodes[node].waits = Some(PAUSE),
             Action::Rebuild { node, peers } => {
                 let [one, two] = peers.map(|peer| last.data(peer));
                 let own = &mut state.nodes[node];

@@ -22,6 +22,7 @@ mod settings;
 mod shares;
 mod stale;
 mod strays;
+mod succession;
 mod tickets;
 mod tokens;
 mod zones;

@@ -4,9 +4,14 @@ use everlock_model::run::{breaks, explore};
 use everlock_model::zones::{Config, ONE_HOLDER, Rules, TOKENS_RISE, WAIT};
 use stateright::Checker as _;
 
-/// The most that the manual allows beside stale DNS.
+/// The most that 0.9.0 allows beside stale DNS.
 fn stale_dns() -> Config {
     Config { stale: WAIT / 2, lease: WAIT / 2, ..Config::default() }
+}
+
+/// The stale time exceeds half of the recovery wait, and a lease may take all of that wait.
+fn long_wait() -> Config {
+    Config { stale: WAIT / 2 + 1, stale_time: WAIT / 2 + 1, ..Config::default() }
 }
 
 fn without(mut config: Config, rule: fn(&mut Rules) -> &mut bool) -> Config {
@@ -18,6 +23,22 @@ fn without(mut config: Config, rule: fn(&mut Rules) -> &mut bool) -> Config {
 fn a_cut_gives_no_second_holder_and_no_lower_token() {
     explore(Config::default(), None).assert_properties();
     explore(stale_dns(), None).assert_properties();
+}
+
+#[test]
+fn the_long_wait_covers_each_lease_even_without_the_rule_of_half() {
+    explore(without(long_wait(), |it| &mut it.half_of_wait), None).assert_properties();
+}
+
+#[test]
+fn a_successor_votes_too_early_without_the_stale_time() {
+    breaks(without(long_wait(), |it| &mut it.waits_for_stale_time), ONE_HOLDER);
+}
+
+#[test]
+fn beside_the_former_release_its_limits_apply() {
+    explore(Config { stale_time: 1, is_mixed: true, ..stale_dns() }, None).assert_properties();
+    breaks(Config { is_mixed: true, ..long_wait() }, ONE_HOLDER);
 }
 
 #[test]
@@ -62,6 +83,8 @@ fn stale_dns_beyond_the_limits_gives_a_second_holder() {
 #[test]
 fn the_limit_for_stale_dns_counts_from_the_first_change() {
     breaks(Config { stale_again: true, ..stale_dns() }, ONE_HOLDER);
+    let long = Config { stale: WAIT, stale_time: WAIT, ..Config::default() };
+    breaks(Config { stale_again: true, ..long }, ONE_HOLDER);
 }
 
 /// Within these limits, no promise depends on this rule. It helps if a successor votes sooner, as after `cluster resume`.
