@@ -29,6 +29,7 @@ pub use self::tls::NodeTls;
 pub(crate) use self::tls::files as tls_files;
 pub(crate) use self::tls::provider::crypto_provider;
 pub(crate) use self::tls::system::SystemAuthorities;
+pub use crate::core::holding::default_lease::DEFAULT_LEASE;
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::OwnerId;
 use crate::core::shared::MOST_PERMITS;
@@ -36,8 +37,6 @@ pub use crate::core::stored::minimum::MAX_MIN_HOLD;
 use crate::core::validity::Drift;
 use crate::core::waiting::outage_retry::Outlasts;
 
-/// The default lease: long enough for most critical sections, short enough to recover from a crash.
-pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 /// The shortest lease. Clock drift and a round trip would use up a shorter one.
 pub const MIN_LEASE: Duration = Duration::from_millis(10);
 /// The default number of retries: two to three seconds of waiting with the default delay.
@@ -77,7 +76,8 @@ pub const DEFAULT_PATIENCE: Duration = Duration::from_secs(1);
 #[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct AcquireOptions {
     /// How long the lock is held unless it is extended or released: 10 ms to the cluster's
-    /// maximum lease. By default 10 s, or the maximum if that is shorter.
+    /// maximum lease. A guard has [the default of the handles](crate::sync::Mutex::lease). For a lock that nothing renews,
+    /// it is 10 s, or the maximum if that is shorter.
     pub(crate) lease: Option<Duration>,
     /// How long to wait for the lock. The last attempt is made at the end of this time. With zero,
     /// there is one attempt.
@@ -105,8 +105,8 @@ pub struct AcquireOptions {
     /// The note of a new owner id. Its length has been checked.
     #[setters(skip)]
     pub(crate) note: Option<Arc<str>>,
-    /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires. By default
-    /// there is no limit. Locks without a guard ignore this.
+    /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires, with the default lease within
+    /// 10 s. By default there is no limit. Locks without a guard ignore this.
     pub(crate) max_hold: Option<Duration>,
     #[setters(skip)]
     pub(crate) time_limit: Option<Duration>,

@@ -33,6 +33,8 @@ pub(crate) struct Environment {
     pub(crate) maintenance_due: Arc<Notify>,
     /// The node's [`short_wait`] in microseconds; zero if it has none.
     pub(crate) short_wait: Arc<AtomicU64>,
+    /// The recovery wait and the maximum lease of the Redis nodes, once they are known.
+    pub(crate) limits: Arc<Mutex<Option<(Duration, Duration)>>>,
     pub(crate) freezes: Arc<Mutex<Freezes>>,
     pub(crate) backlog: Arc<Mutex<Backlog>>,
     /// Whether the client has warned of a server without a replication id.
@@ -53,6 +55,7 @@ impl Environment {
     /// maintenance would be too late for a client that has started during an outage.
     pub(crate) fn note_settings(&self, settings: Option<&ClusterSettings>) {
         self.short_wait.store(settings.and_then(short_wait).map_or(0, micros), Ordering::Relaxed);
+        *self.limits.lock() = settings.map(|it| (it.recovery_wait, it.max_lease));
     }
 
     /// The recovery wait, if holders must reclaim their locks within it.

@@ -118,6 +118,11 @@ pub trait Node: Send + Sync + fmt::Debug {
         false
     }
 
+    /// Whether this client finds the server through Sentinels.
+    fn has_sentinels(&self) -> bool {
+        false
+    }
+
     /// Whether its server keeps the waiting lists of locks, and can call this client.
     fn has_waiting_lists(&self) -> bool {
         false

@@ -10,6 +10,8 @@ mod names;
 mod outage;
 pub(crate) mod pause;
 
+use std::time::Duration;
+
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{AttemptCounter, QueuePlace};
@@ -236,6 +238,8 @@ pub(crate) async fn acquire(
             let prefix = || grant.resource().as_str().len() - key.len();
             let prefix = (!config.also.is_empty()).then(prefix);
             let mut body = AcquireResponse::granted(&app.redlock, &grant, prefix);
+            // A proxy that has started in an outage may have learnt the default during this request.
+            body.renewal_lease = config.is_renewed.then(|| millis(renewal_lease(app, caller)));
             (body.config, body.step, body.receipt) =
                 (Some(config), Some(step.to_string()), receipt);
             let mut answer = Answer::json(StatusCode::OK, &body);
@@ -254,7 +258,12 @@ fn check_acquire(
     request: Box<AcquireRequest>,
 ) -> Result<(Config, AcquireOptions), Problem> {
     let max_wait = caller.max_wait(app.limits.max_wait);
-    request.check(max_wait, caller.max_lease(app.max_lease()))
+    request.check(max_wait, caller.max_lease(app.max_lease()), renewal_lease(app, caller))
+}
+
+/// The default lease of a lock that this caller renews.
+fn renewal_lease(app: &App, caller: &Caller) -> Duration {
+    app.redlock.default_lease().min(caller.max_lease(app.max_lease()))
 }
 
 fn refused(app: &App, config: Config, error: &Error) -> Handled {

@@ -66,7 +66,7 @@ pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, Str
     let held = |held: api::Held| json!({"key": held.key, "uuid": held.owner.as_str()});
     let checked = match operation {
         "acquire" => body::parse::<api::AcquireRequest>(body)
-            .and_then(|request| request.check(longest, longest))
+            .and_then(|request| request.check(longest, longest, longest))
             .map(|(config, _)| json!(config)),
         "extend" => body::parse::<api::ExtendRequest>(body)
             .and_then(|request| request.check(longest, SystemClock.now()))

@@ -2,6 +2,7 @@
 
 pub(crate) mod copies;
 pub(crate) mod copy_retry;
+pub(crate) mod default_lease;
 pub(crate) mod extend;
 pub(crate) mod leftover;
 pub(crate) mod machine;

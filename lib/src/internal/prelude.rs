@@ -19,8 +19,8 @@ use crate::error::{ConfigError, Error};
 use crate::node::Node;
 use crate::node::redis::DataNode;
 use crate::redlock::{
-    Extension, Grant, Held, LockRef, Pause, Presence, Readiness, Redlock, RedlockBuilder, Released,
-    Revocation, Tentative,
+    Extension, Grant, Guard, Held, LockRef, Pause, Presence, Readiness, Redlock, RedlockBuilder,
+    Released, Revocation, Tentative,
 };
 
 methods! {
@@ -75,6 +75,11 @@ methods! {
 }
 
 methods! {
+    GuardInternal for Guard;
+    fn lease(self: &Self) -> Duration;
+}
+
+methods! {
     HeldInternal for Held;
     fn rest_of_time_limit(self: &Self) -> Option<Duration>;
 }
@@ -125,6 +130,7 @@ methods! {
     fn current_pause(self: &Self) -> impl Future<Output = Option<Pause>>;
     fn sweep_leftovers(self: &Self, prefix: &str);
     fn has_reclaims(self: &Self) -> bool;
+    fn default_lease(self: &Self) -> Duration;
     fn queued_attempts(self: &Self) -> usize;
     fn max_memory(self: &Self) -> Option<u64>;
     fn data_nodes(self: &Self) -> Vec<DataNode>;

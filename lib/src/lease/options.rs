@@ -39,8 +39,8 @@ pub struct LeaseOptionsBuilder {
     #[setters(skip)]
     owner: Arc<str>,
     /// How long the lease lasts unless it is renewed: 1 ms to 24 hours. Backends have
-    /// limits of their own. By default 15 s, or the cluster's maximum lease if that is
-    /// shorter.
+    /// limits of their own. By default 15 s. On Redis, the default is [that of a lock](crate::sync::Mutex::lease) if that is
+    /// longer, and never above the cluster's maximum lease.
     pub(super) ttl: Option<Duration>,
     /// The time between renewals, at most half of the ttl. By default a third of the ttl, but at
     /// least 100 ms (Kubernetes: 500 ms), and never more than half of the ttl.

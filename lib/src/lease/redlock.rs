@@ -41,9 +41,9 @@ impl RedlockLease {
         redlock: &Redlock,
         mut options: LeaseOptions,
     ) -> Result<Self, ConfigError> {
-        let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
-        options.0.ttl.get_or_insert(DEFAULT_TTL.min(longest));
-        let backend = RedlockBackend::new(redlock, &options)?;
+        let has_default_ttl = options.0.ttl.is_none();
+        options.0.ttl.get_or_insert_with(|| default_ttl(redlock));
+        let backend = RedlockBackend { has_default_ttl, ..RedlockBackend::new(redlock, &options)? };
         Ok(Self::with_client(backend, options, Some(redlock.client.background())))
     }
 }
@@ -53,6 +53,8 @@ impl RedlockLease {
 pub struct RedlockBackend {
     redlock: Redlock,
     options: LeaseOptions,
+    /// Whether the caller has chosen no ttl.
+    has_default_ttl: bool,
     /// Whether the observer has heard of the end of the last term. Its release must not count a second time then.
     is_lost: AtomicBool,
 }
@@ -64,7 +66,14 @@ impl RedlockBackend {
         let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
         redlock.client.check_name(&Resource::new(options.name())?)?;
-        Ok(Self { redlock: redlock.clone(), options: options.clone(), is_lost: false.into() })
+        let (redlock, options) = (redlock.clone(), options.clone());
+        Ok(Self { redlock, options, has_default_ttl: false, is_lost: false.into() })
+    }
+
+    /// The default grows if the lease was created before the client knew its nodes.
+    fn ttl(&self) -> Duration {
+        let first = self.options.ttl();
+        if self.has_default_ttl { first.max(default_ttl(&self.redlock)) } else { first }
     }
 
     async fn try_acquire(&self) -> Result<AcquireResult<Grant>, Error> {
@@ -75,7 +84,7 @@ impl RedlockBackend {
         let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
         for round in 1..=MAX_ROUNDS {
             let options = AcquireOptions::new().retries(0).owner(id.clone());
-            let options = options.lease(self.options.ttl()).repeated_by_caller();
+            let options = options.lease(self.ttl()).repeated_by_caller();
             match self.redlock.acquire(&resource, options).await {
                 Ok(grant) => {
                     return Ok(AcquireResult::Won(Won {
@@ -126,7 +135,7 @@ impl Backend for RedlockBackend {
     }
 
     async fn renew(&self, grant: &Grant) -> Result<Option<Moment>, LeaseError> {
-        match self.redlock.extend(grant, self.options.ttl()).await {
+        match self.redlock.extend(grant, self.ttl()).await {
             Ok(extension) => Ok(Some(extension.valid_until())),
             Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(None),
             // A lost term is released at once, while its work may still run. So a revoked one lasts until it expires.
@@ -135,7 +144,7 @@ impl Backend for RedlockBackend {
     }
 
     fn renew_within(&self) -> Option<Duration> {
-        self.redlock.renew_within(self.options.ttl())
+        self.redlock.renew_within(self.ttl())
     }
 
     async fn release(&self, grant: &Grant) -> Result<(), LeaseError> {
@@ -154,6 +163,11 @@ impl Backend for RedlockBackend {
         self.is_lost.store(true, Ordering::Relaxed);
         self.redlock.client.report_loss(self.options.name(), reason, held);
     }
+}
+
+fn default_ttl(redlock: &Redlock) -> Duration {
+    let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
+    DEFAULT_TTL.max(redlock.default_lease()).min(longest)
 }
 
 fn lease_error(error: Error) -> LeaseError {

@@ -213,6 +213,10 @@ impl Node for ClientNode {
         self.0.node.forbids_reclaims()
     }
 
+    fn has_sentinels(&self) -> bool {
+        self.0.node.has_sentinels()
+    }
+
     fn has_waiting_lists(&self) -> bool {
         self.0.node.has_waiting_lists()
     }

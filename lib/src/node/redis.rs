@@ -170,6 +170,10 @@ impl Node for RedisNode {
         &self.id
     }
 
+    fn has_sentinels(&self) -> bool {
+        self.data.has_sentinels()
+    }
+
     fn submit(&self, op: Op, not_after: Moment, sender: ReplySender) {
         if op.acquires() && self.requests.capacity() <= RESERVED {
             return sender.fail(Fault::unsent(FaultKind::Backlog, ""));

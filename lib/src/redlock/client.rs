@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use super::Inner;
 use crate::clock::{Clock, Moment};
+use crate::core::holding::default_lease::SetUp;
 use crate::core::members::groups::group_of;
+use crate::core::members::init::Init;
 use crate::core::members::short_pause;
 use crate::core::names::{InvalidName, Resource};
 use crate::entropy::Entropy;
@@ -47,6 +49,20 @@ impl Client {
     /// The longest lease that this client accepts, also while it does not know the cluster's.
     pub(crate) fn lease_limit(&self) -> Duration {
         self.inner.max_lease()
+    }
+
+    /// The default lease of a lock that renews itself, by what the client knows of its nodes now.
+    pub(crate) fn default_lease(&self) -> Duration {
+        let (inner, limit) = (&self.inner, self.lease_limit());
+        let (recovery_wait, max_lease) = inner.limits.lock().unwrap_or((Duration::ZERO, limit));
+        let set_up = SetUp {
+            nodes: inner.nodes.len(),
+            has_sentinels: inner.nodes[0].has_sentinels(),
+            has_pause: inner.settings.init.is_some_and(Init::has_pause),
+            recovery_wait,
+            max_lease: max_lease.min(limit),
+        };
+        set_up.default_lease()
     }
 
     /// Checks the name of a lock.

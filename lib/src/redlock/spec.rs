@@ -38,6 +38,8 @@ pub(crate) struct Spec {
     /// The note of a new owner id.
     pub(crate) note: Option<Arc<str>>,
     pub(crate) lease: Duration,
+    /// Whether the caller has chosen no lease, so that a guard may raise it.
+    pub(crate) has_default_lease: bool,
     /// An attempt only succeeds if more than this validity is left at its end.
     pub(crate) min_validity: Duration,
     pub(crate) minimum: Minimum,
@@ -109,6 +111,7 @@ impl Spec {
             owner: None,
             note: None,
             lease,
+            has_default_lease: false,
             min_validity: Duration::ZERO,
             minimum: Minimum::None,
             max_hold: None,

@@ -117,6 +117,7 @@ impl Handle {
         Ok(Spec {
             is_writer: self.has_readers && want == Want::Whole,
             note: settings.note.clone(),
+            has_default_lease: settings.lease.is_none(),
             minimum,
             max_hold: settings.max_hold,
             time_limit: settings.time_limit,
@@ -154,8 +155,9 @@ macro_rules! setters {
     () => {
         /// How long the lock outlives a holder that dies. The guard renews it after a third of this time.
         ///
-        /// From 10 ms to the cluster's maximum lease; by default
-        /// 10 s, or the maximum if that is shorter.
+        /// From 10 ms to the cluster's maximum lease. The default is 30 s on one primary, 60 s under Sentinel, and 10 s
+        /// on several servers, in memory and with `init=test`. It is never above the maximum lease, and grows beyond the
+        /// recovery wait only if the URL has `pause`. Readers, writers and permits with a minimum hold have 10 s.
         pub const fn lease(mut self, lease: std::time::Duration) -> Self {
             self.handle.settings.lease = Some(lease);
             self
@@ -181,7 +183,8 @@ macro_rules! setters {
             self
         }
 
-        /// How long a guard renews the lock. Then its last lease runs out, and it is lost. By default there is no limit.
+        /// How long a guard renews the lock. Then its last lease runs out, and it is lost. With the default lease,
+        /// that takes 10 s at most. By default there is no limit.
         /// For an exact end that the work can move, use [`time_limit`](Self::time_limit).
         pub const fn max_hold(mut self, max_hold: std::time::Duration) -> Self {
             self.handle.settings.max_hold = Some(max_hold);

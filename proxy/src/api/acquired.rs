@@ -69,6 +69,11 @@ pub(crate) struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) validity: Option<u64>,
+    /// On success with `leaseUpTo`: the `lease` for the lock's extensions, in milliseconds. It is the default of this
+    /// deployment for a lock that is renewed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 10, nullable = false)]
+    pub(crate) renewal_lease: Option<u64>,
     /// On success, if the pause of a single node is shorter than the validity: begin the next extension within this many
     /// milliseconds, and repeat a failed one at least as often. Otherwise a restart or a failover can give the lock a
     /// second holder.

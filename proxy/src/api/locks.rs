@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use everlock::internal::prelude::*;
 use everlock::internal::{
-    DEFAULT_LEASE, MAX_DELAY, MAX_MIN_HOLD, MAX_OWNER_BYTES, MAX_PERMITS, MAX_RETRIES, MIN_LEASE,
-    QueuePlace, SHORTEST_DELAY,
+    DEFAULT_LEASE, LONGEST_MAX_LEASE, MAX_DELAY, MAX_MIN_HOLD, MAX_OWNER_BYTES, MAX_PERMITS,
+    MAX_RETRIES, MIN_LEASE, QueuePlace, SHORTEST_DELAY,
 };
 use everlock::protocol::Step;
 use everlock::{AcquireOptions, OwnerId};
@@ -44,6 +44,11 @@ pub(crate) struct AcquireRequest {
     /// have a lower maximum. If that is below 10000, it is also the default.
     #[schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000, default = 10_000)]
     lease: Option<Number>,
+    /// For a client that renews the lock: lets the proxy raise `lease` to the default that suits its servers, but not above
+    /// this many milliseconds. `config.lease` has the result, and `renewalLease` the lease for extensions. It has no
+    /// effect with a `minHold` that the lease covers.
+    #[schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000)]
+    lease_up_to: Option<Number>,
     /// The longest wait for the lock, in milliseconds; 0 makes one attempt. The number of retries is then
     /// unlimited unless `retryAttempts` is given, too. The default maximum of a deployment is 300000.
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 86_400_000)]
@@ -125,11 +130,12 @@ pub(crate) struct AcquireRequest {
 
 impl AcquireRequest {
     /// Checks the request against the bounds of its fields, and returns the options for the library. A
-    /// deployment may set lower maxima.
+    /// deployment may set lower maxima. `renewal_lease` is its default for a lock that is renewed.
     pub(crate) fn check(
         self,
         max_wait: Duration,
         max_lease: Duration,
+        renewal_lease: Duration,
     ) -> Result<(Config, AcquireOptions), Problem> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
@@ -164,6 +170,7 @@ impl AcquireRequest {
         let precedence = check_precedence(self.keep_precedence, self.precedence.as_deref())?;
         let mut config = Config {
             min_hold: None,
+            is_renewed: false,
             step: check_step(self.step.as_deref(), self.acquired, self.extended)?
                 .filter(|_| upgrade || downgrade),
             place: if self.fifo == Some(true) { place } else { precedence },
@@ -187,22 +194,14 @@ impl AcquireRequest {
         if upgrade && self.min_hold.is_some() {
             return Err(Problem::invalid("minHold can't be combined with upgrade"));
         }
-        config.add_min_hold(self.min_hold, max_lease)?;
-        let mut options = AcquireOptions::new()
-            .lease(Duration::from_millis(config.lease))
-            .delay(Duration::from_millis(config.retry_delay))
-            .jitter(Duration::from_millis(config.retry_jitter))
-            .wait(wait.map_or(max_wait + ATTEMPTS_TIME, Duration::from_millis))
-            .owner(owner)
-            .repeated_by_caller()
-            .fifo(config.fifo);
-        if let Some(permits) = config.permits {
-            options = options.permits(permits);
+        let may_stay_for_lease = config.add_min_hold(self.min_hold, max_lease)?;
+        let leases = millis(MIN_LEASE)..=millis(LONGEST_MAX_LEASE);
+        let lease_up_to = integer("leaseUpTo", self.lease_up_to, leases)?;
+        if let Some(most) = lease_up_to.filter(|_| !may_stay_for_lease) {
+            config.lease = config.lease.max(millis(renewal_lease).min(most));
+            config.is_renewed = true;
         }
-        if config.exclusive {
-            options = options.exclusive();
-        }
-        options = options.take(config.take.unwrap_or(1));
+        let mut options = config.options(max_wait).owner(owner);
         if upgradable {
             options = options.upgradable();
         }
@@ -210,15 +209,6 @@ impl AcquireRequest {
             options = options.upgrade();
         } else if downgrade {
             options = options.downgrade();
-        }
-        if let Some(min_hold) = config.min_hold {
-            options = options.kept_by_nodes(Duration::from_millis(min_hold));
-        }
-        if let Some(place) = config.place.clone() {
-            options = options.with_place(place);
-        }
-        if let Some(retries) = config.retry_attempts {
-            options = options.retries(u32::try_from(retries).unwrap_or(MAX_RETRIES));
         }
         Ok((config, options))
     }
@@ -301,6 +291,10 @@ pub(crate) struct Config {
     #[serde(skip)]
     #[schema(ignore)]
     pub(crate) is_downgrade: bool,
+    /// Whether `leaseUpTo` applies, so that a grant has `renewalLease`.
+    #[serde(skip)]
+    #[schema(ignore)]
+    pub(crate) is_renewed: bool,
     /// Only if it is true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
@@ -322,16 +316,46 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// Adds the minimum hold. If the nodes can't keep it, the lease covers it.
-    fn add_min_hold(&mut self, given: Option<Number>, max_lease: u64) -> Result<(), Problem> {
+    /// Adds the minimum hold. If the nodes can't keep it, the lease covers it, and this returns `true`.
+    fn add_min_hold(&mut self, given: Option<Number>, max_lease: u64) -> Result<bool, Problem> {
         if self.permits.is_some() || self.exclusive {
             let field = "minHold with permits, shared or exclusive";
-            self.lease = self.lease.max(lease_time(field, given, 0..=max_lease)?.unwrap_or(0));
+            let min_hold = lease_time(field, given, 0..=max_lease)?.unwrap_or(0);
+            self.lease = self.lease.max(min_hold);
+            Ok(min_hold > 0)
         } else {
             let min_hold = integer("minHold", given, 0..=millis(MAX_MIN_HOLD))?;
             self.min_hold = min_hold.filter(|time| *time > 0);
+            Ok(false)
         }
-        Ok(())
+    }
+
+    /// The options for the library, without the owner and the conversions.
+    fn options(&self, max_wait: Duration) -> AcquireOptions {
+        let mut options = AcquireOptions::new()
+            .lease(Duration::from_millis(self.lease))
+            .delay(Duration::from_millis(self.retry_delay))
+            .jitter(Duration::from_millis(self.retry_jitter))
+            .wait(self.wait.map_or(max_wait + ATTEMPTS_TIME, Duration::from_millis))
+            .repeated_by_caller()
+            .fifo(self.fifo)
+            .take(self.take.unwrap_or(1));
+        if let Some(permits) = self.permits {
+            options = options.permits(permits);
+        }
+        if self.exclusive {
+            options = options.exclusive();
+        }
+        if let Some(min_hold) = self.min_hold {
+            options = options.kept_by_nodes(Duration::from_millis(min_hold));
+        }
+        if let Some(place) = self.place.clone() {
+            options = options.with_place(place);
+        }
+        if let Some(retries) = self.retry_attempts {
+            options = options.retries(u32::try_from(retries).unwrap_or(MAX_RETRIES));
+        }
+        options
     }
 
     /// The options for the advisor. `wait` counts as the number of retries that fit into it.

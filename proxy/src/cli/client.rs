@@ -21,7 +21,7 @@ use clap::Args;
 use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{MAX_DELAY, MAX_PERMITS, MIN_LEASE};
+use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE};
 use serde_json::{Value, json};
 
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
@@ -61,10 +61,10 @@ pub(super) struct Lock {
 
 pub(super) struct Options {
     pub(super) lease: Duration,
-    /// Whether a shorter lease will do if this one is not allowed.
+    /// Whether a shorter lease will do if this one is not allowed. A lock that is renewed may also get a longer one.
     pub(super) is_default_lease: bool,
-    /// Whether this process relies on the validity of the grant.
-    pub(super) needs_validity: bool,
+    /// Whether this process renews the lock, and relies on the validity of the grant.
+    pub(super) is_renewed: bool,
     pub(super) min_hold: Duration,
     /// How long to wait while another owner holds the lock.
     pub(super) wait: Duration,
@@ -113,6 +113,9 @@ impl Options {
     fn request(&self, lock: &Lock, lease: Option<Duration>, wait: Duration) -> Value {
         let mut body = lock.request();
         body["lease"] = json!(lease.map(millis));
+        if self.is_default_lease && self.is_renewed {
+            body["leaseUpTo"] = json!(millis(LONGEST_MAX_LEASE));
+        }
         body["wait"] = json!(millis(wait));
         body["retryDelay"] = json!(millis(self.retry.retry_delay));
         body["retryJitter"] = json!(millis(self.retry.retry_jitter));

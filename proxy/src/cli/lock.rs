@@ -34,6 +34,7 @@ use super::signals::{OF_USERS, Signals, end_by};
 use super::waiting::wait_for;
 use crate::config::{duration, shown};
 
+/// The library's default for a lock that renews itself replaces this one if it is longer.
 const DEFAULT_LEASE: Duration = Duration::from_secs(15);
 /// The shortest `--lease`. A shorter one leaves no time to end the command.
 const MIN_LEASE: Duration = Duration::from_secs(1);
@@ -66,7 +67,7 @@ pub(super) struct LockArgs {
     #[arg(value_name = "COMMAND", trailing_var_arg = true, required = true)]
     command: Vec<OsString>,
     /// How long the lock stays if this machine dies. It is renewed while the command runs [default:
-    /// 15s, or the maximum lease of the cluster]
+    /// 30s on one primary, 60s under Sentinel, otherwise 15s; at most the maximum lease]
     #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
     lease: Option<Duration>,
     /// How long to wait while another owner holds the lock; 0s makes one attempt [default: no limit,
@@ -119,7 +120,7 @@ impl LockArgs {
         let no_wait = self.if_held.map(|_| Duration::ZERO);
         let mut options = Options {
             lease,
-            needs_validity: true,
+            is_renewed: true,
             is_default_lease: self.lease.is_none(),
             min_hold,
             wait: self.wait.or(no_wait).unwrap_or(Duration::MAX),
@@ -141,7 +142,8 @@ impl LockArgs {
         };
         let acquired_at = SystemClock.now();
         // Renewals need not cover the shortest time again.
-        acquired.lease = acquired.lease.min(lease);
+        let raised = Duration::from_millis(acquired.answer.known.renewal_lease.unwrap_or(0));
+        acquired.lease = acquired.lease.min(lease).max(raised);
         let kill_after = self.kill_after.unwrap_or(DEFAULT_KILL_AFTER.min(acquired.lease / 3));
         let kill_after = kill_after.min(acquired.lease / 2);
         let mut variables = vec![

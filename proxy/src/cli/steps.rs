@@ -73,7 +73,7 @@ impl AcquireArgs {
     pub(super) async fn acquire(self, matches: &ArgMatches) -> Result<ExitCode> {
         let mut options = Options {
             lease: self.lease.unwrap_or(DEFAULT_LEASE),
-            needs_validity: false,
+            is_renewed: false,
             is_default_lease: self.lease.is_none(),
             min_hold: Duration::ZERO,
             wait: self.wait,

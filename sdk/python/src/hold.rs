@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use everlock::internal::MIN_LEASE;
 use everlock::internal::prelude::*;
-use everlock::internal::{DEFAULT_LEASE, MIN_LEASE};
 use everlock::{AcquireOptions, Error, Grant, Guard, Held, LossReason, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -22,8 +22,6 @@ use crate::locked;
 
 /// A caller that has waited this long for a name that it holds gets a warning.
 const NESTED_AFTER: Duration = Duration::from_secs(1);
-/// The longest lease of a lock in the manner of redis-py. A longer one needs DNS to work without a break.
-const LONG_LEASE: Duration = Duration::from_mins(1);
 
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
@@ -32,8 +30,6 @@ pub(crate) struct Fields {
     min_hold: Option<f64>,
     max_hold: Option<f64>,
     time_limit: Option<f64>,
-    /// Whether the lease is as long as is safe, and no longer than the time limit.
-    has_long_lease: Option<bool>,
     fifo: bool,
     note: Option<String>,
 }
@@ -50,10 +46,8 @@ enum Sharing {
 pub(crate) struct Request {
     names: Vec<Resource>,
     options: AcquireOptions,
-    lasts: f64,
+    min_hold: f64,
     has_maximum: bool,
-    /// If the lease depends on the maximum lease: the longest one.
-    long_lease: Option<Duration>,
 }
 
 /// A lock with the name of a request, which its caller has acquired before.
@@ -80,17 +74,12 @@ impl Enclosing {
 
 impl Request {
     pub(crate) async fn acquire(self, redlock: Redlock, wait: Duration) -> Result<Hold, Error> {
-        let (mut options, mut lasts) = (self.options.wait(wait), self.lasts);
-        if let Some(longest) = self.long_lease {
-            // Behind a stale entry of DNS, the pause covers only half of the maximum lease.
-            let safe = redlock.max_lease().map_or(DEFAULT_LEASE, |most| most / 2);
-            let lease = longest.min(safe).max(MIN_LEASE);
-            (options, lasts) = (options.lease(lease), lasts.max(lease.as_secs_f64()));
-        }
+        let options = self.options.wait(wait);
         let guard = match <[Resource; 1]>::try_from(self.names) {
             Ok([name]) => redlock.lock(name, options).await?,
             Err(names) => Box::pin(redlock.lock_all(names, options)).await?,
         };
+        let lasts = guard.lease().as_secs_f64().max(self.min_hold);
         Ok(Hold::new(guard, lasts, self.has_maximum))
     }
 
@@ -127,14 +116,11 @@ impl Request {
         options = time(fields.min_hold).fold(options, AcquireOptions::min_hold);
         options = time(fields.max_hold).fold(options, AcquireOptions::max_hold);
         options = time(fields.time_limit).fold(options, AcquireOptions::with_time_limit);
-        let lease = fields.lease.unwrap_or(DEFAULT_LEASE.as_secs_f64());
-        let long_lease = time(fields.time_limit).fold(LONG_LEASE, Duration::min);
         Ok(Self {
             names,
             options,
-            lasts: lease.max(fields.min_hold.unwrap_or_default()),
+            min_hold: fields.min_hold.unwrap_or_default(),
             has_maximum: fields.max_hold.is_some(),
-            long_lease: (fields.has_long_lease == Some(true)).then_some(long_lease),
         })
     }
 }

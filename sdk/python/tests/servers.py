@@ -67,9 +67,9 @@ class Server(ExitStack):
 
 
 @contextmanager
-def cluster():
-    with Server() as first, Server() as second, Server() as third:
-        servers = [first, second, third]
+def cluster(count: int = 3):
+    with ExitStack() as stack:
+        servers = [stack.enter_context(Server()) for _ in range(count)]
         subprocess.run(
             [EVERLOCK, "cluster", "init", "--wait=1m", *flags(servers)], check=True, stdout=subprocess.DEVNULL
         )

@@ -49,6 +49,10 @@ impl DataNode {
         Self { sentinels, ..self }
     }
 
+    pub(super) const fn has_sentinels(&self) -> bool {
+        self.sentinels.is_some()
+    }
+
     /// The problem if locks depend on Sentinels, and this node has or lists too few.
     pub fn sentinel_warning(&self, recovery_wait: Duration) -> Option<String> {
         self.sentinels.as_ref()?.warning(recovery_wait)

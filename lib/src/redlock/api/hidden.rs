@@ -1,5 +1,7 @@
 //! The methods for the proxy and the tests. The modules `internal` and `testing` export them.
 
+use std::time::Duration;
+
 use super::names_of;
 use crate::clock::{Moment, WallTime};
 use crate::config::AcquireOptions;
@@ -74,6 +76,11 @@ impl Redlock {
     /// Whether holders can reclaim their locks while the node waits.
     pub(crate) fn has_reclaims(&self) -> bool {
         self.client.inner.maintenance.has_reclaims()
+    }
+
+    /// The default lease of a lock that renews itself. The proxy tells it to its clients.
+    pub(crate) fn default_lease(&self) -> Duration {
+        self.client.default_lease()
     }
 
     /// The number of attempts that wait for their turn on the nodes. This is for the proxy.

@@ -240,6 +240,7 @@ impl RedlockBuilder {
             ),
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),
+            limits: Arc::default(),
             freezes: Arc::default(),
             backlog: Arc::default(),
             has_warned_of_hidden_failover: Arc::default(),

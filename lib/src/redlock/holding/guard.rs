@@ -13,6 +13,7 @@ mod time_limit;
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use self::convert::UpgradeError;
 pub use self::held::Held;
@@ -77,6 +78,11 @@ impl Guard {
     pub async fn release(self) -> Result<(), Error> {
         self.hold.release().await
     }
+
+    /// The lease of its renewals.
+    pub(crate) fn lease(&self) -> Duration {
+        self.hold.tenure.lease
+    }
 }
 
 impl Deref for Guard {
@@ -99,8 +105,9 @@ impl Client {
     /// owner id.
     pub(crate) async fn acquire_guard(&self, locks: Locks, mut spec: Spec) -> Result<Guard, Error> {
         let claim = self.inner.owners.claim(locks.names(), &spec);
-        let tenure = self.prepare_guard(&mut spec)?;
+        let mut tenure = self.prepare_guard(&mut spec)?;
         let grant = self.enter(locks, spec).await?.take();
+        tenure.follow_default(self);
         let (hold, first) = Hold::begin(self, grant, tenure);
         if !claim.grant(&hold, &first.grant) {
             hold.leave_to_successor();

@@ -28,6 +28,7 @@ impl Spec {
             owner: options.owner,
             note: options.note,
             lease,
+            has_default_lease: options.lease.is_none(),
             min_validity: options.min_validity,
             minimum: if options.is_kept_by_nodes { minimum.on_nodes() } else { minimum },
             max_hold: options.max_hold,

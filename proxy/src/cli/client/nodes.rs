@@ -51,7 +51,7 @@ pub(super) async fn acquire(
     let lease = if options.is_default_lease { options.lease.min(most) } else { options.lease };
     let request = options.request(lock, Some(lease), wait.min(MAX_WAIT));
     let request: AcquireRequest = serde_json::from_value(request).expect("all fields have values");
-    let (config, mut request) = request.check(MAX_WAIT, most)?;
+    let (config, mut request) = request.check(MAX_WAIT, most, redlock.default_lease())?;
     if let Some(step) = &config.step {
         request = request.after(step);
     }
@@ -64,6 +64,7 @@ pub(super) async fn acquire(
         Ok(grant) => {
             let prefix = (!lock.also.is_empty()).then_some(0);
             let known = AcquireResponse {
+                renewal_lease: config.is_renewed.then(|| millis(redlock.default_lease())),
                 step: Some(grant.step().to_string()),
                 receipt: receipt(redlock, || grant.receipt()),
                 ..AcquireResponse::granted(redlock, &grant, prefix)

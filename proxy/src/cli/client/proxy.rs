@@ -114,8 +114,8 @@ impl Proxy {
         let mut valid_until = done.valid_until(answer.known.validity);
         let lease = Duration::from_millis(config.lease);
         let min_hold = Duration::from_millis(config.min_hold.unwrap_or_default());
-        let is_late = options.needs_validity
-            && valid_until.saturating_since(SystemClock.now()) < lease * 2 / 3;
+        let is_late =
+            options.is_renewed && valid_until.saturating_since(SystemClock.now()) < lease * 2 / 3;
         if is_late {
             let extended = match self.extend(lock, lease, min_hold, None, RELEASE_WITHIN).await {
                 Err(failure) if failure.is_not_held() => {

@@ -1,6 +1,7 @@
 //! The program on the set-ups of docs/reference/redis.md.
 
 mod certificates;
+mod default_lease;
 mod look_ups;
 mod mistakes;
 mod moving;

@@ -113,7 +113,6 @@ def options(
             raise ValueError(f"min_hold must be at most the time limit of {time_limit} seconds, not {least}")
     return {
         "lease": seconds("lease", lease),
-        "has_long_lease": None,
         "min_hold": least,
         "max_hold": seconds("max_hold", max_hold),
         "time_limit": time_limit,

@@ -148,7 +148,8 @@ class Client:
 
         Args:
             also: More names to lock, all or none.
-            lease: How long the lock outlives a holder that dies. The default is 10 s.
+            lease: How long the lock outlives a holder that dies. The default is 30 s on one primary, 60 s under
+                Sentinel, and otherwise 10 s, within the limits of the servers.
             wait: After this time, `with` raises `Contended`. 0 tries once. The default is no limit.
             min_hold: The lock stays for this long, even after a release or a crash.
             max_hold: After this time, the lock is not renewed any more, and its last lease runs out.

@@ -144,7 +144,6 @@ class _BaseLock:
             None if self.timeout in (None, 0) else _arguments.duration("timeout", _number("timeout", self.timeout))
         )
         fields = _arguments.options(None, self._min_hold, None, timeout, False, None)
-        fields["has_long_lease"] = True
         return self.name, self.timeout, self._client._lock(_text_of(self.name), (), None, None, fields)
 
     def _own_lock(self) -> _lock.Lock:

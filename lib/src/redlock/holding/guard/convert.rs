@@ -177,7 +177,7 @@ impl Guard {
     ) -> Result<Tentative, Error> {
         let client = &self.hold.client;
         // The maximum lease may have been lowered since the acquisition.
-        let lease = checked_lease(Some(self.hold.tenure.lease), client.lease_limit())?;
+        let lease = checked_lease(Some(self.hold.lease()), client.lease_limit())?;
         let (owner, cut) = (Some(self.owner().clone()), self.hold.limit.cut(valid_until));
         let spec = Spec { owner, cut, wait: limits, ..Spec::new(want, lease) };
         client.enter(Locks::One(self.resource().clone()), spec).await

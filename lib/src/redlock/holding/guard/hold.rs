@@ -130,6 +130,11 @@ impl Hold {
         !self.tenure.min_hold.is_zero() && self.age(self.since) < self.tenure.min_hold
     }
 
+    /// The lease of a request that begins now, unless a time limit shortens it.
+    pub(super) fn lease(&self) -> Duration {
+        self.tenure.lease_at(self.age(self.since))
+    }
+
     /// Tells an expiry at the time limit from one in an outage.
     fn explain(&self, term: &Term, loss: Loss) -> Loss {
         let (leases, end) = (self.client.leases(self.tenure.lease), term.grant.valid_until());
@@ -355,7 +360,7 @@ impl Hold {
         let turn = tokio::select! {
             biased;
             () = term.over.notified() => return,
-            turn = term.renewals.take_turn(&self.client, &term.grant, &self.limit) => turn,
+            turn = term.renewals.take_turn(&self.client, &term.grant, self.lease(), &self.limit) => turn,
         };
         match turn {
             Ok(next) => self.renew_at(&term, self.client.now(), next),

@@ -63,11 +63,12 @@ impl Renewals {
         (renewals, first)
     }
 
-    /// Renews the grant if that is due. Returns the time of the next turn, unless the lock is lost.
+    /// Renews the grant for this lease if that is due. Returns the time of the next turn, unless the lock is lost.
     pub(super) async fn take_turn(
         &self,
         client: &Client,
         grant: &Grant,
+        lease: Duration,
         limit: &SharedLimit,
     ) -> Result<Moment, Loss> {
         let (clock, is_revoked) = (&*client.inner.clock, AtomicBool::new(false));
@@ -82,7 +83,7 @@ impl Renewals {
             let renewed = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
                 Renewed::Unknown
             } else {
-                outcome(self.extend(client, grant, limit).await, grant, &is_revoked)
+                outcome(self.extend(client, grant, lease, limit).await, grant, &is_revoked)
             };
             let within = client.renew_within(grant.valid_until().saturating_since(started));
             self.renewal.again_by(within.map(|within| started + within));
@@ -113,11 +114,12 @@ impl Renewals {
         &self,
         client: &Client,
         grant: &Grant,
+        lease: Duration,
         limit: Option<TimeLimit>,
     ) -> Result<Extension, Error> {
-        let (leases, started) = (client.leases(self.lease), client.now());
+        let (leases, started) = (client.leases(lease), client.now());
         let cut = limit.map(|it| it.lease(leases, grant.valid_until(), started).max(MIN_LEASE));
-        let extension = client.renew(grant, cut.unwrap_or(self.lease)).await?;
+        let extension = client.renew(grant, cut.unwrap_or(lease)).await?;
         *self.confirmed.lock() = Some(started);
         Ok(extension)
     }

@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use crate::config::MIN_LEASE;
+use crate::core::holding::default_lease::within_max_hold;
 use crate::core::want::Want;
 use crate::error::ConfigError;
 use crate::redlock::Client;
-use crate::redlock::spec::Spec;
+use crate::redlock::spec::{Minimum, Spec};
 
 /// The times that the caller has asked for. They also apply after a conversion.
 #[derive(Clone, Copy)]
 pub(super) struct Tenure {
     /// The lease of each renewal. The first one may be longer, to cover the minimum hold.
     pub(super) lease: Duration,
+    /// Whether that is the default of the set-up.
+    has_default_lease: bool,
     pub(super) min_hold: Duration,
     pub(super) max_hold: Option<Duration>,
     /// The time limit of the request, and the lease that it asks for.
@@ -23,18 +26,40 @@ pub(super) struct Tenure {
     pub(super) is_upgradable: bool,
 }
 
+impl Tenure {
+    /// Gives the lock the default lease, unless the caller has chosen one. A client that has started in an outage knows
+    /// that default only after its grant.
+    pub(super) fn follow_default(&mut self, client: &Client) {
+        if self.has_default_lease {
+            self.lease = client.default_lease();
+            self.lease = self.lease_at(Duration::ZERO);
+        }
+    }
+
+    /// The lease of a request when the lock has been held for this time.
+    pub(super) fn lease_at(&self, age: Duration) -> Duration {
+        let max_hold = self.max_hold.filter(|_| self.has_default_lease);
+        max_hold.map_or(self.lease, |most| within_max_hold(self.lease, most.saturating_sub(age)))
+    }
+}
+
 impl Client {
-    /// Makes a request that of a guard: it may get the note of this process, and its time limit and its minimum hold take
-    /// effect.
+    /// Makes a request that of a guard: it may get the note of this process and a longer default lease, and its time limit
+    /// and its minimum hold take effect.
     pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<Tenure, ConfigError> {
+        // Such a lock gets no release within its minimum hold, so a longer lease would keep others out for longer.
+        let may_stay_for_lease = spec.minimum != Minimum::None && !spec.is_plain();
         let mut tenure = Tenure {
             lease: spec.lease,
+            has_default_lease: spec.has_default_lease && !may_stay_for_lease,
             min_hold: spec.minimum.time(),
             max_hold: spec.max_hold,
             time_limit: None,
             max_wait: spec.wait.longest(),
             is_upgradable: spec.want == Want::UpgradableRead,
         };
+        tenure.follow_default(self);
+        spec.lease = tenure.lease;
         if spec.owner.is_none() && spec.note.is_none() {
             spec.note =
                 self.inner.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));

@@ -10,7 +10,7 @@ fn options(wait: u64, patience: Option<u64>) -> Options {
     Options {
         lease: Duration::from_secs(30),
         is_default_lease: true,
-        needs_validity: true,
+        is_renewed: true,
         min_hold: Duration::ZERO,
         wait: Duration::from_millis(wait),
         retry: RetryArgs {

@@ -47,7 +47,8 @@ impl Hold {
                 continue;
             };
             self.limit.apply_to(&term.grant);
-            let extended = term.renewals.extend(&self.client, &term.grant, self.limit.get()).await;
+            let (lease, limit) = (self.lease(), self.limit.get());
+            let extended = term.renewals.extend(&self.client, &term.grant, lease, limit).await;
             if self.term().is_none_or(|present| !Arc::ptr_eq(&present, &term)) {
                 continue;
             }
