@@ -36,9 +36,7 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 		r := c.post(ctx, "acquire", fields, wait.timeout(asked))
 		mayHold = mayHold || r.err == nil || r.isUnknown()
 		if r.err == nil {
-			if !w.isLeaseCut {
-				w.lease = min(w.lease, cmp.Or(millis(r.Config.Lease), w.lease))
-			}
+			w.followGrant(r)
 			if until(r.validUntil) > w.firstLease()/4 {
 				return r, nil
 			}

@@ -141,7 +141,7 @@ func (c *Client) obtain(ctx context.Context, wish *wish) (*Lock, error) {
 	if c.fake != nil {
 		return c.fake.lock(ctx, c, wish)
 	}
-	wish.cutLease()
+	wish.boundLease()
 	grant, err := c.acquire(ctx, wish)
 	if err != nil {
 		return nil, err

@@ -75,7 +75,7 @@ func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
 	l.accept(grant, grant.grantedAt.Add(w.firstLease()))
 	if w.hasTimeLimit {
 		l.limit = &timeLimit{end: grant.grantedAt.Add(w.timeLimit)}
-		if w.timeLimit <= w.lease {
+		if w.timeLimit <= w.firstLease() {
 			l.limit.covered = l.limit.end
 		}
 		if l.validUntil.After(l.limit.end) {
@@ -207,7 +207,8 @@ func (l *Lock) tick() {
 			l.client.leave(l.pending.proxy)
 		}
 		slow := l.pace(0).inSilence(l.limit.isAwaited())
-		l.pending = &renewal{proxy: l.client.current.Load(), began: time.Now(), validUntil: l.validUntil, lease: l.wish.lease}
+		lease := l.wish.leaseAt(time.Since(l.since))
+		l.pending = &renewal{proxy: l.client.current.Load(), began: time.Now(), validUntil: l.validUntil, lease: lease}
 		l.renewAt = l.pending.began.Add(slow)
 		l.limit.cut(l.pending, left, l.reserve)
 		next = min(next, slow)

@@ -1,6 +1,7 @@
 package everlock
 
 import (
+	"cmp"
 	"crypto/rand"
 	"math"
 	"slices"
@@ -9,8 +10,11 @@ import (
 )
 
 const (
-	forever      = time.Duration(math.MaxInt64)
+	forever = time.Duration(math.MaxInt64)
+	// The lease of a request that names none, unless the proxy raises it.
 	defaultLease = 10 * time.Second
+	// No deployment allows a longer lease.
+	maxLease     = 7 * 24 * time.Hour
 	minLease     = 10 * time.Millisecond
 	maxNameBytes = 512
 	maxNoteBytes = 91
@@ -30,9 +34,12 @@ type wish struct {
 	hasTimeLimit                  bool
 	// isLeaseCut says that the acquire asks for the time limit instead of the lease, and hasLease that Lease was given.
 	isLeaseCut, hasLease bool
+	// chosenLease is the lease of the grant if the proxy has chosen it, and otherwise 0.
+	chosenLease time.Duration
 }
 
-// Lease sets how long the lock outlives a holder that dies. The default is 10 s, or the maximum lease if that is less.
+// Lease sets how long the lock outlives a holder that dies. The proxy chooses the default: 30 s on one primary, 60 s
+// under Sentinel, and otherwise 10 s, within the limits of the servers.
 func Lease(d time.Duration) Option {
 	return func(w *wish) { w.lease, w.Lease, w.hasLease = d, d.Milliseconds(), true }
 }
@@ -43,7 +50,8 @@ func Wait(d time.Duration) Option { return func(w *wish) { w.wait = d } }
 // MinHold keeps a mutex for at least this time, even after its release or a crash.
 func MinHold(d time.Duration) Option { return func(w *wish) { w.minHold = d } }
 
-// MaxHold ends the renewals after this time, so the lock is lost within one more lease.
+// MaxHold ends the renewals after this time, so the lock is lost within one more lease. With the default lease, that
+// takes 10 s at most.
 func MaxHold(d time.Duration) Option { return func(w *wish) { w.maxHold = d } }
 
 // TimeLimit ends the lock this long after its grant, unless [Lock.SetTimeLimit] moves the limit. The holder gets
@@ -101,19 +109,52 @@ func (c *Client) newWish(name string, options []Option) (*wish, error) {
 
 func (w *wish) names() []string { return append([]string{w.Key}, w.Also...) }
 
-// cutLease makes the acquire ask for no lease beyond the time limit.
-func (w *wish) cutLease() {
+// boundLease lets the proxy choose the default lease, and makes the acquire ask for no lease beyond the time limit.
+func (w *wish) boundLease() {
+	if !w.hasLease {
+		most := leaseWithin(maxLease, w.maxHold)
+		if w.hasTimeLimit {
+			most = min(most, w.timeLimit)
+		}
+		w.LeaseUpTo = most.Milliseconds()
+	}
 	if w.hasTimeLimit && w.timeLimit < w.lease {
 		w.Lease, w.isLeaseCut = w.timeLimit.Milliseconds(), true
 	}
 }
 
+// followGrant takes over the leases of a grant. A proxy that ignores leaseUpTo sends no renewalLease.
+func (w *wish) followGrant(r *reply) {
+	w.chosenLease = 0
+	if !w.hasLease && r.RenewalLease > 0 {
+		w.lease, w.chosenLease = leaseWithin(millis(r.RenewalLease), w.maxHold), millis(r.Config.Lease)
+	} else if !w.isLeaseCut {
+		w.lease = min(w.lease, cmp.Or(millis(r.Config.Lease), w.lease))
+	}
+}
+
 // firstLease returns the lease of the grant.
 func (w *wish) firstLease() time.Duration {
-	if w.isLeaseCut {
+	switch {
+	case w.chosenLease > 0:
+		return w.chosenLease
+	case w.isLeaseCut:
 		return w.timeLimit
 	}
 	return w.lease
+}
+
+// leaseAt returns the lease of a renewal when the lock has been held for this time.
+func (w *wish) leaseAt(age time.Duration) time.Duration {
+	if w.hasLease {
+		return w.lease
+	}
+	return leaseWithin(w.lease, w.maxHold-age)
+}
+
+// leaseWithin shortens a default lease, so that it outlasts the rest of a maximum hold by defaultLease at most.
+func leaseWithin(lease, rest time.Duration) time.Duration {
+	return min(lease-defaultLease, max(rest, 0)) + defaultLease
 }
 
 // lasts returns the longest time for which the lock stays without a release.

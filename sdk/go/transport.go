@@ -29,6 +29,7 @@ type request struct {
 	Take           int      `json:"take,omitempty"`
 	Shared         bool     `json:"shared,omitempty"`
 	Lease          int64    `json:"lease,omitempty"`
+	LeaseUpTo      int64    `json:"leaseUpTo,omitempty"`
 	MinHold        int64    `json:"minHold,omitempty"`
 	Wait           *int64   `json:"wait,omitempty"`
 	FIFO           bool     `json:"fifo,omitempty"`
@@ -58,6 +59,7 @@ type body struct {
 	Permit        int               `json:"permit"`
 	PermitNumbers []int             `json:"permitNumbers"`
 	Validity      *int64            `json:"validity"`
+	RenewalLease  int64             `json:"renewalLease"`
 	Receipt       string            `json:"receipt"`
 	RenewWithin   any               `json:"renewWithin"` // A value of another type must not spoil a success.
 	Place         string            `json:"place"`

@@ -267,6 +267,32 @@ async def a_time_limit_is_moved_in_the_restart_of_the_only_server(stage: Stage) 
     await stage.each(play)
 
 
+@situation(ALL)
+async def the_default_lease_covers_a_restart_of_14_s(stage: Stage) -> None:
+    """The server stops after each holder's first renewal, and returns empty."""
+    await (await stage.cluster(1, "30s")).kill()
+    stage.flags = [f"--node={stage.nodes[0].url}?init=30s"]
+    await stage.start(await stage.proxy(), query="?init=30s")
+
+    async def begin(client: Client) -> None:
+        await client.gets("held")
+        if client.name == "java":
+            await client.gets("held", kind="job", key="scheduled", lease=3600)
+
+    async def end(client: Client) -> None:
+        if client.name == "java":
+            assert ":scheduled" in await stage.nodes[0].exchange("KEYS *\r\nQUIT\r\n"), "the job has lost its lock"
+            await client.release()
+        await client.release()
+
+    await stage.each(begin)
+    await after(11, stage.nodes[0].kill)
+    await after(14, stage.nodes[0].restart)
+    # Each lease from before the outage is over by then.
+    await sleep(17)
+    await stage.each(end)
+
+
 @situation(ALL, one=1, three=3)
 async def a_wait_outlasts_the_pause(stage, variant):
     await stage.start(proxy := await stage.cluster(variant, "15s"))

@@ -17,7 +17,7 @@ def server() -> Iterator[Server]:
 
 
 def assert_lease(server: Server, name: str, seconds: int) -> None:
-    (key,) = server.redis.keys(f"*:{name}")
+    (key,) = server.redis.keys(f"*{name}")
     assert seconds - 4 < server.redis.pttl(key) / 1000 <= seconds
 
 
@@ -36,5 +36,6 @@ def test_one_primary_has_30_s(server: Server) -> None:
 def test_a_lock_in_the_manner_of_redis_py_has_it_within_its_timeout(
     server: Server, timeout: int | None, lease: int
 ) -> None:
-    with redis_py.Locks(everlock.Client(server.url, node_timeout=10)).lock("switched", timeout=timeout):
+    locks = redis_py.Locks(everlock.Client(server.url, global_prefix="", node_timeout=10))
+    with locks.lock("switched", timeout=timeout):
         assert_lease(server, "switched", lease)

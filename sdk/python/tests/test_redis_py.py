@@ -9,6 +9,7 @@ import os
 import signal
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
@@ -20,12 +21,13 @@ from redis.exceptions import LockError, LockNotOwnedError
 import everlock
 from everlock.redis_py import AsyncLocks, Locks
 from leftovers import without_leftovers
-from servers import PATIENCE, ROOT, Server, until
+from servers import PATIENCE, ROOT, Server, cluster, until
 
 GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
 # Python 3.10 gets redis-py 8.1. There, only our own lock is tested.
 IS_OLD = redis.VERSION < (8, 2)
 TOO_OLD = "the guide compares with the lock of redis-py 8.2, and earlier ones have other errors and arguments"
+FORMS = ["redis", "redis.asyncio", "everlock", "everlock.asyncio"]
 
 
 class Blocking:
@@ -56,11 +58,11 @@ class Blocking:
 
 
 class Form:
-    def __init__(self, name, server, loop):
+    def __init__(self, name, server, loop, query="?init=test"):
         self.is_ours, self.is_async = "everlock" in name, "asyncio" in name
         self.server, self.loop = server, loop
         if self.is_ours:
-            client = everlock.Client(server.url + "?init=test", global_prefix="", node_timeout=10)
+            client = everlock.Client(server.url + query, global_prefix="", node_timeout=10)
             self.locks = (AsyncLocks if self.is_async else Locks)(client)
         else:
             self.locks = (redis.asyncio if self.is_async else redis).Redis.from_url(server.url)
@@ -100,12 +102,21 @@ def loop():
     loop.call_soon_threadsafe(loop.stop)
 
 
-@pytest.fixture(params=["redis", "redis.asyncio", "everlock", "everlock.asyncio"])
+@pytest.fixture(params=FORMS)
 def form(request, loop):
     if "everlock" not in request.param and IS_OLD:
         pytest.skip(TOO_OLD)
     with Server() as server, without_leftovers():
         yield Form(request.param, server, loop)
+
+
+@pytest.fixture(params=FORMS)
+def lasting_form(request: pytest.FixtureRequest, loop: asyncio.AbstractEventLoop) -> Iterator[Form]:
+    """On one primary as in production, where our lease is 30 s."""
+    if "everlock" not in request.param and IS_OLD:
+        pytest.skip(TOO_OLD)
+    with cluster(1) as (server,), without_leftovers():
+        yield Form(request.param, server, loop, query="")
 
 
 def raises(kind, name="job"):
@@ -393,7 +404,8 @@ def test_a_task_acquires_its_expired_lock_again_through_another_task(form):
     assert not form.server.redis.exists("job")
 
 
-def test_other_kinds_of_numbers(form):
+def test_other_kinds_of_numbers(lasting_form):
+    form = lasting_form
     lock = form.held("job", timeout=Decimal(20))
     assert lock.extend(Decimal("1.5")) and 15 < form.ttl("job") < 22
     assert not form.lock("job", timeout=True, blocking_timeout=False).acquire()
@@ -484,7 +496,8 @@ def test_a_key_that_someone_deletes(form):
     assert not lock.owned()
 
 
-def test_a_server_that_is_down(form):
+def test_a_server_that_is_down(lasting_form):
+    form = lasting_form
     lock, other = form.held("job", timeout=50), form.lock("other", blocking_timeout=1)
     form.server.close()
     for call in (other.acquire, other.locked, lambda: lock.extend(5), lock.reacquire):

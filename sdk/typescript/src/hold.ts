@@ -14,6 +14,7 @@
  */
 
 import { elapsedSince, timer, untilAborted } from "./clock.js";
+import { withinMaxHold } from "./default-lease.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import { type Operations, endsWithin } from "./operations.js";
 import { Renewals, renewWithinOf } from "./renewals.js";
@@ -42,6 +43,8 @@ export interface HoldOptions {
   readonly renew: boolean;
   /** The lease of renewals. */
   readonly lease: number;
+  /** Whether the proxy has chosen that lease. */
+  readonly hasChosenLease: boolean;
   /** The lock stays for this long. Unless the server keeps it, its first lease is at least as long. */
   readonly minHold: number;
   /** The lock is not renewed after this time. */
@@ -283,6 +286,11 @@ export class Hold {
     return this.#limit?.isReachedAt(since.monotonic + millis) === true;
   }
 
+  /** The lease of a renewal or a conversion that begins now, unless a time limit shortens it. */
+  #leaseNow(): number {
+    return this.#options.hasChosenLease ? withinMaxHold(this.#lease, this.#renewsUntil - performance.now()) : this.#lease;
+  }
+
   #plan(term: Term, lease: number): Plan {
     return this.#limit?.plan(lease, remaining(term.validity), term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
   }
@@ -332,7 +340,7 @@ export class Hold {
     let granted: Reply<Acquired>;
     try {
       granted = await this.#sendConversion(term, { ...request, wait });
-      if (remaining(validityOf(granted, granted.body.config.lease)) < this.#plan(term, this.#lease).lease / 2) {
+      if (remaining(validityOf(granted, granted.body.config.lease)) < this.#plan(term, this.#leaseNow()).lease / 2) {
         // The response was slow, or did not say how long the server waited. A repetition renews the lease.
         granted = await this.#sendConversion(term, { ...request, wait: 0 });
       }
@@ -371,7 +379,7 @@ export class Hold {
   #sendConversion(term: Term, options: Omit<AcquireOptions, "key">): Promise<Reply<Acquired>> {
     const { key, uuid } = term.lock;
     // If the response is lost, the new lock must last as long as the old one.
-    const lease = Math.max(this.#plan(term, this.#lease).lease, Math.ceil(remaining(term.validity)));
+    const lease = Math.max(this.#plan(term, this.#leaseNow()).lease, Math.ceil(remaining(term.validity)));
     const covered = term.lock.minHold === undefined ? Math.ceil(this.#staysUntil - performance.now()) : 0;
     const longest = Math.max(lease, Math.min(covered, term.grant.config.lease));
     return this.#operations.convert({ ...options, key, uuid, lease: longest }, () => term.step);
@@ -379,7 +387,7 @@ export class Hold {
 
   /** Extends the lease to its full length from now, or to the time limit. Returns what `Renewable.renew` does. */
   async #renew(term: Term, signal: AbortSignal, slowMs: number): Promise<number | undefined> {
-    const plan = this.#plan(term, this.#lease);
+    const plan = this.#plan(term, this.#leaseNow());
     try {
       const reply = await this.#sendExtension(term, plan.lease, signal, slowMs);
       this.#extended(term, reply, plan, this.#longestValidity());

@@ -263,11 +263,11 @@ export class Operations {
     step: () => string | undefined,
     onUnclear: (until: number) => void,
   ): Promise<Reply<Acquired>> {
-    const { key, also, exclusive, upgradable, upgrade, downgrade, lease, minHold, signal } = options;
+    const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
     const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
     const kind = { exclusive, take: takeOf(options), upgradable, upgrade, downgrade };
     const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence };
-    const fields = { ...lock, ...kind, lease, minHold, ...waiting };
+    const fields = { ...lock, ...kind, lease, leaseUpTo, minHold, ...waiting };
     const proxies = this.#target.endpoints.count;
     const end = isGiven(wait ?? retryAttempts) ? performance.now() + longestWaitOf(options) : Infinity;
     const { body, ...reply } = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {

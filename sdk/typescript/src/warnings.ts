@@ -32,7 +32,7 @@ const EXTEND: Synonyms<ExtendOptions> = {
   validFor: "",
   receipt: "",
 };
-const ACQUIRE: Synonyms<AcquireOptions> = {
+const ACQUIRE_AND_LOCK: Synonyms<AcquireOptions | LockOptions> = {
   ...RELEASE,
   lease: LEASE,
   wait: "timeout waittime waittimeout maxwait acquiretimeout",
@@ -51,8 +51,9 @@ const ACQUIRE: Synonyms<AcquireOptions> = {
   keepPrecedence: "",
   precedence: "",
 };
+const ACQUIRE: Synonyms<AcquireOptions> = { ...ACQUIRE_AND_LOCK, leaseUpTo: "" };
 const LOCK: Synonyms<LockOptions> = {
-  ...ACQUIRE,
+  ...ACQUIRE_AND_LOCK,
   renew: "autorenew autoextend",
   maxHold: "holdatmost maxduration",
   timeLimit: "deadline",
@@ -95,7 +96,7 @@ export type Call = keyof typeof CALLS;
 
 /** Programs pass the options of earlier calls, the `config` of an acquire or a `Lock` to later calls. */
 const PASSED_ON: ReadonlySet<string> = new Set([
-  ...Object.keys({ ...LOCK, ...EXTEND }),
+  ...Object.keys({ ...ACQUIRE, ...LOCK, ...EXTEND }),
   "fencingToken",
   "fencingTokens",
   "permit",

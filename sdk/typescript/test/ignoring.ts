@@ -4,7 +4,7 @@ import type { Fetch } from "@everlock/client";
 
 const KINDS = ["also", "permits", "take", "shared", "exclusive", "upgradable", "upgrade", "downgrade"];
 
-export const NOT_IN_EVERMIND = [...KINDS, "minHold", "wait", "keepPlace", "place", "keepPrecedence", "validFor", "step"];
+export const NOT_IN_EVERMIND = [...KINDS, "leaseUpTo", "minHold", "wait", "keepPlace", "place", "keepPrecedence", "validFor", "step"];
 
 export function ignoring(unknown: readonly string[]): Fetch {
   const known = (text: string): string =>

@@ -245,7 +245,7 @@ describe("the page on node-redlock", { concurrency: true }, () => {
 
   test("says that only the time limit may exceed the maximum lease", async () => {
     await assert.rejects(everlock.lock({ key: "long", lease: 2 * LONG }), { name: "InvalidRequestError" });
-    await everlock.withLock({ key: "long", timeLimit: 2 * LONG }, (lock) => assert.ok(lock.remainingMs <= 10_000));
+    await everlock.withLock({ key: "long", timeLimit: 2 * LONG }, (lock) => assert.ok(lock.remainingMs <= 30_000));
   });
 
   for (const nodes of [1, 3]) {

@@ -3,7 +3,5 @@ import { type EverlockError } from "./errors.js";
 import { Hold } from "./hold.js";
 import type { Operations } from "./operations.js";
 import type { LockOptions } from "./types.js";
-/** The server's default for `lease`, in milliseconds. */
-export declare const DEFAULT_LEASE = 10000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 export declare function acquireHold(operations: Operations, given: LockOptions, uuid: string, onReleaseFailure: ((error: EverlockError) => void) | undefined): Promise<Hold>;

@@ -1,43 +1,46 @@
 "use strict";
 /** Acquires a lock for `lock` and `withLock`, with enough validity to begin the work. */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.DEFAULT_LEASE = void 0;
 exports.acquireHold = acquireHold;
 const clock_js_1 = require("./clock.js");
+const default_lease_js_1 = require("./default-lease.js");
 const errors_js_1 = require("./errors.js");
 const hold_js_1 = require("./hold.js");
 const names_js_1 = require("./names.js");
 const time_limit_js_1 = require("./time-limit.js");
 const validity_js_1 = require("./validity.js");
 const waiting_js_1 = require("./waiting.js");
-/** The server's default for `lease`, in milliseconds. */
-exports.DEFAULT_LEASE = 10_000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 async function acquireHold(operations, given, uuid, onReleaseFailure) {
     const started = (0, clock_js_1.now)();
-    const [wanted, timeLimit] = [given.lease ?? exports.DEFAULT_LEASE, given.timeLimit ?? Infinity];
-    let options = timeLimit < wanted ? { ...given, lease: timeLimit } : given;
+    const [wanted, timeLimit] = [given.lease ?? default_lease_js_1.DEFAULT_LEASE, given.timeLimit ?? Infinity];
+    const uncut = { ...given, leaseUpTo: (0, default_lease_js_1.leaseUpToOf)(given) };
+    let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
     let first;
     try {
         first = await operations.acquire(options, uuid);
     }
     catch (error) {
-        if (options === given || (0, names_js_1.isGiven)(given.lease) || (0, time_limit_js_1.maxLeaseOf)(error) === undefined) {
+        if (options === uncut || (0, names_js_1.isGiven)(given.lease) || (0, time_limit_js_1.maxLeaseOf)(error) === undefined) {
             throw error;
         }
         // The server's default is the maximum lease, which ends before the limit.
-        options = given;
+        options = uncut;
         first = await operations.acquire(options, uuid);
     }
     const { renew = true, minHold = 0 } = options;
     // Renewals need not cover `minHold` again.
-    const lease = options === given ? Math.min(first.body.config.lease, wanted) : wanted;
+    const asked = options === uncut ? Math.min(first.body.config.lease, wanted) : wanted;
     try {
         const fresh = await valid(operations, options, first, () => Math.floor((0, waiting_js_1.longestWaitOf)(options) - (0, clock_js_1.elapsedSince)(started)));
-        const limit = timeLimit === Infinity ? undefined : new time_limit_js_1.TimeLimit((0, validity_js_1.answeredAt)(fresh) + timeLimit, timeLimit <= Math.max(lease, renew ? 0 : minHold));
-        const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
         const [maxHold, hasOwnUuid] = [options.maxHold ?? Infinity, !(0, names_js_1.isGiven)(options.uuid)];
-        return new hold_js_1.Hold(operations, granted, { renew, lease, minHold, maxHold, hasOwnUuid, onReleaseFailure }, limit);
+        // A server that ignores `leaseUpTo` sends no `renewalLease`.
+        const { renewalLease, config } = fresh.body;
+        const hasChosenLease = renewalLease !== undefined;
+        const [firstLease, lease] = hasChosenLease ? [config.lease, (0, default_lease_js_1.withinMaxHold)(renewalLease, maxHold)] : [asked, asked];
+        const limit = timeLimit === Infinity ? undefined : new time_limit_js_1.TimeLimit((0, validity_js_1.answeredAt)(fresh) + timeLimit, timeLimit <= Math.max(firstLease, renew ? 0 : minHold));
+        const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
+        return new hold_js_1.Hold(operations, granted, { renew, lease, hasChosenLease, minHold, maxHold, hasOwnUuid, onReleaseFailure }, limit);
     }
     catch (error) {
         if (!(0, names_js_1.isGiven)(options.uuid)) {

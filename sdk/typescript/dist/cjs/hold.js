@@ -16,6 +16,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Hold = void 0;
 const clock_js_1 = require("./clock.js");
+const default_lease_js_1 = require("./default-lease.js");
 const errors_js_1 = require("./errors.js");
 const operations_js_1 = require("./operations.js");
 const renewals_js_1 = require("./renewals.js");
@@ -235,6 +236,10 @@ class Hold {
     #isAtLimit({ validity: { since, millis } }) {
         return this.#limit?.isReachedAt(since.monotonic + millis) === true;
     }
+    /** The lease of a renewal or a conversion that begins now, unless a time limit shortens it. */
+    #leaseNow() {
+        return this.#options.hasChosenLease ? (0, default_lease_js_1.withinMaxHold)(this.#lease, this.#renewsUntil - performance.now()) : this.#lease;
+    }
     #plan(term, lease) {
         return this.#limit?.plan(lease, (0, validity_js_1.remaining)(term.validity), term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
     }
@@ -280,7 +285,7 @@ class Hold {
         let granted;
         try {
             granted = await this.#sendConversion(term, { ...request, wait });
-            if ((0, validity_js_1.remaining)((0, validity_js_1.validityOf)(granted, granted.body.config.lease)) < this.#plan(term, this.#lease).lease / 2) {
+            if ((0, validity_js_1.remaining)((0, validity_js_1.validityOf)(granted, granted.body.config.lease)) < this.#plan(term, this.#leaseNow()).lease / 2) {
                 // The response was slow, or did not say how long the server waited. A repetition renews the lease.
                 granted = await this.#sendConversion(term, { ...request, wait: 0 });
             }
@@ -319,14 +324,14 @@ class Hold {
     #sendConversion(term, options) {
         const { key, uuid } = term.lock;
         // If the response is lost, the new lock must last as long as the old one.
-        const lease = Math.max(this.#plan(term, this.#lease).lease, Math.ceil((0, validity_js_1.remaining)(term.validity)));
+        const lease = Math.max(this.#plan(term, this.#leaseNow()).lease, Math.ceil((0, validity_js_1.remaining)(term.validity)));
         const covered = term.lock.minHold === undefined ? Math.ceil(this.#staysUntil - performance.now()) : 0;
         const longest = Math.max(lease, Math.min(covered, term.grant.config.lease));
         return this.#operations.convert({ ...options, key, uuid, lease: longest }, () => term.step);
     }
     /** Extends the lease to its full length from now, or to the time limit. Returns what `Renewable.renew` does. */
     async #renew(term, signal, slowMs) {
-        const plan = this.#plan(term, this.#lease);
+        const plan = this.#plan(term, this.#leaseNow());
         try {
             const reply = await this.#sendExtension(term, plan.lease, signal, slowMs);
             this.#extended(term, reply, plan, this.#longestValidity());

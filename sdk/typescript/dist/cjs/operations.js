@@ -209,11 +209,11 @@ class Operations {
     }
     /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
     async #request(options, lock, step, onUnclear) {
-        const { key, also, exclusive, upgradable, upgrade, downgrade, lease, minHold, signal } = options;
+        const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
         const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
         const kind = { exclusive, take: (0, support_js_1.takeOf)(options), upgradable, upgrade, downgrade };
         const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence };
-        const fields = { ...lock, ...kind, lease, minHold, ...waiting };
+        const fields = { ...lock, ...kind, lease, leaseUpTo, minHold, ...waiting };
         const proxies = this.#target.endpoints.count;
         const end = (0, names_js_1.isGiven)(wait ?? retryAttempts) ? performance.now() + (0, waiting_js_1.longestWaitOf)(options) : Infinity;
         const { body, ...reply } = await (0, waiting_js_1.waitFor)(options, this.#retry, proxies, async (part, waitMs) => {

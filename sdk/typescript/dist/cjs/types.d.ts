@@ -54,8 +54,17 @@ export interface Abortable {
 export interface AcquireOptions extends Abortable {
     /** The name of the lock: 1 to 512 bytes of UTF-8, including `prefix`. */
     readonly key: string;
-    /** Milliseconds after which the lock ends unless it is extended. Default 10000. */
+    /**
+     * Milliseconds after which the lock ends unless it is extended. Default 10000. For a lock that `lock` or `withLock`
+     * renews, the proxy chooses the default: 30000 on one primary, 60000 under Sentinel, and otherwise 10000, within the
+     * limits of the servers.
+     */
     readonly lease?: number | undefined;
+    /**
+     * For a lock that you renew with `extend`: lets the proxy raise `lease` to its default for such locks, but not above
+     * this many milliseconds. The response has `renewalLease`.
+     */
+    readonly leaseUpTo?: number | undefined;
     /**
      * Milliseconds to wait while another owner holds the lock; 0 makes one attempt, and `Infinity` has no limit. By
      * default, the number of retries ends the wait, after 5 s.
@@ -172,9 +181,10 @@ export interface StatusOptions extends Abortable {
     readonly key: string;
 }
 /** The options of `lock` and `withLock`. */
-export interface LockOptions extends AcquireOptions {
+export interface LockOptions extends Omit<AcquireOptions, "leaseUpTo"> {
     /**
-     * Milliseconds after which the lock is not renewed any more. It is lost when its lease ends. Default no limit.
+     * Milliseconds after which the lock is not renewed any more. It is lost when its lease ends, with the default
+     * lease within 10 s. Default no limit.
      */
     readonly maxHold?: number | undefined;
     /**
@@ -220,6 +230,8 @@ export interface Acquired {
     permitNumbers?: number[];
     /** Milliseconds for which the lock is valid, counted from the response. */
     validity: number;
+    /** With `leaseUpTo`: the lease for the lock's extensions, in milliseconds. */
+    renewalLease?: number;
     /** For the next extension, release, upgrade or downgrade. Evermind's own servers send none. */
     step?: string;
     /** On a single node: for each extension. */

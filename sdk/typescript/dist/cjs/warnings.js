@@ -27,7 +27,7 @@ const EXTEND = {
     validFor: "",
     receipt: "",
 };
-const ACQUIRE = {
+const ACQUIRE_AND_LOCK = {
     ...RELEASE,
     lease: LEASE,
     wait: "timeout waittime waittimeout maxwait acquiretimeout",
@@ -46,8 +46,9 @@ const ACQUIRE = {
     keepPrecedence: "",
     precedence: "",
 };
+const ACQUIRE = { ...ACQUIRE_AND_LOCK, leaseUpTo: "" };
 const LOCK = {
-    ...ACQUIRE,
+    ...ACQUIRE_AND_LOCK,
     renew: "autorenew autoextend",
     maxHold: "holdatmost maxduration",
     timeLimit: "deadline",
@@ -85,7 +86,7 @@ const CALLS = {
 };
 /** Programs pass the options of earlier calls, the `config` of an acquire or a `Lock` to later calls. */
 const PASSED_ON = new Set([
-    ...Object.keys({ ...LOCK, ...EXTEND }),
+    ...Object.keys({ ...ACQUIRE, ...LOCK, ...EXTEND }),
     "fencingToken",
     "fencingTokens",
     "permit",

@@ -1,39 +1,43 @@
 /** Acquires a lock for `lock` and `withLock`, with enough validity to begin the work. */
 import { elapsedSince, now } from "./clock.js";
+import { DEFAULT_LEASE, leaseUpToOf, withinMaxHold } from "./default-lease.js";
 import { ContendedError, InvalidRequestError, NotHeldError, RateLimitedError, UnavailableError } from "./errors.js";
 import { Hold } from "./hold.js";
 import { isGiven } from "./names.js";
 import { TimeLimit, maxLeaseOf } from "./time-limit.js";
 import { answeredAt, remaining, validityOf } from "./validity.js";
 import { longestWaitOf } from "./waiting.js";
-/** The server's default for `lease`, in milliseconds. */
-export const DEFAULT_LEASE = 10_000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 export async function acquireHold(operations, given, uuid, onReleaseFailure) {
     const started = now();
     const [wanted, timeLimit] = [given.lease ?? DEFAULT_LEASE, given.timeLimit ?? Infinity];
-    let options = timeLimit < wanted ? { ...given, lease: timeLimit } : given;
+    const uncut = { ...given, leaseUpTo: leaseUpToOf(given) };
+    let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
     let first;
     try {
         first = await operations.acquire(options, uuid);
     }
     catch (error) {
-        if (options === given || isGiven(given.lease) || maxLeaseOf(error) === undefined) {
+        if (options === uncut || isGiven(given.lease) || maxLeaseOf(error) === undefined) {
             throw error;
         }
         // The server's default is the maximum lease, which ends before the limit.
-        options = given;
+        options = uncut;
         first = await operations.acquire(options, uuid);
     }
     const { renew = true, minHold = 0 } = options;
     // Renewals need not cover `minHold` again.
-    const lease = options === given ? Math.min(first.body.config.lease, wanted) : wanted;
+    const asked = options === uncut ? Math.min(first.body.config.lease, wanted) : wanted;
     try {
         const fresh = await valid(operations, options, first, () => Math.floor(longestWaitOf(options) - elapsedSince(started)));
-        const limit = timeLimit === Infinity ? undefined : new TimeLimit(answeredAt(fresh) + timeLimit, timeLimit <= Math.max(lease, renew ? 0 : minHold));
-        const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
         const [maxHold, hasOwnUuid] = [options.maxHold ?? Infinity, !isGiven(options.uuid)];
-        return new Hold(operations, granted, { renew, lease, minHold, maxHold, hasOwnUuid, onReleaseFailure }, limit);
+        // A server that ignores `leaseUpTo` sends no `renewalLease`.
+        const { renewalLease, config } = fresh.body;
+        const hasChosenLease = renewalLease !== undefined;
+        const [firstLease, lease] = hasChosenLease ? [config.lease, withinMaxHold(renewalLease, maxHold)] : [asked, asked];
+        const limit = timeLimit === Infinity ? undefined : new TimeLimit(answeredAt(fresh) + timeLimit, timeLimit <= Math.max(firstLease, renew ? 0 : minHold));
+        const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
+        return new Hold(operations, granted, { renew, lease, hasChosenLease, minHold, maxHold, hasOwnUuid, onReleaseFailure }, limit);
     }
     catch (error) {
         if (!isGiven(options.uuid)) {

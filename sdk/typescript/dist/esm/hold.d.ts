@@ -24,6 +24,8 @@ export interface HoldOptions {
     readonly renew: boolean;
     /** The lease of renewals. */
     readonly lease: number;
+    /** Whether the proxy has chosen that lease. */
+    readonly hasChosenLease: boolean;
     /** The lock stays for this long. Unless the server keeps it, its first lease is at least as long. */
     readonly minHold: number;
     /** The lock is not renewed after this time. */

@@ -13,6 +13,7 @@
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
 import { elapsedSince, timer, untilAborted } from "./clock.js";
+import { withinMaxHold } from "./default-lease.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import { endsWithin } from "./operations.js";
 import { Renewals, renewWithinOf } from "./renewals.js";
@@ -232,6 +233,10 @@ export class Hold {
     #isAtLimit({ validity: { since, millis } }) {
         return this.#limit?.isReachedAt(since.monotonic + millis) === true;
     }
+    /** The lease of a renewal or a conversion that begins now, unless a time limit shortens it. */
+    #leaseNow() {
+        return this.#options.hasChosenLease ? withinMaxHold(this.#lease, this.#renewsUntil - performance.now()) : this.#lease;
+    }
     #plan(term, lease) {
         return this.#limit?.plan(lease, remaining(term.validity), term.reserve) ?? { lease, covers: -Infinity, moves: 0 };
     }
@@ -277,7 +282,7 @@ export class Hold {
         let granted;
         try {
             granted = await this.#sendConversion(term, { ...request, wait });
-            if (remaining(validityOf(granted, granted.body.config.lease)) < this.#plan(term, this.#lease).lease / 2) {
+            if (remaining(validityOf(granted, granted.body.config.lease)) < this.#plan(term, this.#leaseNow()).lease / 2) {
                 // The response was slow, or did not say how long the server waited. A repetition renews the lease.
                 granted = await this.#sendConversion(term, { ...request, wait: 0 });
             }
@@ -316,14 +321,14 @@ export class Hold {
     #sendConversion(term, options) {
         const { key, uuid } = term.lock;
         // If the response is lost, the new lock must last as long as the old one.
-        const lease = Math.max(this.#plan(term, this.#lease).lease, Math.ceil(remaining(term.validity)));
+        const lease = Math.max(this.#plan(term, this.#leaseNow()).lease, Math.ceil(remaining(term.validity)));
         const covered = term.lock.minHold === undefined ? Math.ceil(this.#staysUntil - performance.now()) : 0;
         const longest = Math.max(lease, Math.min(covered, term.grant.config.lease));
         return this.#operations.convert({ ...options, key, uuid, lease: longest }, () => term.step);
     }
     /** Extends the lease to its full length from now, or to the time limit. Returns what `Renewable.renew` does. */
     async #renew(term, signal, slowMs) {
-        const plan = this.#plan(term, this.#lease);
+        const plan = this.#plan(term, this.#leaseNow());
         try {
             const reply = await this.#sendExtension(term, plan.lease, signal, slowMs);
             this.#extended(term, reply, plan, this.#longestValidity());

@@ -24,7 +24,7 @@ const EXTEND = {
     validFor: "",
     receipt: "",
 };
-const ACQUIRE = {
+const ACQUIRE_AND_LOCK = {
     ...RELEASE,
     lease: LEASE,
     wait: "timeout waittime waittimeout maxwait acquiretimeout",
@@ -43,8 +43,9 @@ const ACQUIRE = {
     keepPrecedence: "",
     precedence: "",
 };
+const ACQUIRE = { ...ACQUIRE_AND_LOCK, leaseUpTo: "" };
 const LOCK = {
-    ...ACQUIRE,
+    ...ACQUIRE_AND_LOCK,
     renew: "autorenew autoextend",
     maxHold: "holdatmost maxduration",
     timeLimit: "deadline",
@@ -82,7 +83,7 @@ const CALLS = {
 };
 /** Programs pass the options of earlier calls, the `config` of an acquire or a `Lock` to later calls. */
 const PASSED_ON = new Set([
-    ...Object.keys({ ...LOCK, ...EXTEND }),
+    ...Object.keys({ ...ACQUIRE, ...LOCK, ...EXTEND }),
     "fencingToken",
     "fencingTokens",
     "permit",

@@ -1,6 +1,6 @@
 /** The grants and errors of the test double, with the fields that a proxy sends. */
 
-import { DEFAULT_LEASE } from "../acquiring.js";
+import { DEFAULT_LEASE } from "../default-lease.js";
 import type { ErrorCode, EverlockError } from "../errors.js";
 import { isGiven } from "../names.js";
 import type { AcquireConfig, AcquireOptions, Acquired } from "../types.js";
@@ -33,6 +33,17 @@ export function hasLeaseAsMinimum(options: AcquireOptions): boolean {
   return permitsOf(options) !== undefined || options.exclusive === true;
 }
 
+/** Whether `leaseUpTo` has an effect on this request. */
+function mayRaiseLease(options: AcquireOptions): boolean {
+  return isGiven(options.leaseUpTo) && !(options.minHold && hasLeaseAsMinimum(options));
+}
+
+/** The lease of a request, without its minimum hold. The default for renewed locks is that of a proxy with `--dev`. */
+export function leaseOf(options: AcquireOptions): number {
+  const raised = mayRaiseLease(options) ? Math.min(options.leaseUpTo ?? 0, DEFAULT_LEASE) : 0;
+  return Math.max(options.lease ?? DEFAULT_LEASE, raised);
+}
+
 /** The options with their defaults. */
 export function configOf(options: AcquireOptions, uuid: string): AcquireConfig {
   const { key, also, take, exclusive, wait } = options;
@@ -41,7 +52,7 @@ export function configOf(options: AcquireOptions, uuid: string): AcquireConfig {
   return {
     key,
     uuid,
-    lease: Math.max(options.lease ?? DEFAULT_LEASE, hasLeaseAsMinimum(options) ? minHold : 0),
+    lease: Math.max(leaseOf(options), hasLeaseAsMinimum(options) ? minHold : 0),
     retryDelay: options.retryDelay ?? 500,
     retryJitter: options.retryJitter ?? 0,
     fifo: options.fifo ?? false,
@@ -61,6 +72,7 @@ export function grantOf(holders: Holders, options: AcquireOptions): Acquired {
     config,
     lockAcquisitionAttempts: 1,
     validity: config.lease,
+    ...(mayRaiseLease(options) && { renewalLease: DEFAULT_LEASE }),
     fencingToken: token,
     step: String(step),
     ...(!!options.also?.length && { fencingTokens: Object.fromEntries(holders.map((one) => [one.key, one.token])) }),

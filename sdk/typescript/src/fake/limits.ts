@@ -1,5 +1,6 @@
 /** Refuses the requests that every proxy refuses, whatever its settings. Times are in milliseconds. */
 
+import { LONGEST_LEASE } from "../default-lease.js";
 import { InvalidRequestError } from "../errors.js";
 import type { ListOptions, RevokeOptions } from "../listing.js";
 import { describe, isGiven } from "../names.js";
@@ -43,6 +44,7 @@ export class Limits {
     FLAGS.forEach((name) => demand(typeof (options[name] ?? false) === "boolean", `${name} takes true or false`));
     checkConflicts(options);
     checkLease(lease);
+    checkInteger("leaseUpTo", options.leaseUpTo, MIN_LEASE, LONGEST_LEASE);
     checkInteger("minHold", minHold, 0, hasLeaseAsMinimum(options) ? MAX_LEASE : MAX_MIN_HOLD);
     checkInteger("take", take, 1, upgradable || downgrade ? 1 : permitsOf(options) ?? 1);
     checkWait(options);

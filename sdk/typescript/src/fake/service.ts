@@ -1,12 +1,11 @@
 /** Answers the operations of a client from the table of the test double. */
 
-import { DEFAULT_LEASE } from "../acquiring.js";
 import { EverlockError, NotHeldError } from "../errors.js";
 import type { ListedHolder, ListedLock } from "../listing.js";
 import { stepOf } from "../operations.js";
 import type { Service } from "../service.js";
 import type { ExtendOptions, Extended, ReleaseOptions, StatusResponse } from "../types.js";
-import { READERS, grantOf, permitsOf, refusal } from "./answers.js";
+import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
 import type { Limits } from "./limits.js";
 import { type Holder, type Table, checkUnrevoked, keysOf, remainingOf } from "./table.js";
@@ -19,12 +18,12 @@ export function serviceOf(table: Table, limits: Limits): Service {
   return {
     async acquire(options, uuid) {
       limits.acquire(options, uuid);
-      const lease = options.lease ?? DEFAULT_LEASE;
+      const lease = leaseOf(options);
       return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
     },
     async hold(options, uuid, onReleaseFailure) {
       limits.acquire(options, uuid);
-      const lease = options.lease ?? DEFAULT_LEASE;
+      const lease = leaseOf(options);
       const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
       const lost = new AbortController();
       const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);

@@ -5,9 +5,10 @@ exports.READERS = void 0;
 exports.refusal = refusal;
 exports.permitsOf = permitsOf;
 exports.hasLeaseAsMinimum = hasLeaseAsMinimum;
+exports.leaseOf = leaseOf;
 exports.configOf = configOf;
 exports.grantOf = grantOf;
-const acquiring_js_1 = require("../acquiring.js");
+const default_lease_js_1 = require("../default-lease.js");
 const names_js_1 = require("../names.js");
 /** The number of permits that stands for a read lock. */
 exports.READERS = 10_000;
@@ -25,6 +26,15 @@ function permitsOf({ shared, upgradable, downgrade, permits }) {
 function hasLeaseAsMinimum(options) {
     return permitsOf(options) !== undefined || options.exclusive === true;
 }
+/** Whether `leaseUpTo` has an effect on this request. */
+function mayRaiseLease(options) {
+    return (0, names_js_1.isGiven)(options.leaseUpTo) && !(options.minHold && hasLeaseAsMinimum(options));
+}
+/** The lease of a request, without its minimum hold. The default for renewed locks is that of a proxy with `--dev`. */
+function leaseOf(options) {
+    const raised = mayRaiseLease(options) ? Math.min(options.leaseUpTo ?? 0, default_lease_js_1.DEFAULT_LEASE) : 0;
+    return Math.max(options.lease ?? default_lease_js_1.DEFAULT_LEASE, raised);
+}
 /** The options with their defaults. */
 function configOf(options, uuid) {
     const { key, also, take, exclusive, wait } = options;
@@ -33,7 +43,7 @@ function configOf(options, uuid) {
     return {
         key,
         uuid,
-        lease: Math.max(options.lease ?? acquiring_js_1.DEFAULT_LEASE, hasLeaseAsMinimum(options) ? minHold : 0),
+        lease: Math.max(leaseOf(options), hasLeaseAsMinimum(options) ? minHold : 0),
         retryDelay: options.retryDelay ?? 500,
         retryJitter: options.retryJitter ?? 0,
         fifo: options.fifo ?? false,
@@ -52,6 +62,7 @@ function grantOf(holders, options) {
         config,
         lockAcquisitionAttempts: 1,
         validity: config.lease,
+        ...(mayRaiseLease(options) && { renewalLease: default_lease_js_1.DEFAULT_LEASE }),
         fencingToken: token,
         step: String(step),
         ...(!!options.also?.length && { fencingTokens: Object.fromEntries(holders.map((one) => [one.key, one.token])) }),

@@ -2,6 +2,7 @@
 /** Refuses the requests that every proxy refuses, whatever its settings. Times are in milliseconds. */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Limits = void 0;
+const default_lease_js_1 = require("../default-lease.js");
 const errors_js_1 = require("../errors.js");
 const names_js_1 = require("../names.js");
 const operations_js_1 = require("../operations.js");
@@ -38,6 +39,7 @@ class Limits {
         FLAGS.forEach((name) => demand(typeof (options[name] ?? false) === "boolean", `${name} takes true or false`));
         checkConflicts(options);
         checkLease(lease);
+        checkInteger("leaseUpTo", options.leaseUpTo, MIN_LEASE, default_lease_js_1.LONGEST_LEASE);
         checkInteger("minHold", minHold, 0, (0, answers_js_1.hasLeaseAsMinimum)(options) ? MAX_LEASE : MAX_MIN_HOLD);
         checkInteger("take", take, 1, upgradable || downgrade ? 1 : (0, answers_js_1.permitsOf)(options) ?? 1);
         checkWait(options);

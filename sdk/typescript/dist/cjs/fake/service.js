@@ -2,7 +2,6 @@
 /** Answers the operations of a client from the table of the test double. */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.serviceOf = serviceOf;
-const acquiring_js_1 = require("../acquiring.js");
 const errors_js_1 = require("../errors.js");
 const operations_js_1 = require("../operations.js");
 const answers_js_1 = require("./answers.js");
@@ -15,12 +14,12 @@ function serviceOf(table, limits) {
     return {
         async acquire(options, uuid) {
             limits.acquire(options, uuid);
-            const lease = options.lease ?? acquiring_js_1.DEFAULT_LEASE;
+            const lease = (0, answers_js_1.leaseOf)(options);
             return (0, answers_js_1.grantOf)(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
         },
         async hold(options, uuid, onReleaseFailure) {
             limits.acquire(options, uuid);
-            const lease = options.lease ?? acquiring_js_1.DEFAULT_LEASE;
+            const lease = (0, answers_js_1.leaseOf)(options);
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
             const lost = new AbortController();
             const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);

@@ -10,7 +10,6 @@ exports.remainingOf = remainingOf;
 exports.keysOf = keysOf;
 exports.checkUnrevoked = checkUnrevoked;
 exports.tell = tell;
-const acquiring_js_1 = require("../acquiring.js");
 const clock_js_1 = require("../clock.js");
 const errors_js_1 = require("../errors.js");
 const operations_js_1 = require("../operations.js");
@@ -192,7 +191,7 @@ class Table {
         const start = { uuid, since, endsAt: since, staysUntil: since, firstStep: step };
         // An upgrade may be repeated.
         const isUpgradable = options.upgradable === true || options.upgrade === true;
-        const lease = options.lease ?? acquiring_js_1.DEFAULT_LEASE;
+        const lease = (0, answers_js_1.leaseOf)(options);
         const state = { step, lease, lost, permits, permitNumbers, isUpgradable, isFinished: false, isRevoked: false };
         for (const holder of own.filter((one) => one.lost !== lost)) {
             // The earlier acquisition no longer renews this key.

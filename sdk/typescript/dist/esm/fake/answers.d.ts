@@ -13,6 +13,8 @@ export declare function refusal(kind: typeof EverlockError, code: ErrorCode, rea
 export declare function permitsOf({ shared, upgradable, downgrade, permits }: AcquireOptions): number | undefined;
 /** Whether only the lease keeps the minimum hold of this request. */
 export declare function hasLeaseAsMinimum(options: AcquireOptions): boolean;
+/** The lease of a request, without its minimum hold. The default for renewed locks is that of a proxy with `--dev`. */
+export declare function leaseOf(options: AcquireOptions): number;
 /** The options with their defaults. */
 export declare function configOf(options: AcquireOptions, uuid: string): AcquireConfig;
 /** The result of the acquire that has made these holders. */

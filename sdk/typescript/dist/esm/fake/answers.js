@@ -1,5 +1,5 @@
 /** The grants and errors of the test double, with the fields that a proxy sends. */
-import { DEFAULT_LEASE } from "../acquiring.js";
+import { DEFAULT_LEASE } from "../default-lease.js";
 import { isGiven } from "../names.js";
 /** The number of permits that stands for a read lock. */
 export const READERS = 10_000;
@@ -17,6 +17,15 @@ export function permitsOf({ shared, upgradable, downgrade, permits }) {
 export function hasLeaseAsMinimum(options) {
     return permitsOf(options) !== undefined || options.exclusive === true;
 }
+/** Whether `leaseUpTo` has an effect on this request. */
+function mayRaiseLease(options) {
+    return isGiven(options.leaseUpTo) && !(options.minHold && hasLeaseAsMinimum(options));
+}
+/** The lease of a request, without its minimum hold. The default for renewed locks is that of a proxy with `--dev`. */
+export function leaseOf(options) {
+    const raised = mayRaiseLease(options) ? Math.min(options.leaseUpTo ?? 0, DEFAULT_LEASE) : 0;
+    return Math.max(options.lease ?? DEFAULT_LEASE, raised);
+}
 /** The options with their defaults. */
 export function configOf(options, uuid) {
     const { key, also, take, exclusive, wait } = options;
@@ -25,7 +34,7 @@ export function configOf(options, uuid) {
     return {
         key,
         uuid,
-        lease: Math.max(options.lease ?? DEFAULT_LEASE, hasLeaseAsMinimum(options) ? minHold : 0),
+        lease: Math.max(leaseOf(options), hasLeaseAsMinimum(options) ? minHold : 0),
         retryDelay: options.retryDelay ?? 500,
         retryJitter: options.retryJitter ?? 0,
         fifo: options.fifo ?? false,
@@ -44,6 +53,7 @@ export function grantOf(holders, options) {
         config,
         lockAcquisitionAttempts: 1,
         validity: config.lease,
+        ...(mayRaiseLease(options) && { renewalLease: DEFAULT_LEASE }),
         fencingToken: token,
         step: String(step),
         ...(!!options.also?.length && { fencingTokens: Object.fromEntries(holders.map((one) => [one.key, one.token])) }),

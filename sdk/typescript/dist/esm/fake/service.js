@@ -1,8 +1,7 @@
 /** Answers the operations of a client from the table of the test double. */
-import { DEFAULT_LEASE } from "../acquiring.js";
 import { EverlockError, NotHeldError } from "../errors.js";
 import { stepOf } from "../operations.js";
-import { READERS, grantOf, permitsOf, refusal } from "./answers.js";
+import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
 import { checkUnrevoked, keysOf, remainingOf } from "./table.js";
 /** The holder of a key that the test has made busy. */
@@ -12,12 +11,12 @@ export function serviceOf(table, limits) {
     return {
         async acquire(options, uuid) {
             limits.acquire(options, uuid);
-            const lease = options.lease ?? DEFAULT_LEASE;
+            const lease = leaseOf(options);
             return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
         },
         async hold(options, uuid, onReleaseFailure) {
             limits.acquire(options, uuid);
-            const lease = options.lease ?? DEFAULT_LEASE;
+            const lease = leaseOf(options);
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
             const lost = new AbortController();
             const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);

@@ -3,13 +3,12 @@
  *
  * It uses only `Date` and `setTimeout`, which all fake timers replace. No timer repeats, so a test can run them all.
  */
-import { DEFAULT_LEASE } from "../acquiring.js";
 import { MAX_DELAY, timer } from "../clock.js";
 import { ContendedError, NotHeldError, UnavailableError } from "../errors.js";
 import { stepOf } from "../operations.js";
 import { REACHED, lossOf } from "../time-limit.js";
 import { longestWaitOf } from "../waiting.js";
-import { configOf, permitsOf, refusal } from "./answers.js";
+import { configOf, leaseOf, permitsOf, refusal } from "./answers.js";
 /** Real tokens and steps are about the microseconds since 1970, and have gaps. */
 const FIRST_NUMBER = 1_800_000_000_000_000;
 const GAP = 64;
@@ -185,7 +184,7 @@ export class Table {
         const start = { uuid, since, endsAt: since, staysUntil: since, firstStep: step };
         // An upgrade may be repeated.
         const isUpgradable = options.upgradable === true || options.upgrade === true;
-        const lease = options.lease ?? DEFAULT_LEASE;
+        const lease = leaseOf(options);
         const state = { step, lease, lost, permits, permitNumbers, isUpgradable, isFinished: false, isRevoked: false };
         for (const holder of own.filter((one) => one.lost !== lost)) {
             // The earlier acquisition no longer renews this key.

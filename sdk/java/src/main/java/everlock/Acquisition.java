@@ -12,6 +12,8 @@ final class Acquisition {
     private static final long LONGEST_REQUEST = 25_000;
     /** A wait without a limit ends if no proxy answers for this long. */
     private static final long LONGEST_SILENCE = 30_000;
+    /** No deployment allows a longer lease. */
+    private static final long LONGEST_LEASE = 7 * 24 * 3_600_000;
     private static final long GIVE_UP = -1;
 
     private final ProxyService client;
@@ -34,8 +36,16 @@ final class Acquisition {
         this.wait = wait;
     }
 
-    /** Asks for no lease beyond the time limit. */
+    /** If the request has no lease, lets the proxy choose one of up to this time for a lock that is renewed. */
+    static void allowDefaultLease(JsonObject request, long most) {
+        if (!request.has("lease")) {
+            request.addProperty("leaseUpTo", Math.max(Math.min(most, LONGEST_LEASE), Lock.MIN_LEASE));
+        }
+    }
+
+    /** For a lock that is renewed. It asks for no lease beyond the time limit. */
     Acquisition within(HoldTimes times) {
+        allowDefaultLease(request, times.hasTimeLimit() ? times.timeLimit() : times.withinMaxHold(LONGEST_LEASE, 0));
         long lease = Json.number(request, "lease");
         if (times.hasTimeLimit() && times.timeLimit() < (lease > 0 ? lease : Lock.DEFAULT_LEASE)) {
             uncutLease = lease;

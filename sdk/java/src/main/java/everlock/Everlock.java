@@ -163,8 +163,8 @@ public final class Everlock implements AutoCloseable {
 
         /**
          * The {@linkplain Lock#lease lease} of each lock that sets none, such as those of {@link Everlock#getLock}.
-         * It must not exceed the maximum lease. With one Redis primary, 30 s lets holders outlive a short outage. It
-         * does not apply to ShedLock jobs, whose locks last for their {@code lockAtMostFor}.
+         * It must not exceed the maximum lease. It does not apply to ShedLock jobs, whose locks last for their
+         * {@code lockAtMostFor}.
          */
         public Builder lease(Duration time) {
             lease = Duration.ofMillis(Arguments.millis("lease", time, Lock.MIN_LEASE));

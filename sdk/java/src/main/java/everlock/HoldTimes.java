@@ -13,6 +13,11 @@ record HoldTimes(long maxHold, long timeLimit) {
         return timeLimit > 0;
     }
 
+    /** Shortens a default lease for a lock of this age, so that it outlasts the maximum hold by 10 s at most. */
+    long withinMaxHold(long lease, long age) {
+        return Math.min(lease, Math.max(maxHold - age, 0) + Lock.DEFAULT_LEASE);
+    }
+
     void requireRoomFor(long minHold) {
         if (hasTimeLimit() && minHold > timeLimit) {
             throw new IllegalArgumentException(

@@ -201,6 +201,7 @@ final class Job implements JobHolding {
         if (wanted.left() < Lock.DEFAULT_LEASE) {
             fields.addProperty("lease", Math.max(Math.min(lease, wanted.left()), Lock.MIN_LEASE));
         }
+        Acquisition.allowDefaultLease(fields, wanted.left());
         unclear++;
         return client.transport().postAsync("acquire", fields, Transport.RESPONSE_TIMEOUT)
                 .thenAccept(reply -> stored(reply, wanted));

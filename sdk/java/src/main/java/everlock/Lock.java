@@ -15,6 +15,7 @@ import java.util.stream.Stream;
  * {@link #asThreadLock} is.
  */
 public final class Lock {
+    /** The lease of a request that names none, unless the proxy raises it. */
     static final long DEFAULT_LEASE = 10_000;
     static final long MIN_LEASE = 10;
     static final int MAX_PERMITS = 10_000;
@@ -59,7 +60,8 @@ public final class Lock {
 
     /**
      * How long the lock outlives a holder that dies. The default is {@linkplain Everlock.Builder#lease that of the
-     * client}. Without one, it is 10 s, or the maximum lease if that is less.
+     * client}. Without one, the proxy chooses it: 30 s on one primary, 60 s under Sentinel, and otherwise 10 s, within
+     * the limits of the servers.
      */
     public Lock lease(Duration time) {
         return with("lease", new JsonPrimitive(Arguments.millis("lease", time, MIN_LEASE)));
@@ -71,7 +73,7 @@ public final class Lock {
         return with("minHold", new JsonPrimitive(Arguments.millis("minHold", time, 0)));
     }
 
-    /** Ends the renewals after this time, so the lock is lost within one more lease. */
+    /** Ends the renewals after this time, so the lock is lost within one more lease, by default within 10 s. */
     public Lock maxHold(Duration time) {
         return new Lock(client, fields, note, new HoldTimes(Arguments.millis("maxHold", time, 1), times.timeLimit()));
     }

@@ -35,6 +35,7 @@ final class ProxyService implements Service {
     @Override
     public JobHolding acquireJob(JsonObject request) throws InterruptedException {
         Moment began = Moment.now();
+        Acquisition.allowDefaultLease(request, Json.number(request, "minHold"));
         return new Job(this, request, new Acquisition(this, request, 0).run(), began);
     }
 

@@ -25,6 +25,8 @@ final class RenewedLock implements Holding {
     private final JsonObject request;
     private final JsonObject grant;
     private final HoldTimes times;
+    /** Whether the proxy has chosen the lease. */
+    private final boolean hasChosenLease;
     private final Moment since = Moment.now();
     /** Has the reason of a loss. */
     private final CompletableFuture<String> lost = new CompletableFuture<>();
@@ -56,7 +58,10 @@ final class RenewedLock implements Holding {
         this.client = client;
         this.request = request;
         this.grant = grant;
-        this.lease = Json.number(request, "lease");
+        // A proxy that ignores leaseUpTo sends no renewalLease.
+        long chosen = Json.number(grant, "renewalLease");
+        this.hasChosenLease = chosen > 0;
+        this.lease = hasChosenLease ? times.withinMaxHold(chosen, 0) : Json.number(request, "lease");
         this.times = times;
     }
 
@@ -153,10 +158,11 @@ final class RenewedLock implements Holding {
     }
 
     private void acceptGrant(Reply granted) {
-        long first = times.hasTimeLimit() ? Math.min(lease, times.timeLimit()) : lease;
+        long asked = times.hasTimeLimit() ? Math.min(lease, times.timeLimit()) : lease;
+        long first = hasChosenLease ? Json.number(Json.object(grant, "config"), "lease") : asked;
         accept(granted, granted.grantedAt().plus(first));
         if (times.hasTimeLimit()) {
-            timeLimit = new TimeLimit(granted.grantedAt().plus(times.timeLimit()), times.timeLimit() <= lease);
+            timeLimit = new TimeLimit(granted.grantedAt().plus(times.timeLimit()), times.timeLimit() <= first);
             validUntil = timeLimit.cap(validUntil);
         }
         long left = validUntil.left();
@@ -276,7 +282,8 @@ final class RenewedLock implements Holding {
         if (pending != null) {
             client.transport().leave(pending.proxy);
         }
-        var plan = timeLimit == null ? new TimeLimit.Plan(lease, null, 0) : timeLimit.plan(lease, left, reserve);
+        long full = hasChosenLease ? times.withinMaxHold(lease, since.elapsed()) : lease;
+        var plan = timeLimit == null ? new TimeLimit.Plan(full, null, 0) : timeLimit.plan(full, left, reserve);
         var own = new Renewal(client.transport().current(), Moment.now(), plan);
         long timeout = Math.min(left, Transport.RESPONSE_TIMEOUT);
         pending = own;

@@ -59,10 +59,12 @@ class RedissonDifferencesTest {
 
     @Test
     void theLockOfADeadHolderEndsSooner() throws Exception {
-        differ("[true, true]", "[false, false]", (library, name) -> {
+        differ("[true, true]", "[false, true]", (library, name) -> {
             library.lock(name).lock(1, HOURS);
             library.lock(name + 1).lock();
-            return List.of(library.expiry(name) > 3_000_000, library.expiry(name + 1) > 10_000);
+            // Without a leaseTime, both have 30 s on one primary.
+            long renewed = library.expiry(name + 1);
+            return List.of(library.expiry(name) > 3_000_000, 20_000 < renewed && renewed <= 30_000);
         });
     }
 

@@ -58,7 +58,7 @@ class SpringStartTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"4m, 120000, 240000", "PT4M, 120000, 240000", "'', 0, 10000"})
+    @CsvSource({"4m, 120000, 240000", "PT4M, 120000, 240000", "'', 20000, 30000"})
     void aLockedMethodGetsTheLeaseOfTheProperty(String lease, long above, long most) throws Exception {
         try (var servers = new Servers(1)) {
             context.registerBean(Reader.class);
