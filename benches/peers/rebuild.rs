@@ -11,6 +11,7 @@ use everlock::observer::{Event, Observer};
 use everlock::protocol::Vote;
 use everlock::{AcquireOptions, Redlock};
 use everlock_benches::runtime;
+use everlock_testkit::InitialiseNew;
 use everlock_testkit::{RedisCluster, RedisServer};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -51,7 +52,7 @@ const FILL_AT_ONCE: usize = 10_000;
 pub(crate) fn run(_: Plan) -> Vec<Table> {
     let measure = |(load, held, released)| {
         let nodes = RedisCluster::start(3);
-        let initialising = Redlock::builder().node_urls(nodes.urls()).initialise(Some(LONG));
+        let initialising = Redlock::builder().node_urls(nodes.urls()).initialise_new(Some(LONG));
         runtime(1)
             .block_on(async { drop(initialising.connect().await.expect("the nodes are new")) });
         let token = SystemClock.wall().as_micros().to_string();

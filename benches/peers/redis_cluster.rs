@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use everlock::Redlock;
 use everlock_benches::{Locker, Way, cpu_nanos, on_own_keys, runtime};
+use everlock_testkit::InitialiseNew;
 use everlock_testkit::{ClusterMode, RedisCluster, RedisServer, SETTLED, eventually};
 
 use crate::Plan;
@@ -91,7 +92,7 @@ impl<'a> Setup<'a> {
     ) -> Self {
         let servers: Vec<_> = servers.collect();
         let builder =
-            Redlock::builder().node_urls(urls).node_timeout(ANSWER_WITHIN).initialise(None);
+            Redlock::builder().node_urls(urls).node_timeout(ANSWER_WITHIN).initialise_new(None);
         let redlock = builder.connect().await.expect("the nodes can be opened");
         let row = Row::of(&format!("{} primaries", servers.len()), kind);
         Self { row, servers, locker: Locker::Everlock(redlock, Way::Grants) }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use everlock::Redlock;
 use everlock_benches::{Contention, Locker, Meter, Relay, Way, apart, contended, runtime};
+use everlock_testkit::InitialiseNew;
 use everlock_testkit::RedisCluster;
 
 use crate::Plan;
@@ -40,7 +41,8 @@ async fn compare(plan: Plan, nodes: &RedisCluster, setup: &str) -> Vec<Row> {
             [("thread", Redlock::builder()), ("runtime", Redlock::builder().in_current_runtime())]
         {
             // With one identity, each client would take the other for a rival, and leave turns to it.
-            let client = builder.node_urls(&urls).identity(name).initialise(None).connect().await;
+            let client =
+                builder.node_urls(&urls).identity(name).initialise_new(None).connect().await;
             lockers.push((name, Locker::Everlock(client.expect("the nodes are up"), Way::Handles)));
         }
         let measure = async |locker: &Locker| {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use everlock::{AcquireOptions, Held, Redlock, RedlockBuilder};
+use everlock_testkit::InitialiseNew;
 use rslock::LockManager;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -56,7 +57,7 @@ pub async fn connect_patiently(urls: Vec<String>) -> Redlock {
 }
 
 async fn open(builder: RedlockBuilder) -> Redlock {
-    let builder = builder.initialise(None);
+    let builder = builder.initialise_new(None);
     builder.connect().await.expect("the nodes can be opened")
 }
 

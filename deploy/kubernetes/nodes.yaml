@@ -1,17 +1,19 @@
 # Five independent Redis nodes on different machines. There is no replication: the StatefulSet only gives
-# each node a name and a disk. Every write is synced to the disk, so that a node can vote at once after a
-# restart. docs/guides/kubernetes.md has the steps, and the Secret that this file needs.
+# each node a name and a disk. Every write is synced to the disk, so that deleted API keys and usage outlast a
+# restart of all nodes. docs/guides/kubernetes.md has the steps, and the Secret that this file needs.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: everlock-nodes
 data:
+  # A StatefulSet stops a pod before another one gets its name, so the pause need not outlast stale DNS. That is not
+  # true for a pod that you delete by force: do so only when its machine is off.
   EVERLOCK_NODES: "\
-    redis://everlock-node-0.everlock-node,\
-    redis://everlock-node-1.everlock-node,\
-    redis://everlock-node-2.everlock-node,\
-    redis://everlock-node-3.everlock-node,\
-    redis://everlock-node-4.everlock-node"
+    redis://everlock-node-0.everlock-node?failover=fenced,\
+    redis://everlock-node-1.everlock-node?failover=fenced,\
+    redis://everlock-node-2.everlock-node?failover=fenced,\
+    redis://everlock-node-3.everlock-node?failover=fenced,\
+    redis://everlock-node-4.everlock-node?failover=fenced"
   EVERLOCK_NODE_PASSWORD_FILE: /secrets/redis-password
 ---
 apiVersion: networking.k8s.io/v1

@@ -99,8 +99,8 @@ spec:
             matchLabels:
               app.kubernetes.io/name: everlock
       initContainers:
-        # Initialises new nodes. Nodes that have all lost their data look like new ones, so --unattended
-        # lets them wait until earlier leases have ended. Add --max-lease and --recovery-wait if you use
+        # Initialises new nodes. Nodes that have all lost their data look like new ones, so they
+        # wait until earlier leases have ended. Add --max-lease and --recovery-wait if you use
         # others than 5 minutes, also after `cluster set`.
         - name: init
           image: everlock:0.10.0

@@ -372,7 +372,7 @@ fn builder(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
         .node_urls(urls)
         .clock(Arc::new(StdClock::starting_now()))
         .node_timeout(Duration::from_secs(30))
-        .initialise(None)
+        .initialise_with(everlock::cluster::InitOptions::new().new_servers(true))
 }
 
 /// Acquires and releases `times` locks with `width` tasks, which use `locks` different names.

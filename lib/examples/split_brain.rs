@@ -55,7 +55,7 @@ pub(crate) async fn demonstrate() -> Result<[String; 2], Box<dyn Error>> {
     let node = |number| Arc::new(MemoryNode::new(&format!("node-{number}"), clock.clone()));
     let nodes: Vec<_> = (1..=5).map(|number| node(number) as Arc<dyn Node>).collect();
     let cluster = Cluster::of(nodes.clone(), clock.clone(), Arc::new(SystemEntropy));
-    cluster.init(None).await?;
+    cluster.init_with(everlock::cluster::InitOptions::new().new_servers(true)).await?;
     let (minor, major) = (Half::of(&nodes, "minor").await?, Half::of(&nodes, "major").await?);
 
     let first = minor.lease.acquire_with_token().await?.ok_or("it is free")?;

@@ -9,7 +9,7 @@ use everlock::{OwnerId, Redlock};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = Redlock::builder().node_urls(std::env::args().skip(1)).connect().await?;
     let options = LeaseOptions::named("leader", OwnerId::fresh().as_str());
-    let lease = redlock.lease(options.ttl(Duration::from_secs(30)).build()?)?;
+    let lease = redlock.lease(options.build()?)?;
     loop {
         let token = lease.wait_with_token().await?;
         tokio::select! {

@@ -257,6 +257,7 @@ impl AttemptCounter {
 
 /// The settings of a client, which apply to all of its operations.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Settings {
     pub(crate) node_timeout: Duration,
     /// The part of each lease that is reserved for the drift of clocks.
@@ -268,8 +269,10 @@ pub(crate) struct Settings {
     /// A maximum lease below that of the cluster; `None` for the cluster's.
     pub(crate) max_lease: Option<Duration>,
     pub(crate) allow_eviction: bool,
-    /// Whether clients can't reach the old primary after a failover.
+    /// Whether the application states for all nodes that clients can't write to an old server.
     pub(crate) is_fenced: bool,
+    /// Whether the client's own URL or options ask for a recovery wait of zero.
+    pub(crate) allows_no_pause: bool,
     /// The parameters `init` and `pause` of a single node's URL.
     pub(crate) init: Option<Init>,
     pub(crate) prefix_mistake: Option<PrefixMistake>,

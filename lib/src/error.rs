@@ -287,10 +287,11 @@ pub enum ConfigError {
     /// The nodes are new: they have not been initialised. Programs can do that with
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
-        "Redis is not initialised: it is new, or has lost its data. For one server, add `?init=30s` to the URL (with & \
-         after another parameter, and before any #), or its earlier maximum lease if longer. \
-         For several, run `everlock cluster init --unattended` with their earlier limits. If \
-         nothing has ever locked on your one server, `?init=test&prefix=test:` skips the first pause"
+        "Redis is not initialised: it is new, or has lost its data. For one new server, add `?init=30s` to the URL (with & \
+         after another parameter, and before any #), or 60s with Sentinel. If it has lost its data, give init its earlier \
+         maximum lease, which is 5m unless you have chosen another. For several servers, run `everlock cluster init` with \
+         their earlier limits. New locks then pause once. If the servers are new, `everlock cluster init --new` with your \
+         URLs skips that pause"
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.

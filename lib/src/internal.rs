@@ -24,7 +24,7 @@ pub use crate::core::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_
 pub use crate::core::vote::majority;
 pub use crate::core::waiting::schedule::SHORTEST_DELAY;
 pub use crate::entropy::{Entropy, SystemEntropy};
-pub use crate::node::redis::DataNode;
+pub use crate::node::redis::{DataNode, not_initialised};
 pub use crate::observer::health::{ClusterMonitor, NodeHealth};
 pub use crate::redlock::{Pause, Presence, Tentative};
 pub use crate::renewing::{Renewal, Renewed};

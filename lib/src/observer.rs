@@ -190,8 +190,8 @@ pub enum Event<'a> {
     },
     /// An acquire is refused, since the client [is overloaded](crate::Error::is_overloaded).
     Overloaded,
-    /// A lock of this client could get a second holder in a failover, since its settings don't suit the node, or since the
-    /// node has a replica and reports no replication id. A client reports each problem once.
+    /// A lock of this client could get a second holder in a failover, since its URL has `pause` or
+    /// `replica=unchecked`, and the node has a replica. A client reports each problem once.
     #[non_exhaustive]
     UnsafeSetting {
         /// The node.

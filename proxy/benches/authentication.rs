@@ -49,7 +49,8 @@ async fn main() {
     let nodes = RedisCluster::start(5);
     let urls = nodes.urls().join(",");
     let env = [("EVERLOCK_NODES", urls.as_str()), SECRETS];
-    let status = ProcessUnderTest::spawn(BINARY, &["cluster", "init"], &env).wait_exit(SOON).await;
+    let status =
+        ProcessUnderTest::spawn(BINARY, &["cluster", "init", "--new"], &env).wait_exit(SOON).await;
     assert!(status.success());
     let polar = FakePolar::start([PolarLicence {
         key: LICENCE.to_owned(),

@@ -70,21 +70,22 @@ or refused, 2 invalid arguments, 75 another owner held the lock until the wait e
 was lost, 126 the command can't be executed, 127 the command was not found.";
 
 const INIT_AFTER: &str = "\
-It can be repeated, also by several processes at once. But nodes that have all lost their data look
-like new ones, and would grant locks that are still held. So add --unattended unless you know that
-no lock is held.";
+It can be repeated, also by several processes at once. New nodes look like ones that have lost their
+data while locks were held, so they begin with the pause. At a terminal, the command asks whether they
+are new. Give --new only to a command that runs once, and never to a start script.";
 const REPAIR_AFTER: &str = "\
 A rebuild copies the held locks from a quorum of the other nodes. Running clients do the same. This
 command also rebuilds nodes that vote but have missed locks, and copies deleted API keys and usage. Run
 it between the restarts of two nodes: after exit code 0, the next one may be restarted. A rebuild gets
 one minute, or --wait if that is longer.";
 const RESTORED_AFTER: &str = "\
-A backup lacks the locks and tokens that were granted after it. This command treats all nodes as having
-lost data: they grant no lock for the recovery wait, and higher tokens after it. All nodes must answer.
+A backup lacks the locks and tokens that were granted after it, and clients with aof=trusted can't tell.
+This command treats all nodes as having lost data: they grant no lock for the recovery wait, and higher
+tokens after it. All nodes must answer.
 If only a minority of the nodes has failed, restore nothing: start them empty, and run `cluster repair`.";
 const RESUME_AFTER: &str = "\
 These nodes may have forgotten locks, and grant them again: a lock that is still held can get a
-second holder. Use it for the first start after `cluster init --unattended`, or after all holders
+second holder. Use it for the first pause of new servers, or after all holders and old servers
 have stopped: `cluster status` shows the known ones. This command names them on standard error, and
 asks nothing. Exits with 0 if a quorum of the nodes votes.";
 const MOVE_AFTER: &str = "\
@@ -152,7 +153,7 @@ enum Commands {
 
 #[derive(Subcommand)]
 enum ClusterCommands {
-    /// Initialise new Redis nodes; deployment files need --unattended
+    /// Initialise new Redis nodes, and show their URL and what they survive
     #[command(after_help = INIT_AFTER)]
     Init(cluster::InitArgs),
     /// Show the state of the Redis nodes, what they survive and what to change; exits with 0 if a quorum of them votes

@@ -132,7 +132,7 @@ func startCluster(t testing.TB, nodes int, options ...string) *cluster {
 		node := startRedis(t)
 		c.nodes, c.flags = append(c.nodes, node), append(c.flags, "--node=redis://"+node.address)
 	}
-	run(t, program, slices.Concat([]string{"cluster", "init", "--wait=1m"}, c.flags, options)...)
+	run(t, program, slices.Concat([]string{"cluster", "init", "--new", "--wait=1m"}, c.flags, options)...)
 	return c
 }
 

@@ -1,6 +1,7 @@
-"""Takes each safe row of docs/start/choosing-a-setup.md through its typical fault, with the times of the page.
+"""Takes each set-up of docs/concepts/failures.md through its typical fault, with the times of the page.
 
-Each client holds a lock. A rival on another proxy asks for these locks, and for a new one, about every second.
+Each client holds a lock with its default lease. A rival on another proxy asks for these locks, and for a new one,
+about every second.
 """
 
 import asyncio
@@ -113,7 +114,7 @@ async def proxy_at(stage, url, servers):
     stage.nodes = [SimpleNamespace(url=it) for it in re.split(",(?=redis:)", url)]
     stage.flags = [f"--node={url}"]
     # With `init` in the URL, this only skips the first pause.
-    await run(EVERLOCK, "cluster", "init", "--wait=1m", *stage.flags)
+    await run(EVERLOCK, "cluster", "init", "--new", "--wait=1m", *stage.flags)
     return await stage.proxy()
 
 
@@ -123,11 +124,12 @@ async def gets(rival, key):
 
 async def meet_fault(row, setup, stage):
     stage.node_timeout, stage.environment["NODE_TIMEOUT"] = "300ms", "300"
-    steps, lease, pause = setup(stage, seconds(row["typical fault"])), seconds(row["lease"]), seconds(row["new locks"])
+    steps, pause = setup(stage, seconds(row["typical fault"])), seconds(row["new locks"])
+    lease = int(found[1]) if (found := re.search(r"init=(\d+)s", row["URL"])) else 10
     of_holders, of_rival = await anext(steps)
     rival = await proxy_at(stage, row["URL"], of_rival)
     await stage.start(await proxy_at(stage, row["URL"], of_holders))
-    await stage.each(lambda client: client.gets("held", wait=10, lease=lease))
+    await stage.each(lambda client: client.gets("held", wait=10))
     # The worst time for a fault is just before the libraries renew.
     await sleep(lease / 3 - 1)
     assert await gets(rival, "before")
@@ -155,9 +157,10 @@ async def meet_fault(row, setup, stage):
         await stage.each(lambda client: client.release())
     else:
         await contend(pause - 10)
-        await stage.each(has_ended)
+        # The last leases from the old primary end just before the pause does.
         await until("the pause ends", rival.grants)
         grants.append((True, time.monotonic() - back))
+        await stage.each(has_ended)
     await rest
     first = next(at for is_granted, at in grants if is_granted)
     print(f"{row['URL']}: an outage of {back - began:.1f} s, and new locks {first:.1f} s later")
@@ -179,8 +182,7 @@ async def removal_leaves_only_other_keys(stage):
     assert sorted((await run("redis-cli", "-u", server.url, "--scan")).split()) == ["Everminds", "everlock:cache"]
 
 
-TABLES = (table("start/choosing-a-setup.md", heading) for heading in ("Safe set-ups", "What each set-up survives"))
-ROWS = [settings | promises for settings, promises in zip(*TABLES, strict=True)]
+ROWS = table("concepts/failures.md", "What each set-up survives")
 SETUPS = [three_servers, one_server, sentinel, fenced_failover, stale_address]
 # The section on Sentinel also has these settings.
 QUICK = {name: cell.replace("60", "30").replace("62", "32") for name, cell in ROWS[2].items()}

@@ -295,7 +295,7 @@ async def the_default_lease_covers_a_restart_of_14_s(stage: Stage) -> None:
 
 @situation(ALL, one=1, three=3)
 async def a_wait_outlasts_the_pause(stage, variant):
-    await stage.start(proxy := await stage.cluster(variant, "15s"))
+    await stage.start(proxy := await stage.cluster(variant, "15s", has_replica=False))
     await begin_pause(stage, proxy)
 
     async def play(client):
@@ -327,7 +327,7 @@ async def a_busy_application_is_cut_off(stage):
 
 @situation(ON_NODES | {"command-http"})
 async def a_patient_job_starts_in_an_outage(stage):
-    proxy = await stage.cluster(1, "5s")
+    proxy = await stage.cluster(1, "5s", has_replica=False)
     await proxy.take("probe", lease=1000)
     await stage.nodes[0].kill()
     await stage.start(proxy, patience=80, query="?init=5s", is_warm=False)

@@ -169,13 +169,13 @@ class Stage:
         address = ["--bind", it.host, "--port", it.port, "--protected-mode", "no", "--proc-title-template", title]
         return await it.start(self, "redis-server", *address, *files, *options)
 
-    async def cluster(self, count, max_lease="5m"):
-        """Starts the nodes, a replica if there is only one, and a proxy."""
+    async def cluster(self, count, max_lease="5m", has_replica=True):
+        """Starts the nodes and a proxy. A single node gets a replica, which adds the stale time to its pause."""
         self.nodes = [await self.redis() for _ in range(count)]
-        if count == 1:
+        if count == 1 and has_replica:
             await self.redis("--replicaof", self.nodes[0].host, self.nodes[0].port)
         self.flags = [f"--node={node.url}" for node in self.nodes]
-        await run(EVERLOCK, "cluster", "init", "--wait=1m", "--max-lease", max_lease, *self.flags)
+        await run(EVERLOCK, "cluster", "init", "--new", "--wait=1m", "--max-lease", max_lease, *self.flags)
         return await self.proxy()
 
     async def primary_with_short_pause(self, max_lease: str) -> Server:

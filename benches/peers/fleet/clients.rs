@@ -100,7 +100,8 @@ impl Load {
             nodes.urls()
         };
         // A single server gets the format that `?init=` gives it.
-        let options = InitOptions::new().limits(Limits::new().max_lease(MAX_LEASE));
+        let options =
+            InitOptions::new().new_servers(true).limits(Limits::new().max_lease(MAX_LEASE));
         let options = options.format(if self.servers == 1 { 4 } else { 3 });
         let first = Redlock::builder().node_urls(urls.clone()).initialise_with(options);
         first.connect().await.expect("the nodes can be opened");

@@ -46,8 +46,8 @@ impl Cluster {
     /// Initialises new nodes, or finds them initialised. Several processes may call it at once, and again after a
     /// crash. If the future is dropped, the next call continues.
     ///
-    /// **Nodes that have all lost their data look like new ones**, and would grant locks that are still held. So
-    /// use [`InitOptions::unattended`] where no operator knows that the nodes are new.
+    /// New nodes look like ones that have all lost their data, so they begin with the pause. An operator who knows that
+    /// they are new skips it with [`InitOptions::new_servers`].
     ///
     /// New nodes are initialised only if all of them can be used. Otherwise, a minority may be missing:
     /// see [`Initialised::away`]. A node without a marker does not vote until it is rebuilt, or has waited.
@@ -225,13 +225,13 @@ impl Cluster {
         let new = ClusterSettings::new(max_lease, wait, addresses);
         let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
         let settings = match options.format.unwrap_or(self.highest_format()) {
-            4 if options.unattended && !self.url_init.is_some_and(Init::has_pause) => {
+            4 if !options.new_servers && !self.url_init.is_some_and(Init::has_pause) => {
                 new.in_format_4_unattended(now)
             }
             4 => new.in_format_4(),
             _ => new,
         };
-        if options.unattended || self.may_have_evicted_marker(markers).await {
+        if !options.new_servers || self.may_have_evicted_marker(markers).await {
             self.guard(cluster, Some(settings), markers).await;
             return Ok(Vec::new());
         }

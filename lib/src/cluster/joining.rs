@@ -51,7 +51,7 @@ impl Cluster {
         let need = "a minority of these nodes belongs to a cluster whose other nodes may still grant locks. \
                     Give the addresses of the last `everlock cluster init`, or replace one node at a time. \
                     If its other servers are gone for good, empty the remaining ones, and run \
-                    `everlock cluster init --unattended` with the same --max-lease and --recovery-wait as before";
+                    `everlock cluster init` with the same --max-lease and --recovery-wait as before";
         if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
     }
 

@@ -104,8 +104,8 @@ impl Cluster {
     /// Treats all nodes as having lost data, after they were restored from a backup. So they wait for the recovery
     /// wait, and grant higher tokens than before. All nodes must answer.
     ///
-    /// **No client may reach the nodes before this has succeeded.** A server that syncs every write can't tell a
-    /// backup from its own data, and would grant the locks again that were acquired since.
+    /// This is needed if URLs have `aof=trusted`, since such clients can't tell a backup from a server's own data.
+    /// **None of them may reach the nodes before this has succeeded.**
     pub async fn restored(&self) -> Result<Overview, ConfigError> {
         let groups = self.own_groups().await?;
         Overview::of_all(groups, join_all(groups.iter().map(Self::restored_group)).await)

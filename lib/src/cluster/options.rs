@@ -53,9 +53,11 @@ pub struct InitOptions {
     /// The format of the nodes. A single server gets 4, with which its holders keep their locks if it loses its data, unless
     /// this is 3. All other clusters have 3.
     pub(super) format: Option<u32>,
-    /// Whether the new cluster begins with the recovery wait. Nodes that have all lost their data look like new
-    /// ones, so programs and deployment files that initialise them at each start need this.
-    pub(crate) unattended: bool,
+    /// States that no lock has ever been held on these servers, so that the cluster begins without the pause.
+    ///
+    /// **Servers that have lost their data look like new ones**, and would grant locks that are still held. So a program
+    /// that initialises them at each start must not set this, except in tests.
+    pub(crate) new_servers: bool,
     /// Whether an existing cluster may have another maximum lease, which it keeps. Otherwise that is an error.
     keep_limits: bool,
     /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most
@@ -77,7 +79,7 @@ impl InitOptions {
         Self {
             limits: Limits { max_lease, recovery_wait: None },
             format: None,
-            unattended: false,
+            new_servers: false,
             keep_limits: false,
             groups: None,
             group_size: None,
@@ -99,7 +101,13 @@ impl InitOptions {
                 return Err(ConfigError::BadUrl { index: 1, problem });
             }
         }
-        Ok(self.limits(Limits::new().max_lease(max_lease).recovery_wait(wait)).format(4))
+        let options = self.new_servers(self.new_servers || init == Init::Test);
+        Ok(options.limits(Limits::new().max_lease(max_lease).recovery_wait(wait)).format(4))
+    }
+
+    /// Whether they ask for a recovery wait of zero.
+    pub(crate) fn has_no_wait(&self) -> bool {
+        self.limits.recovery_wait.is_some_and(|wait| wait.is_zero())
     }
 
     pub(super) const fn shape(&self) -> Shape {

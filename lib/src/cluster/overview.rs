@@ -21,7 +21,7 @@ pub struct Overview {
     /// How long a node waits after a loss of data if it can't be rebuilt.
     pub recovery_wait: Duration,
     /// How much longer a node waits that loses its data now. After the recovery wait was shortened, earlier leases
-    /// still rely on the old one. This time runs down to zero.
+    /// still rely on the old one, and after a failover, an old server may still grant locks. This time runs down to zero.
     pub extra_wait: Duration,
     /// The nodes, in the order of the configuration, or of the groups of a Redis Cluster.
     pub nodes: Vec<NodeOverview>,

@@ -139,7 +139,7 @@ impl SlotGroups {
                 return options;
             }
             if self.clock().now() >= deadline {
-                return options.unattended(true);
+                return options.new_servers(false);
             }
             tokio::time::sleep(INTERVAL).await;
         }

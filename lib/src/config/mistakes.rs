@@ -20,40 +20,16 @@ pub const NO_CLIENT_CERTIFICATE: &str =
 
 /// The error for empty nodes, if there are several or the user is an operator.
 pub const NEEDS_CLUSTER_INIT: &str = "Redis is not initialised: it is new, or has lost its data. Run `everlock cluster \
-    init --unattended` with all nodes, and with their earlier --max-lease and --recovery-wait. New locks then \
-    pause once, by default for five minutes. If nothing has ever locked there, `everlock cluster init` has no pause";
-
-/// The error for empty nodes with these URLs. The advice that is safe after a loss of data comes first.
-pub fn not_initialised(urls: &[String]) -> String {
-    let is_cluster = |url: &str| url.to_ascii_lowercase().contains("+cluster://");
-    let [url] = urls else { return NEEDS_CLUSTER_INIT.to_owned() };
-    if is_cluster(url) {
-        return NEEDS_CLUSTER_INIT.to_owned();
-    }
-    let prefix = if url.contains("prefix=") { "" } else { "&prefix=test:" };
-    let for_tests = format!("init=test{prefix}");
-    // Nothing can be appended to a URL with a fragment.
-    let (safe, for_tests) = if url.contains('#') {
-        let safe = url_with(url, "init=30s");
-        (format!("Write the URL as `{safe}`, or with"), url_with(url, &for_tests))
-    } else {
-        let join = if url.contains('?') { '&' } else { '?' };
-        (format!("Add `{join}init=30s` to the URL, or"), format!("{join}{for_tests}"))
-    };
-    format!(
-        "Redis is not initialised: it is new, or has lost its data. {safe} its earlier maximum lease if that was \
-         longer. New locks then pause once, for about that time. To try everlock where nothing has ever locked, \
-         `{for_tests}` has no pause"
-    )
-}
+    init` with all nodes, and with their earlier --max-lease and --recovery-wait. New locks then pause once, by default \
+    for five to eight minutes. If the servers are new, `everlock cluster init --new` has no pause";
 
 /// The error for empty nodes, if one of them has evicted keys under this policy, which spares none.
 pub(crate) fn evicted(policy: &str) -> String {
     format!(
         "Redis is not initialised: it was full, and has evicted keys under maxmemory-policy {policy}, so it probably \
          has lost its data. Set `maxmemory-policy volatile-lru` or noeviction, which keep everlock's own keys. Then run \
-         `everlock cluster init --unattended` with all nodes, and with their earlier --max-lease and --recovery-wait. \
-         New locks then pause once, by default for five minutes"
+         `everlock cluster init` with all nodes, and with their earlier --max-lease and --recovery-wait. \
+         New locks then pause once, by default for five to eight minutes"
     )
 }
 
@@ -75,8 +51,11 @@ pub fn url_with(url: &str, parameters: &str) -> String {
         Some(_) => pair.to_owned(),
     };
     let pairs = query.split('&').filter(|it| !it.is_empty()).map(shown);
-    let pairs: Vec<_> = pairs.chain([parameters.to_owned()]).collect();
-    format!("{start}?{}{fragment}", pairs.join("&"))
+    let pairs = pairs.chain([parameters.to_owned()]).filter(|it| !it.is_empty());
+    match pairs.collect::<Vec<_>>().join("&") {
+        query if query.is_empty() => format!("{start}{fragment}"),
+        query => format!("{start}?{query}{fragment}"),
+    }
 }
 
 /// What stands for the text before the `@` of a URL.

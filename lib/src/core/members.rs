@@ -13,4 +13,5 @@ pub(crate) mod recovery;
 pub(crate) mod servers;
 pub(crate) mod settings;
 pub(crate) mod short_pause;
+pub(crate) mod statements;
 pub(crate) mod succession;

@@ -189,8 +189,8 @@ pub enum FaultKind {
     Unexpected,
     /// A Redis Cluster does not serve the node's slot there at present: it moves, or the Redis Cluster is down.
     Redirected,
-    /// A single node waits after a failover, and its old primary may still take writes. So holders can't keep their
-    /// locks: see [`fenced_failover`](crate::RedlockBuilder::fenced_failover).
+    /// A single node waits after a failover or a move of its address, and its old server may still take writes. So
+    /// holders can't keep their locks: see [`fenced_failover`](crate::RedlockBuilder::fenced_failover).
     FailedOver,
     /// New connections to a node fail, but the present one works. Holders can still renew their locks for a limited
     /// time. One of several nodes also grants leases that end within that time.

@@ -149,7 +149,10 @@ methods! {
     fn continues(self: Self, continues: bool) -> Self;
     fn scope_problem(self: &Self) -> Option<ConfigError>;
     fn identity_of_url(self: &Self) -> Option<&str>;
-    fn is_fenced(self: &Self) -> bool;
+    fn states_fence(self: &Self) -> bool;
+    fn stale_time(self: &Self) -> Duration;
+    fn has_fixed_address(self: &Self) -> bool;
+    fn trusts_aof(self: &Self) -> bool;
     fn recovery_wait_of_url(self: &Self) -> Option<Duration>;
     fn has_pause(self: &Self) -> bool;
     fn prefix_of_url(self: &Self) -> Option<&str>;

@@ -12,6 +12,7 @@ mod connect;
 mod data;
 pub(crate) mod format;
 mod inspect;
+mod lineage;
 mod locate;
 mod ops;
 pub(crate) mod scripts;
@@ -38,8 +39,9 @@ use self::connect::connector::{Connector, LookUp};
 pub(crate) use self::connect::dns_delay::{LONGEST_DNS_DELAY, timeout_beside_dns};
 pub(crate) use self::connect::link::{Connect, from_function};
 #[cfg(feature = "test-util")]
-pub(crate) use self::connect::listener::Listener;
+pub(crate) use self::connect::{link::Link, listener::Listener};
 pub use self::data::DataNode;
+use self::lineage::Lineage;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};
 pub(crate) use self::locate::sentinel::Asker;
 pub(crate) use self::locate::slots::HashSlots;
@@ -50,6 +52,8 @@ use self::session::status::{SharedStatus, Status, StatusWriter};
 use self::session::task::{NodeTask, QueuedOp};
 use self::session::waking::Waking;
 pub(crate) use self::url::Target;
+#[cfg(feature = "internal")]
+pub use self::url::advice::not_initialised;
 use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
 use super::{
@@ -84,6 +88,7 @@ pub(crate) struct RedisNode {
     /// The subscribers, and the locks that one was added to or removed from. `None` if the node can't subscribe.
     subscriptions: Option<(Subscribers, mpsc::UnboundedSender<Resource>)>,
     data: DataNode,
+    lineage: Arc<Lineage>,
     context: Arc<ClientContext>,
 }
 
@@ -98,10 +103,15 @@ impl RedisNode {
             look_up,
             can_subscribe,
             has_tls,
-            is_fenced,
+            mut statements,
+            has_fixed_address,
+            previous_answer,
             moves,
             sentinels,
         } = endpoint;
+        let settings = &context.environment.settings;
+        statements.is_fenced |= settings.is_fenced;
+        let lineage = Arc::new(Lineage::new(statements, has_fixed_address, sentinels.clone()));
         let keys = Keys::new(&prefix);
         let subscribers = can_subscribe.then(Subscribers::default);
         let (requests, waiting) = mpsc::channel(MAX_WAITING);
@@ -110,7 +120,7 @@ impl RedisNode {
         let status = status_writer.shared();
         let (change_sender, changed) = mpsc::unbounded_channel();
         let fails_over = sentinels.is_some() || route.is_some();
-        let node_timeout = context.environment.settings.node_timeout;
+        let node_timeout = settings.node_timeout;
         let data = DataNode::new(Arc::clone(&connect), keys.clone(), fails_over, node_timeout);
         let data = data.under(sentinels.clone());
         let connector = Connector::new(connect, node_timeout).through(route);
@@ -128,7 +138,8 @@ impl RedisNode {
                 .as_ref()
                 .map_or(reconnect::LONGEST_BACK_OFF, |_| reconnect::LONGEST_WATCHED_BACK_OFF),
             back_off: BackOff::new(has_tls),
-            is_fenced,
+            lineage: Arc::clone(&lineage),
+            previous_answer,
             hints: Arc::clone(&hints),
             waking: Arc::clone(&waking),
             context: Arc::clone(context),
@@ -149,7 +160,19 @@ impl RedisNode {
         });
         let subscriptions = subscribers.map(|subscribers| (subscribers, change_sender));
         let context = Arc::clone(context);
-        Self { id, requests, checks, status, look_up, hints, waking, subscriptions, data, context }
+        Self {
+            id,
+            requests,
+            checks,
+            status,
+            look_up,
+            hints,
+            waking,
+            subscriptions,
+            data,
+            lineage,
+            context,
+        }
     }
 
     /// The present connection. During the first attempt to connect, it waits for the result.
@@ -198,6 +221,7 @@ impl Node for RedisNode {
             let mut connection = self.connection().await?;
             let response = match request.for_server(&connection.run_id)? {
                 Request::Mark(change) => {
+                    let change = self.lineage.complete(change, &mut connection).await?;
                     let marked = connection.mark_for_maintenance(change, &self.hints).await?;
                     self.data.note_marker(marked.marker());
                     Response::Marked(Box::new(marked))
@@ -250,7 +274,7 @@ impl Node for RedisNode {
     }
 
     fn forbids_reclaims(&self) -> bool {
-        self.context.forbids_reclaims()
+        self.lineage.reclaim_refusal(&self.context.environment).is_some()
     }
 
     fn has_waiting_lists(&self) -> bool {

@@ -43,7 +43,7 @@ methods! {
     RedlockBuilderTesting for RedlockBuilder;
     fn nodes(self: Self, nodes: impl IntoIterator<Item = Arc<dyn Node>>) -> Self;
     fn entropy(self: Self, value: Arc<dyn Entropy>) -> Self;
-    fn simulated_network[F: Future<Output = std::io::Result<DuplexStream>> + Send + 'static](
+    fn simulated_network[F: Future<Output = std::io::Result<(DuplexStream, std::net::SocketAddr)>> + Send + 'static](
         self: Self,
         open: impl Fn(&NodeId) -> F + Send + Sync + 'static,
     ) -> Self;

@@ -5,6 +5,7 @@ mod init;
 mod known_locks;
 mod moving;
 mod operations;
+mod question;
 mod row;
 mod status;
 mod upgrade;
@@ -95,8 +96,8 @@ fn shortened(extra: Duration) -> Option<String> {
     (extra.as_secs() > 0).then(|| {
         let extra = shown(Duration::from_secs(extra.as_secs()));
         format!(
-            "{extra} longer after a loss of data now, since earlier leases rely on the recovery wait from \
-             before it was shortened; this time runs down to zero"
+            "up to {extra} longer after a loss of data now, since earlier leases rely on the recovery wait from \
+             before it was shortened, or may be held on an old server; this time runs down to zero"
         )
     })
 }

@@ -18,7 +18,7 @@ const EXAMPLES: &[&str] = &[
     "list",
     "list orders: --json",
     "revoke report --acquisition 1797537562484352",
-    "cluster init --node redis://host --max-lease 30s",
+    "cluster init --new --node redis://host --max-lease 30s",
     "cluster status --node redis://n1,redis://n2,redis://n3",
     "cluster repair --node redis://n1,redis://n2,redis://n3 --wait 5m",
     "cluster restored --node redis://host",

@@ -102,7 +102,8 @@ pub(super) struct LockArgs {
 }
 
 impl LockArgs {
-    pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
+    /// The shortest lease that the lock may get. It must leave time to end the command.
+    fn checked_lease(&self) -> Result<Duration> {
         let lease = self.lease.unwrap_or(DEFAULT_LEASE);
         if let Some(kill_after) = self.kill_after.filter(|given| *given > lease / 2) {
             let (given, most) = (shown(kill_after), shown(lease / 2));
@@ -110,6 +111,11 @@ impl LockArgs {
                 format!("--kill-after is {given}: it takes 0s to half of --lease, {most}");
             return Err(problem.into());
         }
+        Ok(lease)
+    }
+
+    pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
+        let lease = self.checked_lease()?;
         let min_hold = self.min_hold.unwrap_or_default();
         let note = self.note.unwrap_or_else(|| default_note(&self.command));
         let uuid = if self.no_note {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::internal::mistakes::{QUOTES, not_initialised};
+use everlock::internal::mistakes::QUOTES;
+use everlock::internal::not_initialised;
 use everlock::internal::prelude::*;
 use everlock::internal::{MAX_DRIFT_FACTOR, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::observer::{Event, Observer};

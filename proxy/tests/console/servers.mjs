@@ -70,7 +70,7 @@ export async function cluster(count, { durable = false } = {}) {
     ? ['--appendonly', 'yes', '--appendfsync', 'always', '--appenddirname', `aof-${port}`] : []);
   const nodes = await Promise.all(ports.map((port) => redis(folder, port, extra(port))));
   const flags = ports.flatMap((port) => ['--node', `redis://127.0.0.1:${port}`]);
-  const init = spawnSync(binary(), ['cluster', 'init', '--wait', '20s', ...flags], { encoding: 'utf8' });
+  const init = spawnSync(binary(), ['cluster', 'init', '--new', '--wait', '20s', ...flags], { encoding: 'utf8' });
   if (init.status !== 0) throw new Error(`can't initialise the nodes: ${init.stdout}${init.stderr}`);
   return {
     flags,

@@ -1,6 +1,7 @@
 //! The address of one node as one process resolves it, and the connections that the process opens to it.
 
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use everlock_testkit::simulated::{Answer, Arrival, Request, Route, Server, connect};
@@ -36,7 +37,7 @@ impl Address {
         2 * self.path_to(&self.server.lock()).delay()
     }
 
-    pub(crate) async fn connect(self: Arc<Self>) -> io::Result<DuplexStream> {
+    pub(crate) async fn connect(self: Arc<Self>) -> io::Result<(DuplexStream, SocketAddr)> {
         let (process, notes) = (Arc::clone(&self.process), &self.process.notes);
         notes.wait_until(|| process.time()).await;
         if *self.fails_until.lock() > notes.now() {
@@ -53,7 +54,7 @@ impl Address {
         let connection = Connection { process, server: Arc::clone(&server), there, back };
         let socket = connect(&server, Arc::new(connection))?;
         notes.wait_until(|| logged_in).await;
-        Ok(socket)
+        Ok((socket, ([10, 0, 0, server.setup.machine], 6379).into()))
     }
 }
 

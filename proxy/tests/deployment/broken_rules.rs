@@ -4,6 +4,8 @@ use everlock_testkit::history::Rule;
 use everlock_testkit::schedules::search;
 use everlock_testkit::simulated::Flaw;
 
+use everlock_testkit::workload::single::Incident;
+
 use crate::counts::Counts;
 use crate::plan::{Harm, Plan};
 use crate::run::run;
@@ -12,7 +14,7 @@ use crate::run::run;
 const SEEDS: u64 = 300;
 
 /// Fails unless some plan has no finding as it is, and breaks this rule after the `change`.
-fn shows(rule: Rule, draw: fn(u64) -> Plan, change: fn(&mut Plan)) {
+fn shows(rule: Rule, draw: impl Fn(u64) -> Plan + Sync, change: fn(&mut Plan)) {
     let (found, _) = search(SEEDS, true, |seed| {
         let mut broken = draw(seed);
         change(&mut broken);
@@ -45,4 +47,36 @@ fn a_broken_rule_shows_if_old_servers_stay_confirmed() {
         }
     };
     shows(Rule::Exclusion, |seed| Plan::draw(seed).with_zone_event(), confirm);
+}
+
+/// The first plan for a single node from this seed on that is `wanted`.
+fn single_from(seed: u64, wanted: fn(&Plan) -> bool) -> Plan {
+    (seed * 1_000..(seed + 1) * 1_000).map(Plan::draw_single).find(wanted).unwrap()
+}
+
+#[test]
+fn a_broken_rule_shows_if_a_promoted_replica_does_not_outwait_the_stale_time() {
+    let fails_over = |it: &Plan| it.has(Incident::Promotion) && !it.is_fenced && !it.moves_name();
+    shows(Rule::Exclusion, |seed| single_from(seed, fails_over), |plan| plan.stale_time = 0);
+}
+
+#[test]
+fn a_broken_rule_shows_if_an_empty_successor_does_not_outwait_the_stale_time() {
+    shows(Rule::Exclusion, |seed| single_from(seed, Plan::moves_name), |plan| plan.stale_time = 0);
+}
+
+#[test]
+fn a_broken_rule_shows_if_a_replaced_majority_does_not_outwait_the_stale_time() {
+    shows(Rule::Exclusion, |seed| Plan::draw(seed).with_zone_event(), |plan| plan.stale_time = 0);
+}
+
+#[test]
+fn a_broken_rule_shows_if_a_server_is_trusted_that_starts_from_an_old_disk() {
+    let restarts = |it: &Plan| {
+        it.is_durable
+            && it.has(Incident::Restart)
+            && !it.has(Incident::Promotion)
+            && !it.has(Incident::Evictions)
+    };
+    shows(Rule::Exclusion, |seed| single_from(seed, restarts), |plan| plan.trusts_aof = true);
 }

@@ -111,9 +111,9 @@ impl World {
         self.rebuild(node, from).await;
     }
 
-    /// The same with its data. Only a durable server can show that it has all of them.
+    /// The same with its data. Only a durable server that the URLs trust counts as having all of them.
     async fn crash(&self, node: usize, length: u64) {
-        if self.plan.is_durable {
+        if self.plan.is_durable && self.plan.trusts_aof {
             return self.take_down(node, length, true).await;
         }
         let (_alone, from) = (self.restarting.lock().await, self.notes.now());

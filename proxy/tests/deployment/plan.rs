@@ -147,8 +147,11 @@ pub(crate) struct Plan {
     /// Whether the URL of a single node says that no client can write to an old primary.
     pub(crate) is_fenced: bool,
     pub(crate) nodes: Vec<Place>,
-    /// Whether the servers of a quorum sync each write.
+    /// Whether the servers sync each write, and whether the URLs trust that.
     pub(crate) is_durable: bool,
+    pub(crate) trusts_aof: bool,
+    /// The stale time in the URLs.
+    pub(crate) stale_time: u64,
     /// No plan draws this: it must fail a run.
     pub(crate) flaw: Option<Flaw>,
     /// The proxies, and then the applications. Each has its own client of the library.
@@ -227,6 +230,8 @@ impl Plan {
             max_lease: LONGEST_LEASE,
             start: START,
             is_durable: Dice::stream(seed, 9).one_in(2),
+            trusts_aof: !seed.is_multiple_of(4),
+            stale_time: everlock_testkit::workload::single::STALE_TIME,
             nodes: places(nodes, pick(dice, &[200, 2_000, 30_000, 300_000]), 200),
             processes: places(proxies, 1_000_000, 4_000),
             delays: delays.into_iter().map(|(link, millis)| (link, millis * 1_000)).collect(),

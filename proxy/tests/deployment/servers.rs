@@ -7,6 +7,7 @@ use everlock::cluster::Cluster;
 use everlock::testing::prelude::*;
 use everlock::{Redlock, RedlockBuilder};
 use everlock_testkit::simulated::{Data, Server, Setup};
+use everlock_testkit::workload::single::STALE_TIME;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -22,13 +23,15 @@ pub(crate) const MARKER: &str = "everlock~marker";
 /// The number of the operator's process, which is that of no other one.
 const OPERATOR: usize = 99;
 /// A node must vote again within this time after its fault.
-const RECOVERY: Duration = Duration::from_mins(1);
+const RECOVERY: Duration = Duration::from_millis(60_000 + STALE_TIME);
 
 pub(crate) struct Servers {
     pub(crate) notes: Arc<Notes>,
     zones: Arc<Zones>,
     /// The parameters of the URLs.
     query: String,
+    /// Whether the URLs have host names. Otherwise each has the IP address of a load balancer.
+    has_names: bool,
     /// The newest server of each node. An address may still lead to an earlier one.
     newest: Mutex<Vec<Arc<Server>>>,
     pub(crate) addresses: Mutex<Vec<Arc<Address>>>,
@@ -38,7 +41,7 @@ impl Servers {
     /// Starts empty servers.
     pub(crate) fn start(
         setups: Vec<Setup>,
-        query: &str,
+        (query, has_names): (&str, bool),
         zones: &Arc<Zones>,
         notes: &Arc<Notes>,
     ) -> Arc<Self> {
@@ -46,6 +49,7 @@ impl Servers {
             notes: Arc::clone(notes),
             zones: Arc::clone(zones),
             query: query.to_owned(),
+            has_names,
             newest: Mutex::new(setups.into_iter().map(Server::start).collect()),
             addresses: Mutex::default(),
         })
@@ -70,7 +74,10 @@ impl Servers {
         let (old, is_promoted) = (self.of(node), successor == Successor::Replica);
         let data = if is_promoted { old.snapshot() } else { Data::default() };
         self.notes.say(format_args!("node {node} gets a successor in zone {zone}: {successor:?}"));
-        self.set(node, old.successor(data, |it| (it.zone, it.is_promoted) = (zone, is_promoted)));
+        let change = |it: &mut Setup| {
+            (it.zone, it.is_promoted, it.machine) = (zone, is_promoted, it.machine + 1);
+        };
+        self.set(node, old.successor(data, change));
     }
 
     /// Lets the names lead the `chosen` processes to the newest servers.
@@ -130,7 +137,12 @@ impl Servers {
     }
 
     fn builder(&self, process: &Arc<Process>, addresses: Vec<Arc<Address>>) -> RedlockBuilder {
-        let host = |address: &Arc<Address>| format!("{}.invalid", address.server.lock().setup.name);
+        let host = |address: &Arc<Address>| {
+            let name = address.server.lock().setup.name.clone();
+            // A move appends a word to the name.
+            let balancer = format!("192.0.{}.{}", name.len(), address.node + 1);
+            if self.has_names { format!("{name}.invalid") } else { balancer }
+        };
         let hosts: Vec<_> = addresses.iter().map(host).collect();
         Redlock::builder()
             .clock(process.clone())

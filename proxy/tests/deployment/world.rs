@@ -70,7 +70,8 @@ impl World {
     pub(crate) async fn open(plan: &Plan) -> Arc<Self> {
         let notes = Arc::new(Notes::new(plan.is_traced));
         let zones = Zones::new(plan.distances, &notes);
-        let servers = Servers::start(setups(plan, &notes), &plan.query(), &zones, &notes);
+        let servers =
+            Servers::start(setups(plan, &notes), (&plan.query(), plan.has_names()), &zones, &notes);
         initialise(plan, &servers).await;
         let proxy = |(number, place)| Proxy {
             process: Process::new(number, place, &notes),
@@ -144,7 +145,8 @@ fn setups(plan: &Plan, notes: &Notes) -> Vec<Setup> {
         Setup {
             zone: place.zone,
             policy: plan.eviction_policy(),
-            has_replica: plan.has(Incident::Promotion) || plan.promotes_replicas(),
+            has_replica: plan.has(Incident::Promotion) && !plan.moves_name()
+                || plan.promotes_replicas(),
             is_durable: plan.is_durable,
             flaw: plan.flaw,
             ..Setup::new(&format!("node-{node}"), clock)

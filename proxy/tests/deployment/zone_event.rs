@@ -1,14 +1,14 @@
 //! One event that may hit all nodes at once: a zone is cut off, servers are replaced, or DNS is stale or fails.
 //!
-//! Invariant: an event stays within the limits of the manual. No lease exceeds half of the recovery wait, and no DNS is
-//! stale for longer than the other half. Times are in milliseconds.
+//! Invariant: an event stays within the limits of the manual. No DNS is stale for longer than the stale time.
+//! Times are in milliseconds.
 
 use std::time::Duration;
 
 use everlock::AcquireOptions;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
-use everlock_testkit::workload::single::{LOOK_UP_RETRY, MAX_LEASE};
+use everlock_testkit::workload::single::{LONGEST_SPLIT, LOOK_UP_RETRY, MAX_LEASE, STALE_TIME};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -22,10 +22,8 @@ use crate::zones::ZONES;
 const RECOVERY_WAIT: u64 = 2 * MAX_LEASE;
 /// The discovery time of a quorum with this recovery wait. That of a single node is shorter.
 const DISCOVERY: u64 = RECOVERY_WAIT / 4;
-/// It has a margin for clocks that drift.
-const LONGEST_STALE: u64 = RECOVERY_WAIT / 2 - 1_000;
 /// The time in which clients notice successors, and these then wait.
-const PAUSE: u64 = 2 * DISCOVERY + RECOVERY_WAIT;
+const PAUSE: u64 = 2 * DISCOVERY + STALE_TIME + RECOVERY_WAIT;
 /// Clients need up to this long to connect again, and to check their nodes.
 const RETURN: u64 = 8_000;
 /// Clients with short turns take this many at the event, after the pause, and at the end.
@@ -89,11 +87,10 @@ impl Plan {
                 *successor = Some((place.zone + 1 + dice.index(ZONES - 1)) % ZONES);
             }
         }
-        // A single node takes an empty successor for a restart, so its old server must be stopped first.
-        let is_empty = self.nodes.len() > 1 && dice.one_in(2);
+        let is_empty = dice.one_in(2);
         let failing = pick(dice, &[0, 1, 1, 3]);
         let dns = [(); ZONES].map(|()| Dns {
-            stale: pick(dice, &[0, dice.below(LONGEST_STALE), LONGEST_STALE]),
+            stale: pick(dice, &[0, dice.below(LONGEST_SPLIT), LONGEST_SPLIT]),
             fails: dice.below(3) < failing,
         });
         ZoneEvent {
@@ -133,7 +130,7 @@ impl World {
         if has_pause {
             notes.count("majority replaced");
             // The old servers may grant locks until then.
-            let back = from + (length.min(RECOVERY_WAIT) + DISCOVERY) * 1_000;
+            let back = from + (length.min(STALE_TIME + RECOVERY_WAIT / 2) + DISCOVERY) * 1_000;
             notes.record(Event::DataLost { from, back, until, has_reclaims: false });
         }
     }

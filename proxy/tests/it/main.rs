@@ -5,6 +5,7 @@
 
 mod admin;
 mod cli;
+mod defaults;
 mod hardening;
 mod identity;
 mod layers;

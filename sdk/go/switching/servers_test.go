@@ -119,7 +119,7 @@ func deploy(t *testing.T, nodes int, proxyFlags ...string) *deployment {
 		d.nodes, d.flags = append(d.nodes, node{client, kill}), append(d.flags, "--node=redis://"+address)
 		all = append(all, goredis.NewPool(client))
 	}
-	d.run(t, "cluster", "init", "--wait=1m")
+	d.run(t, "cluster", "init", "--new", "--wait=1m")
 	if len(proxyFlags) == 0 {
 		proxyFlags = []string{"--node-timeout=10s"}
 	}

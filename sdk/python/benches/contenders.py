@@ -73,7 +73,15 @@ class Contender:
             return
         flags = [] if self.query else ["--max-lease=1m"]
         # With `?init=`, this skips the first pause of a new server.
-        command = [program, "cluster", "init", "--wait=30s", *flags, *(f"--node={url}" for url in self._urls(routes))]
+        command = [
+            program,
+            "cluster",
+            "init",
+            "--new",
+            "--wait=30s",
+            *flags,
+            *(f"--node={url}" for url in self._urls(routes)),
+        ]
         if (done := subprocess.run(command, capture_output=True, text=True)).returncode:
             raise RuntimeError(f"cluster init has failed: {done.stderr}")
 

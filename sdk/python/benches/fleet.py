@@ -76,7 +76,7 @@ def turn(connect: Callable[[str], Locks], program: str, processes: int, seconds:
     context = multiprocessing.get_context("fork")
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         url = start_server(stack, folder)
-        command = [program, "cluster", "init", "--wait=30s", f"--node={url}"]
+        command = [program, "cluster", "init", "--new", "--wait=30s", f"--node={url}"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
         ready, records = context.Barrier(processes + 1), [Path(folder, str(number)) for number in range(processes)]
         workers = [context.Process(target=contend, args=(connect, url, ready, record)) for record in records]

@@ -51,7 +51,7 @@ def rate(locks: Locks, threads: int) -> float:
 
 
 def compare(title: str, urls: list[str], peer: Locks) -> None:
-    command = [sys.argv[1], "cluster", "init", "--wait=30s", *(f"--node={url}" for url in urls)]
+    command = [sys.argv[1], "cluster", "init", "--new", "--wait=30s", *(f"--node={url}" for url in urls)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     ours = everlock.Client(urls).lock
     for threads in (1, 16):

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use everlock::internal::mistakes::{NEEDS_CLUSTER_INIT, not_initialised};
+use everlock::internal::not_initialised;
 use everlock::internal::prelude::*;
 use everlock::tracing::TracingObserver;
 use everlock::{ConfigError, Error, NodeTls, Redlock, RedlockBuilder};
@@ -80,10 +80,8 @@ impl Fields {
         if error != ConfigError::NotInitialised {
             return error;
         }
-        let mut problem = not_initialised(self.urls.as_deref().unwrap_or_default());
-        if problem == NEEDS_CLUSTER_INIT {
-            problem += ". That program is installed separately: see docs/start/install.md";
-        }
+        let problem = not_initialised(self.urls.as_deref().unwrap_or_default())
+            + ". The program everlock is installed separately: see docs/start/install.md";
         ConfigError::CannotInitialise { problem }
     }
 }

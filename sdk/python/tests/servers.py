@@ -71,7 +71,7 @@ def cluster(count: int = 3):
     with ExitStack() as stack:
         servers = [stack.enter_context(Server()) for _ in range(count)]
         subprocess.run(
-            [EVERLOCK, "cluster", "init", "--wait=1m", *flags(servers)], check=True, stdout=subprocess.DEVNULL
+            [EVERLOCK, "cluster", "init", "--new", "--wait=1m", *flags(servers)], check=True, stdout=subprocess.DEVNULL
         )
         yield servers
 

@@ -110,7 +110,9 @@ def test_the_examples_of_the_readme():
     # The example for redis-py has another maximum lease, and so needs its own server.
     with Server() as server, Server() as other:
         for node in (f"--node={server.url}?init=30s", f"--node={other.url}?init=60s"):
-            subprocess.run([EVERLOCK, "cluster", "init", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL)
+            subprocess.run(
+                [EVERLOCK, "cluster", "init", "--new", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL
+            )
         code = "\n".join([*examples, "report(); report()", FIFTY_REQUESTS])
         code = code.replace("redis://127.0.0.1:6379?init=60s", f"{other.url}?init=60s")
         code = code.replace("redis://127.0.0.1:6379", server.url)

@@ -29,7 +29,7 @@ def says(title, urls, kind, **options):
 
 def test_the_advice_for_an_empty_server_needs_no_other_program():
     with Server() as server:
-        url = server.url + says("Empty: one server", server.url, everlock.ConfigurationError)[1]
+        url = server.url + says("Empty: one server", server.url, everlock.ConfigurationError)[0]
         with everlock.Client(url).lock("job"):
             assert everlock.Client(url).status("job").holders
 

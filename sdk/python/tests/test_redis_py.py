@@ -244,8 +244,8 @@ def test_the_lock_ends_at_its_timeout(form, timeout):
 @pytest.mark.parametrize("timeout", [None, 0, 3600])
 def test_the_key_of_a_long_lock(form, timeout):
     form.held("job", timeout=timeout)
-    if form.differs("at most 60 s"):
-        assert 0 < form.ttl("job") <= 60
+    if form.differs("whichever is less"):
+        assert 0 < form.ttl("job") <= 30
     else:
         assert form.ttl("job") > 3000 if timeout else form.ttl("job") < 0
 

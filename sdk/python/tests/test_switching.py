@@ -25,13 +25,13 @@ GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
 @pytest.fixture
 def server():
     with Server() as server, without_leftovers():
-        node = f"--node={server.url}?init=60s"
-        subprocess.run([EVERLOCK, "cluster", "init", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL)
+        node = f"--node={server.url}?init=30s"
+        subprocess.run([EVERLOCK, "cluster", "init", "--new", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL)
         yield server
 
 
 def new_locks(server, kind=Locks):
-    return kind(everlock.Client(server.url + "?init=60s", global_prefix="", node_timeout=10))
+    return kind(everlock.Client(server.url + "?init=30s", global_prefix="", node_timeout=10))
 
 
 @pytest.mark.parametrize("timeout", [None, 600])
@@ -154,10 +154,10 @@ def test_a_task_with_a_heartbeat_outlasts_its_timeout_beside_a_rival(server, mak
 
 def test_a_celery_worker_releases_the_lock_that_its_scheduler_took(server, tmp_path):
     (example,) = readme.examples("A lock that another process releases")
-    code = 'import celery, everlock\nlocks = everlock.Client("redis://127.0.0.1:6379?init=60s", node_timeout=10)\n'
+    code = 'import celery, everlock\nlocks = everlock.Client("redis://127.0.0.1:6379?init=30s", node_timeout=10)\n'
     code += example[: example.index("schedule_export(run_export)")]
     code += 'app = celery.Celery(broker="redis://127.0.0.1:6379")\nrun_export = app.task(name="export")(run_export)\n'
-    rival = everlock.Client(server.url + "?init=60s", node_timeout=10).lock("export", wait=PATIENCE)
+    rival = everlock.Client(server.url + "?init=30s", node_timeout=10).lock("export", wait=PATIENCE)
     # The worker is ready before the lease begins.
     code += '@app.task(name="ready")\ndef ready():\n    open("ready", "w").close()'
     with worker(server, code, tmp_path) as process, celery.Celery(broker=server.url) as app:
@@ -191,7 +191,7 @@ def takes_key(server, locks, key):
 
 @pytest.mark.parametrize("kind", [Locks, AsyncLocks])
 def test_the_default_global_prefix_is_refused_with_both_ways_out(server, kind):
-    url = server.url + "?init=60s"
+    url = server.url + "?init=30s"
     ways = r'To keep .* global_prefix="(Evermind)"\. .* stop all .* leases have ended, .* global_prefix="()"$'
     with pytest.raises(ValueError, match=ways) as refusal:
         kind(everlock.Client(url))
@@ -210,8 +210,10 @@ def test_the_default_global_prefix_is_refused_with_both_ways_out(server, kind):
 )
 def test_another_prefix_beside_an_empty_global_one_must_be_allowed(query, prefix, remedy, key):
     with Server() as server, without_leftovers():
-        url = f"{server.url}?init=60s{query}"
-        subprocess.run([EVERLOCK, "cluster", "init", "--wait=1m", f"--node={url}"], check=True, capture_output=True)
+        url = f"{server.url}?init=30s{query}"
+        subprocess.run(
+            [EVERLOCK, "cluster", "init", "--new", "--wait=1m", f"--node={url}"], check=True, capture_output=True
+        )
         client = everlock.Client(url, node_timeout=10, global_prefix="", prefix=prefix)
         for refused in (client, pickle.loads(pickle.dumps(client))):
             with pytest.raises(ValueError, match=rf"To keep .* Locks allow_prefix=True\. .* stop all .* {remedy}$"):

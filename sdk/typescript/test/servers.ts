@@ -70,7 +70,7 @@ export async function proxyOver(servers: number, program: string, proxyFlags: st
   const nodes = ports.map(redis);
   const urls = ports.map((port) => `redis://127.0.0.1:${port}`);
   const flags = urls.flatMap((url) => ["--node", url]);
-  const init = spawnSync(program, ["cluster", "init", "--wait", "20s", ...initFlags, ...flags], { encoding: "utf8" });
+  const init = spawnSync(program, ["cluster", "init", "--new", "--wait", "20s", ...initFlags, ...flags], { encoding: "utf8" });
   if (init.status !== 0) {
     throw new Error(`cluster init failed: ${init.stdout}${init.stderr}`);
   }
@@ -95,7 +95,7 @@ export async function singleProxy(
   const [port] = await freePorts(1);
   let node = redis(port!);
   const flags = ["--node", `redis://127.0.0.1:${port}`];
-  const args = ["cluster", "init", "--wait", "20s", "--max-lease", maxLease, ...flags];
+  const args = ["cluster", "init", "--new", "--wait", "20s", "--max-lease", maxLease, ...flags];
   const init = spawnSync(built("everlock"), args, { encoding: "utf8" });
   if (init.status !== 0) {
     throw new Error(`cluster init failed: ${init.stdout}${init.stderr}`);

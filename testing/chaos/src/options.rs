@@ -189,7 +189,7 @@ impl RunOptions {
         } else {
             LONG_LEASE
         };
-        InitOptions::new().limits(Limits::new().max_lease(max_lease))
+        InitOptions::new().new_servers(true).limits(Limits::new().max_lease(max_lease))
     }
 }
 

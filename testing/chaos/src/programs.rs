@@ -1,7 +1,7 @@
 //! Chooses the programs and the SDK of a run, so that it can test another version, alone or beside this one.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
@@ -34,6 +34,16 @@ impl Programs {
         let is_other = number > 0 && number + usize::from(self.mixed_proxies) >= count;
         let program = self.mixed_with.as_ref().filter(|_| is_other).or(self.replacement());
         program.map_or_else(|| this_program().with_file_name("everlock"), |it| it.path.clone())
+    }
+
+    /// Whether this is the program of another version, which may not know the stale time.
+    pub(crate) fn is_other(&self, path: &Path) -> bool {
+        self.mixed_with.iter().chain(&self.program).any(|it| it.path == path)
+    }
+
+    /// Whether any proxy runs such a program.
+    pub(crate) const fn has_other(&self) -> bool {
+        self.mixed_with.is_some() || self.program.is_some()
     }
 
     fn replacement(&self) -> Option<&Program> {

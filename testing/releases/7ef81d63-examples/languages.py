@@ -55,7 +55,7 @@ def rust(t: Terminal) -> None:
     for port in (6379, *ports):
         t.redis(port)
     nodes = " ".join(f"redis://127.0.0.1:{port}" for port in ports)
-    t.run(f"everlock cluster init --node {nodes.replace(' ', ',')}")
+    t.run(f"everlock cluster init --new --node {nodes.replace(' ', ',')}")
     for name in ("five_nodes", "one_node", "first_page", "without_a_runtime"):
         t.run(f"EXAMPLE={name} app/examples", "token 1")
     for name in ("pool", "provider", "test_of_the_guide", "test_of_the_first_page"):
@@ -73,7 +73,7 @@ def python(t: Terminal) -> None:
     # The examples for redis-py have another maximum lease, and so need their own server.
     t.redis(7102)
     other = "redis://127.0.0.1:7102?init=60s"
-    t.run(f"everlock cluster init --node '{other}'")
+    t.run(f"everlock cluster init --new --node '{other}'")
     t.write("examples.py", surrounded("examples.py").replace(f"{REDIS}?init=60s", other))
     files = {"billing.py": "python/10", "test_billing.py": "python/11", "client.py": "client.py"}
     # The tour `fencing` runs this one.

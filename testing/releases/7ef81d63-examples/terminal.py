@@ -107,7 +107,7 @@ class Terminal:
     def proxy(self, flags: str = "") -> None:
         """Starts a server and a proxy, which later commands use."""
         self.redis(7101)
-        self.run("everlock cluster init --node redis://127.0.0.1:7101")
+        self.run("everlock cluster init --new --node redis://127.0.0.1:7101")
         self.serve(f"everlock serve --node redis://127.0.0.1:7101 --node-timeout 5s {flags}")
         self.export(EVERLOCK_ENDPOINT=PROXY)
 

@@ -136,7 +136,7 @@ def api_keys(t: Terminal) -> None:
 
 def licences(t: Terminal) -> None:
     t.redis()
-    t.run(f"everlock cluster init --node {REDIS}; openssl rand -hex 32 > secrets")
+    t.run(f"everlock cluster init --new --node {REDIS}; openssl rand -hex 32 > secrets")
     (create, _), (digest, _), (serve, _) = steps("licences/1", {"…": REDIS})
     t.run(create)
     # The licence must not expire under the test.
@@ -151,7 +151,7 @@ def file_of_settings(t: Terminal) -> None:
     nodes = {f"redis://n{number}": f"redis://127.0.0.1:{7100 + number}" for number in (1, 2, 3)}
     for port in (7101, 7102, 7103):
         t.redis(port)
-    t.run(f"everlock cluster init --node {','.join(nodes.values())}; openssl rand -hex 32 > secrets")
+    t.run(f"everlock cluster init --new --node {','.join(nodes.values())}; openssl rand -hex 32 > secrets")
     t.write("everlock.toml", block("proxy/1", nodes | {"/etc/everlock/": ""}))
     t.serve("everlock serve --config everlock.toml")
     t.export(EVERLOCK_ENDPOINT=PROXY)
@@ -190,7 +190,7 @@ def passwords(t: Terminal) -> None:
         t.redis(port, f"--port 0 --tls-port {port} {tls} --aclfile users.acl")
 
     url = block("urls/1", {"PASSWORD": "secret", "redis.example.com:6379": "127.0.0.1:7101"}).strip()
-    t.run(f"export EVERLOCK_NODES='{url}'; everlock cluster init; {WORKS}", "it works")
+    t.run(f"export EVERLOCK_NODES='{url}'; everlock cluster init --new; {WORKS}", "it works")
     t.write("password", "secret\n")
     t.serve(block("urls/3", {"@host": "@127.0.0.1", "/run/secrets/redis": "password"}))
     t.export(EVERLOCK_ENDPOINT=PROXY)
@@ -214,7 +214,7 @@ def moving(t: Terminal) -> None:
     for port in (7101, 7102, 7103, 7104):
         t.redis(port)
     t.export(OLD="redis://127.0.0.1:7101", NEW=",".join(f"redis://127.0.0.1:{port}" for port in (7102, 7103, 7104)))
-    t.run('everlock cluster init --node "$OLD"; everlock acquire held --lease 5m --node "$OLD"')
+    t.run('everlock cluster init --new --node "$OLD"; everlock acquire held --lease 5m --node "$OLD"')
     t.write("stop-old-clients", "#!/bin/sh\ntouch stopped\n")
     t.follow("moving-and-backups/1", "moving-and-backups/2")
     t.run('test -e stopped; everlock list --node "$NEW"', "held …")
@@ -224,7 +224,7 @@ def moving(t: Terminal) -> None:
 def backups(t: Terminal) -> None:
     server = t.redis(flags=f"{SYNCED} --repl-diskless-sync-delay 0")
     t.export(EVERLOCK_NODES=REDIS, SERVER=REDIS, BACKUP="backup.rdb", DIR="./6379")
-    t.run("everlock cluster init")
+    t.run("everlock cluster init --new")
     t.follow("moving-and-backups/3")
     stop(server)
     t.follow("moving-and-backups/4")
@@ -241,7 +241,7 @@ def upkeep_of_a_server(t: Terminal) -> None:
     t.write("redis.conf", "bind 127.0.0.1\nport 6379\ndir .\nappendonly yes\nappendfsync always\n")
     server = t.start("redis-server redis.conf", "Ready to accept")
     t.export(EVERLOCK_NODES=f"{REDIS},redis://127.0.0.1:7101,redis://127.0.0.1:7102", DIR=".")
-    t.run("everlock cluster init")
+    t.run("everlock cluster init --new")
     stop(server)
     t.start(block("redis/7", {"/etc/redis/": ""}), "Ready to accept")
     t.follow("redis/8", "redis/6", replaced=OWN_PORT)
@@ -285,7 +285,7 @@ def redis_cluster(t: Terminal) -> None:
     for server in servers[:3]:
         t.until(f"redis-cli -u redis://{server} cluster info | grep cluster_state:ok")
     t.export(EVERLOCK_NODES=f"redis+cluster://{','.join(servers[:3])}", OLD=servers[0], NEW=servers[3])
-    t.run("everlock cluster init")
+    t.run("everlock cluster init --new")
     t.run(block("maintenance/8"))
     t.until('redis-cli --cluster check "$OLD"')
     t.export(SLOT="0", FROM=servers[3], TO=servers[0])

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, Metadata};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
-use std::time::SystemTime;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{env, io};
 
 use rustls::RootCertStore;
@@ -196,7 +196,7 @@ impl Known {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Stamp {
     length: u64,
-    modified: Option<SystemTime>,
+    modified: Option<Duration>,
     /// The device, the inode and the time of its last change. They also show a replacement that keeps the other two.
     #[cfg(unix)]
     file: (u64, u64, i64, i64),
@@ -214,7 +214,11 @@ impl Stamp {
         };
         #[cfg(not(unix))]
         let file = path.to_owned();
-        Self { length: metadata.len(), modified: metadata.modified().ok(), file }
+        Self {
+            length: metadata.len(),
+            modified: metadata.modified().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok()),
+            file,
+        }
     }
 }
 

@@ -13,6 +13,11 @@ use crate::core::vote::Fault;
 /// The problem of a server that may be the primary soon, or whose address may lead to it soon.
 pub(crate) const IS_REPLICA: &str = "it is a replica: give the address of its primary";
 
+/// The problem of a server whose failover may change nothing that a client can see.
+pub(crate) const UNCHECKED_REPLICA: &str = "it has a replica, but its INFO response has no replication id, so a \
+    failover could go unnoticed and give a lock a second holder: use a server without a replica, or three servers. \
+    If you have tested a failover as in docs/reference/redis.md#testing-a-failover, add replica=unchecked to the URL";
+
 /// A server's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ServerFacts {
@@ -75,20 +80,26 @@ impl ServerFacts {
             }),
             None => Some("maxmemory-policy can't be read: it should be noeviction".to_owned()),
         };
-        let persistence = match self.durable {
-            Some(true) => None,
-            Some(false) => Some(
-                "not every write is fsynced: after a restart this node votes only after a rebuild, or \
-                 after the cluster's recovery wait",
-            ),
-            None => Some("persistence can't be read: a restart counts as a loss of data"),
-        };
         let replicas = (self.replicas > 0).then(|| {
             let replicas = self.replicas;
             format!("{replicas} replica(s) follow this node: a failover or a restart counts as a loss of data")
         });
-        let all = [eviction, persistence.map(ToOwned::to_owned), replicas];
-        all.into_iter().flatten().collect()
+        eviction.into_iter().chain(replicas).collect()
+    }
+
+    /// Why `aof=trusted` in the server's URL has no effect, if its persistence is the reason.
+    pub const fn aof_warning(&self) -> Option<&'static str> {
+        match self.durable {
+            Some(true) => None,
+            Some(false) => Some(
+                "the URL has aof=trusted, but not every write is fsynced, so a restart counts as a loss of data: \
+                 set `appendonly yes` and `appendfsync always` in redis.conf, or remove that parameter",
+            ),
+            None => Some(
+                "the URL has aof=trusted, but persistence can't be read, so a restart counts as a loss of data: \
+                 allow CONFIG GET, or remove that parameter",
+            ),
+        }
     }
 }
 
@@ -130,7 +141,7 @@ pub(crate) fn unfit(facts: &ServerFacts, allow_eviction: bool) -> Option<String>
         let policy = facts.evicts_any_key().filter(|_| !allow_eviction)?;
         return Some(format!(
             "maxmemory-policy is {policy}, which may evict any key: set noeviction or volatile-lru; a \
-             single server can keep its policy if all URLs have the parameter init, as in redis://HOST?init=300s"
+             single server can keep its policy if all URLs have the parameter init, as in redis://HOST?init=30s"
         ));
     };
     Some(problem.to_owned())
@@ -227,17 +238,17 @@ pub(crate) fn admit_marked(
     }
 }
 
-/// The loss to record first, if a durable server has restarted, and this run may not have loaded its append-only file.
+/// The loss to record first, if a durable server has restarted, and this run may have started from old data.
 ///
 /// The `loss` of [`admit_marked`] alone would adopt the new run id. Recorded after this one, it only notes that the server
 /// is durable from now on. So a rewrite of the file decides about this restart, and not about the next one.
 pub(crate) fn untrusted_restart(
     loss: &DataLoss,
     state: &Marked,
-    may_have_skipped_its_file: bool,
+    may_have_old_data: bool,
 ) -> Option<DataLoss> {
     let is_new_run = state.marker().is_some_and(|marker| marker.run_id != *state.run.id);
-    (loss.durable && is_new_run && may_have_skipped_its_file)
+    (loss.durable && is_new_run && may_have_old_data)
         .then(|| DataLoss { durable: false, ..loss.clone() })
 }
 

@@ -15,6 +15,11 @@ pub(crate) const fn generation_at(now: WallTime) -> u64 {
     (now.as_micros() / 1_000) << RANDOM_BITS
 }
 
+/// When a server got this generation, or an earlier time.
+pub(crate) const fn time_of(generation: u64) -> WallTime {
+    WallTime::from_micros((generation >> RANDOM_BITS).saturating_mul(1_000))
+}
+
 /// The generation of all nodes of a new or upgraded cluster.
 pub(crate) const FIRST_GENERATION: u64 = 0;
 

@@ -47,12 +47,25 @@ pub(super) fn shown(time: Duration) -> String {
     }
 }
 
-/// The warning for a client of a cluster without a recovery wait, unless its URL asks for that.
-pub(crate) fn unprotected(settings: &ClusterSettings, init: Option<Init>) -> Option<String> {
-    (settings.recovery_wait.is_zero() && init != Some(Init::Test)).then(|| {
+/// The warning for a running client of a cluster without a recovery wait.
+pub(crate) fn unprotected(settings: &ClusterSettings) -> Option<String> {
+    settings.recovery_wait.is_zero().then(|| {
         format!(
             "the recovery wait is zero, so a loss of data can give a lock a second holder: unless this is \
              for tests, run `everlock cluster set --recovery-wait {}`. Clients with init=test don't start after that",
+            shown(settings.max_lease)
+        )
+    })
+}
+
+/// Why a client does not begin to use a single server without a recovery wait. Another client's `init=test` may have
+/// taken it away.
+pub(crate) fn unfit_without_wait(settings: &ClusterSettings) -> Option<String> {
+    settings.recovery_wait.is_zero().then(|| {
+        format!(
+            "its recovery wait is zero, as after init=test, so a loss of data would give a lock a second holder: run \
+             `everlock cluster set --recovery-wait {}`, and give tests another prefix, since clients with init=test \
+             don't start after that. To accept the risk instead, add pause=0s to the URL",
             shown(settings.max_lease)
         )
     })
@@ -84,8 +97,7 @@ impl PrefixMistake {
 impl Init {
     /// `None` unless a URL may have this pause beside this maximum lease.
     pub(crate) fn with_pause(max_lease: Duration, pause: Duration) -> Option<Self> {
-        (SHORTEST_PAUSE..max_lease)
-            .contains(&pause)
+        (pause.is_zero() || (SHORTEST_PAUSE..max_lease).contains(&pause))
             .then_some(Self::ShortPause { max_lease, pause })
     }
 
@@ -134,7 +146,7 @@ impl Init {
     pub(crate) fn timeout_problem(self, node_timeout: Duration) -> Option<String> {
         let Self::ShortPause { pause, .. } = self else { return None };
         let needed = pause_for(node_timeout);
-        (pause < needed).then(|| {
+        (!pause.is_zero() && pause < needed).then(|| {
             format!(
                 "the URL's pause={} is too short for a node timeout of {}, since holders need four \
                  timeouts and 3s to find a new server: write pause={} or more, or lower the node timeout to {}. \
@@ -166,7 +178,7 @@ impl Init {
             ));
         }
         let (own_lease, own_wait) = self.limits();
-        if wait.is_zero() && self != Self::Test {
+        if wait.is_zero() && !own_wait.is_zero() {
             return Some(format!(
                 "the URL has {self}, but the server has no recovery wait, as after init=test: run \
                  `everlock cluster set --max-lease {} --recovery-wait {}`. That ends longer leases, and clients with \
@@ -193,23 +205,32 @@ impl Init {
         Some(format!("the URL has {self}, but {limits}: {remedy}{change}"))
     }
 
-    /// The text for the log of the client that has initialised a server.
-    pub(crate) fn notice(self) -> String {
+    /// The text for the log of the client that has initialised a server, which votes after this `wait`.
+    pub(crate) fn notice(self, wait: Duration) -> String {
         let effect = match self {
             Self::Test => {
                 "a restart or a flush can give a lock a second holder, so use that only for \
                            tests and development"
                     .to_owned()
             }
-            Self::MaxLease(_) => format!(
-                "it grants locks in {} s, when any that it has forgotten are over; if it should \
-                 not be empty, check the URL's host, database and prefix",
-                self.pause().as_secs() + 1
-            ),
+            Self::MaxLease(_) => {
+                let why_longer = if wait > self.pause() + SHORT_DISCOVERY {
+                    ". This pause also outlasts an old server that the address may still lead to; if an old server \
+                     always stops before the address moves, failover=fenced in the URL shortens it"
+                } else {
+                    ""
+                };
+                format!(
+                    "it grants locks in {} s, when any that it has forgotten are over; if it should \
+                     not be empty, check the URL's host, database and prefix; if it is new, `everlock cluster resume` \
+                     ends the pause{why_longer}",
+                    wait.as_secs() + 1
+                )
+            }
             Self::ShortPause { pause, .. } => format!(
                 "it grants locks in {}, when running holders have stored theirs again; if it should \
                  not be empty, check the URL's host, database and prefix",
-                shown(pause)
+                shown(pause.max(SHORT_DISCOVERY))
             ),
         };
         format!("the server was empty, and {self} has initialised it: {effect}")

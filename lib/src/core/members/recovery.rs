@@ -84,7 +84,7 @@ impl<'a> Markers<'a> {
     ) -> Option<Change> {
         let generation = self.0[node].as_ref()?.generations()?.own;
         let may_return = self.peers(node).is_some() || settings.addresses.contains(&address);
-        (self.is_outdated(node) && may_return).then_some(Change::Renew { generation })
+        (self.is_outdated(node) && may_return).then_some(Change::Returned { generation })
     }
 
     /// The positions for the nodes that `need` one. Each gets the first of its `hints` that no other node has.

@@ -38,7 +38,7 @@ pub(crate) struct ClusterSettings {
     /// How long a node waits after a loss of data if it can't be rebuilt.
     pub(crate) recovery_wait: Duration,
     pub(crate) max_lease: Duration,
-    /// Leases from before the wait was shortened may last until then.
+    /// Leases from before the wait was shortened, and those of an old server that may still run, may last until then.
     pub(crate) protected_until: WallTime,
     /// The [hash](address_hash) of each position's address, as the operator gave it.
     pub(crate) addresses: Vec<u32>,
@@ -70,6 +70,11 @@ impl ClusterSettings {
     /// Whether holders reclaim their locks during a pause. Only a single server can have that.
     pub(crate) const fn has_reclaims(&self) -> bool {
         self.old_discovery_end.is_some()
+    }
+
+    /// Whether the operator has accepted that a lease can outlast the wait.
+    pub(crate) fn is_opt_out(&self) -> bool {
+        self.recovery_wait < self.max_lease
     }
 
     /// The first word of the marker, which reports call the format.
@@ -114,10 +119,10 @@ impl ClusterSettings {
 
     /// How far ahead of `now` the tokens can be that a server grants after it was replaced at `now`.
     ///
-    /// A single node grants locks only for the discovery time. One of several goes on for half of the recovery wait while
-    /// its look-ups fail, and stale DNS can add the other half.
+    /// A single node grants locks only until the last recovery wait of its successor begins. One of several goes on for
+    /// another half of the recovery wait while its look-ups fail.
     pub(crate) fn old_tokens_end(&self, now: WallTime) -> Duration {
-        let alone = self.discovery_left(now) + TOKEN_LEAD;
+        let alone = self.wait(now).saturating_sub(self.recovery_wait) + TOKEN_LEAD;
         if self.addresses.len() <= 1 {
             return alone;
         }

@@ -27,7 +27,7 @@ const TIME_TO_RECLAIM: Duration = Duration::from_secs(3);
 /// The recovery wait, if the node has reclaims, and its wait is above zero and below the maximum lease.
 pub(crate) fn short_wait(settings: &ClusterSettings) -> Option<Duration> {
     let wait = settings.recovery_wait;
-    (settings.has_reclaims() && !wait.is_zero() && wait < settings.max_lease).then_some(wait)
+    (settings.has_reclaims() && !wait.is_zero() && settings.is_opt_out()).then_some(wait)
 }
 
 /// The longest time from the start of one renewal to the start of the next, on a node with this [`short_wait`]. `None` if

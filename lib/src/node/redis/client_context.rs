@@ -11,13 +11,11 @@ use parking_lot::Mutex;
 use crate::clock::WallTime;
 use crate::config::scope::Sign;
 use crate::core::members::generation::SeenGenerations;
-use crate::core::members::init::Init;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::moving::Retirement;
 use crate::core::members::settings::ClusterSettings;
-use crate::core::members::succession::Succession;
 use crate::core::token::TokenClock;
 use crate::core::vote::majority;
 use crate::environment::Environment;
@@ -32,11 +30,9 @@ pub(crate) struct ClientContext {
     /// That of the client's cluster.
     retirement: Mutex<Retirement>,
     servers: Mutex<Vec<Server>>,
-    /// The earlier servers, if the client has a single node.
-    pub(super) succession: Mutex<Succession>,
-    /// The same for several nodes.
+    /// The highest generations, if the client has several nodes.
     generations: Mutex<SeenGenerations>,
-    /// Whether the client has warned of a lease that an old primary could grant for too long.
+    /// Whether the client has warned that its short pause does not outlast an old primary.
     pub(super) has_warned_of_old_primary: AtomicBool,
 }
 
@@ -45,7 +41,6 @@ pub(crate) struct ClientContext {
 struct Server {
     run_id: Option<String>,
     named: Option<Named>,
-    may_become_old_primary: bool,
 }
 
 /// The cluster that a marker names.
@@ -67,7 +62,6 @@ impl ClientContext {
             cluster: Mutex::default(),
             retirement: Mutex::default(),
             servers: Mutex::new(vec![Server::default(); nodes]),
-            succession: Mutex::default(),
             generations: Mutex::default(),
             has_warned_of_old_primary: AtomicBool::new(false),
         })
@@ -87,28 +81,6 @@ impl ClientContext {
     /// loses no lock to it. The sign is on a majority of the nodes, so the others are no quorum.
     pub(super) fn sign(&self) -> Option<&Sign> {
         self.environment.sign.as_deref().filter(|_| self.cluster.lock().is_none())
-    }
-
-    /// Whether holders must not reclaim their locks, since an old primary may still grant them.
-    pub(super) fn forbids_reclaims(&self) -> bool {
-        self.allows_for_old_primary() && self.succession.lock().is_failing_over()
-    }
-
-    /// Whether locks must be safe while a stale address leads clients to an old primary. A fence rules that out, and a
-    /// URL with `pause` accepts the risk.
-    fn allows_for_old_primary(&self) -> bool {
-        let settings = &self.environment.settings;
-        !settings.is_fenced && !settings.init.is_some_and(Init::has_pause)
-    }
-
-    pub(super) fn note_replicas(&self, node: usize, may_become_old_primary: bool) {
-        self.servers.lock()[node].may_become_old_primary = may_become_old_primary;
-    }
-
-    /// Whether stale addresses could lead a client to a quorum of old primaries.
-    pub(super) fn old_primaries_may_be_quorum(&self) -> bool {
-        let servers = self.servers.lock();
-        servers.iter().filter(|it| it.may_become_old_primary).count() >= majority(servers.len())
     }
 
     /// Notes the generations in the marker of one of several nodes. If this client has seen a successor of that server,

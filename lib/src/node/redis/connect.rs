@@ -11,5 +11,6 @@ pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod login;
+pub(crate) mod previous_answer;
 mod probe;
 mod resolver;

@@ -54,8 +54,13 @@ impl DataNode {
     }
 
     /// The problem if locks depend on Sentinels, and this node has or lists too few.
-    pub fn sentinel_warning(&self, recovery_wait: Duration) -> Option<String> {
-        self.sentinels.as_ref()?.warning(recovery_wait)
+    pub fn sentinel_warning(&self, has_short_wait: bool) -> Option<String> {
+        self.sentinels.as_ref()?.warning(has_short_wait)
+    }
+
+    /// Whether the URL lists so many Sentinels that clients leave an old primary at once.
+    pub fn has_full_sentinel_list(&self) -> bool {
+        self.sentinels.as_ref().is_some_and(|it| it.is_full_list())
     }
 
     /// Whether Sentinel or a Redis Cluster may put a replica in the place of its server.

@@ -101,8 +101,6 @@ pub(super) struct Session<'a> {
     /// The warnings that were reported last; `None` if the node was reported as down since.
     reported: Option<Vec<String>>,
     discovery: Discovery,
-    /// Whether a stale address may lead clients to this server after its replica has taken over.
-    may_become_old_primary: bool,
     late: Vec<LateReply>,
     /// The number of changes of the server that the last check has seen.
     changes: u64,
@@ -163,7 +161,6 @@ impl<'a> Session<'a> {
             check_number: 0,
             reported: None,
             discovery,
-            may_become_old_primary: false,
             late: Vec::new(),
             changes: 0,
             info_asked_at: None,
@@ -423,6 +420,7 @@ impl<'a> Session<'a> {
         if self.is_far() {
             self.discovery.used();
         }
+        self.discovery.refresh_within(self.task.previous_answer.refresh_within(), now);
         let look_up_in = self.discovery.tick(now, is_idle, self.task.back_off.time());
         if !is_idle && self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.writes.is_empty() {
             // The answer shows whether the connection works, and whether the marker was lost.

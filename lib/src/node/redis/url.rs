@@ -3,14 +3,18 @@
 //! Invariant: errors and addresses contain no part of a password. An unencoded `#` or `?` in a
 //! password would end it, and the rest would become a fragment or a parameter. So unknown ones are refused.
 
+#[cfg(feature = "internal")]
+pub(super) mod advice;
 mod forms;
 mod parameters;
+mod statements;
 #[cfg(test)]
 mod tests;
 mod tls;
 
 use std::collections::HashMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
@@ -20,6 +24,7 @@ use self::tls::TlsFiles;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
 use crate::config::{self, Credentials};
 use crate::core::members::init::{Init, PrefixMistake};
+use crate::core::members::statements::Statements;
 use crate::core::names::NodeId;
 
 const SERVER_PORT: u16 = 6379;
@@ -33,8 +38,6 @@ const NOT_A_URL: &str = "not the URL of a Redis server: it takes \
 const OF_CELERY: &str = "sentinel:// does not name the primary: write all Sentinels into one URL, as \
      redis+sentinel://[:password@]host:26379,host:26379/NAME[/db], where NAME is Celery's master_name";
 const PROTOCOL: &str = "the URL's protocol is not known: it takes resp2 or resp3";
-const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
-     the old primary after a failover";
 const PREFIX: &str = "the URL's prefix can't be used: it takes at most 64 printable ASCII \
      characters, and in a Redis Cluster no { or }";
 const IDENTITY: &str = "the URL's identity can't be used: it takes 1 to 64 of A-Z a-z 0-9 _ -; join further parameters with &";
@@ -135,24 +138,34 @@ pub(crate) struct Target {
     /// The beginning of all keys.
     pub(crate) prefix: String,
     pub(crate) identity: Option<String>,
-    /// Whether it has `failover=fenced`.
-    states_fence: bool,
+    pub(crate) statements: Statements,
     pub(crate) init: Option<Init>,
 }
 
 impl Target {
     /// A target without further parameters.
-    pub(super) const fn new(servers: Servers, access: Access, prefix: String) -> Self {
-        Self { servers, access, prefix, identity: None, states_fence: false, init: None }
+    pub(super) fn new(servers: Servers, access: Access, prefix: String) -> Self {
+        let statements = Statements::default();
+        Self { servers, access, prefix, identity: None, statements, init: None }
     }
 
     /// Whether clients with this URL leave the old primary within the discovery time.
     pub(crate) const fn is_fenced(&self) -> bool {
-        self.states_fence || self.has_sentinels()
+        self.statements.is_fenced || self.has_sentinels()
     }
 
     pub(crate) const fn has_sentinels(&self) -> bool {
         matches!(self.servers, Servers::Sentinel { .. })
+    }
+
+    /// Whether it names one server in a way that DNS can't change.
+    pub(crate) fn has_fixed_address(&self) -> bool {
+        match &self.servers {
+            Servers::One(Address::Tcp(host, _)) => {
+                host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+            }
+            servers => matches!(servers, Servers::One(Address::Unix(_))),
+        }
     }
 
     pub(crate) fn prefix_mistake(&self) -> Option<PrefixMistake> {
@@ -227,7 +240,7 @@ impl Target {
         if self.prefix.contains(['{', '}']) {
             return Err(PREFIX);
         }
-        Ok(self)
+        statements::for_cluster(self.statements).map(|()| self)
     }
 
     /// The same for all URLs of one server. It does not depend on the order of their hosts, or on a failover.
@@ -256,6 +269,7 @@ struct Server {
     address: Address,
     access: Access,
     parameters: HashMap<String, String>,
+    statements: Statements,
     init: Option<Init>,
 }
 
@@ -275,9 +289,7 @@ impl Server {
             Some("3" | "resp3") | None => false,
             Some(_) => return Err(PROTOCOL.to_owned()),
         };
-        if parameters.get("failover").is_some_and(|value| value != "fenced") {
-            return Err(FAILOVER.to_owned());
-        }
+        let statements = statements::read(&parameters)?;
         let is_printable = |byte| (b' '..=b'~').contains(&byte);
         let fits = |text: &String| text.len() <= MAX_PREFIX_BYTES && text.bytes().all(is_printable);
         if !parameters.get("prefix").is_none_or(fits) {
@@ -302,19 +314,19 @@ impl Server {
         let (address, access) = Access::of(&info)?;
         let files = TlsFiles::of(&parameters, access.encryption)?;
         let init = parameters::init(&parameters)?;
-        Ok(Self { address, access: Access { is_resp2, files, ..access }, parameters, init })
+        let access = Access { is_resp2, files, ..access };
+        Ok(Self { address, access, parameters, statements, init })
     }
 
     fn target(&self, servers: Servers) -> Target {
         let prefix = self.parameters.get("prefix").cloned().unwrap_or_default();
-        let states_fence = self.parameters.contains_key("failover");
         let identity = self.parameters.get("identity").cloned();
         Target {
             servers,
             access: self.access.clone(),
             prefix,
             identity,
-            states_fence,
+            statements: self.statements,
             init: self.init,
         }
     }

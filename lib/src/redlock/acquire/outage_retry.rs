@@ -55,8 +55,7 @@ impl Request {
             );
         }
         OutageRetry::Wait {
-            // With `?init=`, the default patience covers a pause.
-            outlasts_pause: settings.given_patience.is_none() && settings.init.is_none(),
+            outlasts_pause: settings.given_patience.is_none(),
             outlasts_full_queue: self.spec.caller.outlasts() == Outlasts::Everything,
             paused_until: Moment::default(),
         }

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use crate::cluster::{Admissions, Cluster, NodeStatus};
 use crate::config::MAX_PERMITS;
 use crate::core::members::init::{PrefixMistake, unprotected};
+use crate::core::members::settings::ClusterSettings;
 use crate::core::names::NodeId;
 use crate::redlock::{Readiness, Redlock};
 
@@ -30,14 +31,10 @@ impl Redlock {
         let unfit = unfit.map(|(node, problem)| format!("node {node} is not used: {problem}"));
         let (own, of_nodes) =
             (&self.client.inner.settings, self.client.inner.maintenance.settings());
-        let wait = of_nodes.as_ref().map(|it| it.recovery_wait).or(self
-            .client
-            .inner
-            .maintenance
-            .max_lease());
-        let sentinels =
-            wait.and_then(|wait| self.client.inner.nodes[0].data()?.sentinel_warning(wait));
-        let no_wait = of_nodes.and_then(|settings| unprotected(&settings, own.init));
+        let has_short_wait = of_nodes.as_ref().is_some_and(ClusterSettings::is_opt_out);
+        let first = self.client.inner.nodes[0].data();
+        let sentinels = first.and_then(|it| it.sentinel_warning(has_short_wait));
+        let no_wait = of_nodes.filter(|_| !own.allows_no_pause).and_then(|it| unprotected(&it));
         let prefix = own.prefix_mistake.map(PrefixMistake::warning);
         let ignored = own.ignored.map(str::to_owned);
         let others = [no_wait, sentinels, prefix, ignored, self.client.inner.namespace.warning()];

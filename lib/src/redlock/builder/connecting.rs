@@ -104,7 +104,9 @@ impl RedlockBuilder {
         if let Some(problem) = init.and_then(|init| init.timeout_problem(self.node_timeout)) {
             return Err(ConfigError::BadUrl { index: 1, problem });
         }
-        let mut options = self.initialise.or(in_memory.then(InitOptions::new));
+        // No earlier process can have had these nodes.
+        let in_memory = in_memory.then(|| self.initialise.unwrap_or_default().new_servers(true));
+        let mut options = in_memory.or(self.initialise);
         let groups = if let Some(slot_groups) = self.slot_groups(&opener)? {
             let groups = Box::pin(slot_groups.open(options)).await?;
             if let Some(options) = &mut options {
@@ -224,7 +226,8 @@ impl RedlockBuilder {
                 given_patience: self.patience,
                 max_lease: self.max_lease,
                 allow_eviction: self.allow_eviction,
-                is_fenced: self.is_fenced(),
+                is_fenced: self.fenced_failover,
+                allows_no_pause: self.allows_no_pause(),
                 init,
                 prefix_mistake: self.prefix_mistake(),
                 ignored: self.ignored_setting(),
@@ -253,10 +256,13 @@ impl RedlockBuilder {
     fn slot_groups(&self, opener: &Opener) -> Result<Option<SlotGroups>, ConfigError> {
         let [Source::Target(target)] = &self.sources[..] else { return Ok(None) };
         let tls = ClientCertificates::new(&self.node_tls, opener.observer.clone());
-        let Located::Cluster { seeds, dialer, prefix } = self.locate(target, 0, &tls)? else {
+        let Located::Cluster { seeds, dialer, prefix, statements } =
+            self.locate(target, 0, &tls)?
+        else {
             return Ok(None);
         };
-        let slots = HashSlots::new(seeds, dialer, prefix, &self.clock, self.node_timeout);
+        let slots =
+            HashSlots::new(seeds, dialer, prefix, statements, &self.clock, self.node_timeout);
         Ok(Some(SlotGroups::new(slots, opener.clone())))
     }
 

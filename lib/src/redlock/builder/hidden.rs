@@ -49,9 +49,24 @@ impl RedlockBuilder {
         self.url_identities().next().map(String::as_str)
     }
 
-    /// Whether holders on a single node keep their locks through a failover.
-    pub(crate) fn is_fenced(&self) -> bool {
-        self.fenced_failover || self.only_target().is_some_and(Target::is_fenced)
+    /// Whether a single URL has `failover=fenced`.
+    pub(crate) fn states_fence(&self) -> bool {
+        self.only_target().is_some_and(|target| target.statements.is_fenced)
+    }
+
+    /// The stale time of a single URL.
+    pub(crate) fn stale_time(&self) -> std::time::Duration {
+        self.only_target().map(|target| target.statements).unwrap_or_default().stale_time
+    }
+
+    /// Whether a single URL has an IP address, `localhost` or a socket.
+    pub(crate) fn has_fixed_address(&self) -> bool {
+        self.only_target().is_some_and(Target::has_fixed_address)
+    }
+
+    /// Whether a single URL has `aof=trusted`.
+    pub(crate) fn trusts_aof(&self) -> bool {
+        self.only_target().is_some_and(|target| target.statements.trusts_aof)
     }
 
     /// The recovery wait that `init` in the URL asks for.

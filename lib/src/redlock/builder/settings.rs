@@ -65,7 +65,7 @@ impl RedlockBuilder {
     }
 
     /// How long an acquire request retries without a quorum before it fails, within its wait. By default for a second,
-    /// or for one pause of nodes that have lost data. With `?init=` in the URL, the default is the sum of both.
+    /// and then for one pause of nodes that have lost data. With `?init=` in the URL, that second grows by the first pause.
     ///
     /// If it is set, a single try also retries for that long, and `connect` waits while an address leads to a replica.
     pub fn patience(mut self, value: Duration) -> Self {
@@ -91,8 +91,8 @@ impl RedlockBuilder {
     /// Makes `connect` initialise new nodes, as `everlock cluster init` does. `max_lease` must be the maximum lease
     /// of an initialised cluster. `None` accepts any, and sets five minutes for a new cluster.
     ///
-    /// This suits tests and development. If all nodes have lost their data, the next start makes them grant locks
-    /// that are still held. [`initialise_with`](Self::initialise_with) and [`InitOptions::unattended`] prevent that.
+    /// New nodes look like ones that have lost their data, so they begin with the pause. Tests skip it with
+    /// [`initialise_with`](Self::initialise_with) and [`InitOptions::new_servers`].
     pub const fn initialise(self, max_lease: Option<Duration>) -> Self {
         self.initialise_with(InitOptions::with_max_lease(max_lease))
     }
@@ -111,9 +111,9 @@ impl RedlockBuilder {
         self
     }
 
-    /// States that no client can write to the old primary of a single node after a failover, as `?failover=fenced` does
-    /// in a URL. Only then, or with Sentinels, holders keep their locks through a failover. If the statement is wrong,
-    /// a lock can get a second holder. It has no effect in a Redis Cluster.
+    /// States that no client can write to an old server once its successor takes writes, as `?failover=fenced` does in a
+    /// URL. Only then, or with Sentinels, holders on a single node keep their locks through a failover, and the pause need
+    /// not outlast stale DNS. If the statement is wrong, a lock can get a second holder. It has no effect in a Redis Cluster.
     pub fn fenced_failover(mut self, value: bool) -> Self {
         self.fenced_failover = value;
         self

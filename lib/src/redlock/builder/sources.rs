@@ -20,10 +20,10 @@ use crate::node::redis::{
 };
 
 #[cfg(feature = "sentinel")]
-const IGNORED_BY_SENTINELS: &str = "failover=fenced, init and pause have no effect in the URL of a Sentinel: \
+const IGNORED_BY_SENTINELS: &str = "failover=fenced, stale, aof, replica, init and pause have no effect in the URL of a Sentinel: \
     to use them, replace `node_sentinel_config` by `node_urls` with a redis+sentinel:// URL";
 #[cfg(feature = "cluster")]
-const IGNORED_BY_CLUSTER: &str = "failover=fenced, init and pause have no effect in a Redis Cluster: remove \
+const IGNORED_BY_CLUSTER: &str = "failover=fenced, stale, aof, init and pause have no effect in a Redis Cluster: remove \
     them from the URLs of the configuration. `everlock cluster init` sets the limits of a Redis Cluster";
 
 /// Gives each node a simulated way to its server.
@@ -77,6 +77,10 @@ impl RedlockBuilder {
     /// | `init=test` | The same without any pause, so a restart can give a lock a second holder. |
     /// | `init=30s&pause=5s` | The pause after a restart or a failover takes only 5 s. A holder that does not reach the server in that time can get a second holder. |
     /// | `failover=fenced` | See [`fenced_failover`](Self::fenced_failover). |
+    /// | `stale=45s` | For how long DNS or a load balancer may lead clients to an old server; by default 150 s. The pause after a failover is longer by this time. |
+    /// | `aof=trusted` | A restart of a server that syncs every write is no loss of data. A start from an old copy of its disk can then give a lock a second holder. |
+    /// | `replica=unchecked` | Accepts a server that shows a replica but no replication id, although its failover may go unnoticed. |
+    /// | `pause=0s` | Accepts a single server whose recovery wait is zero, so a loss of data can give a lock a second holder. |
     /// | `protocol=resp2` | RESP3 is not tried. Without it, the client changes to RESP2 if a server refuses RESP3. |
     /// | `db=`, `username=`, `password=` | The same as the path and the login. |
     /// | `ssl_ca_certs=`, `ssl_certfile=`, `ssl_keyfile=` | The paths of PEM files, in place of [`NodeTls`]. They are read again for each new connection. |
@@ -139,11 +143,11 @@ impl RedlockBuilder {
 
     /// Adds the primary of this configuration, as a `redis+sentinel://` URL would. Needs the feature `sentinel`.
     ///
-    /// The parameters `init`, `pause` and `failover` have no effect in the URLs of the Sentinels, and cause a
+    /// The parameters `init`, `pause`, `failover`, `stale`, `aof` and `replica` have no effect in the URLs of the Sentinels, and cause a
     /// [warning](crate::Redlock::warnings). To use them, give [`node_urls`](Self::node_urls) a `redis+sentinel://` URL.
     #[cfg(feature = "sentinel")]
     pub fn node_sentinel_config(mut self, config: &deadpool_redis::sentinel::Config) -> Self {
-        self.note_ignored(config.urls.as_deref(), IGNORED_BY_SENTINELS);
+        self.note_ignored(config.urls.as_deref(), false, IGNORED_BY_SENTINELS);
         self.sources.push(Source::Target(Target::of_sentinel_config(config)));
         self
     }
@@ -154,16 +158,25 @@ impl RedlockBuilder {
     /// connections repeat and redirect commands by themselves.
     #[cfg(feature = "cluster")]
     pub fn node_cluster_config(mut self, config: &deadpool_redis::cluster::Config) -> Self {
-        self.note_ignored(config.urls.as_deref(), IGNORED_BY_CLUSTER);
+        self.note_ignored(config.urls.as_deref(), true, IGNORED_BY_CLUSTER);
         self.sources.push(Source::Target(Target::of_cluster_config(config)));
         self
     }
 
     /// Keeps the `warning` if one of these URLs has a parameter for a single server.
     #[cfg(any(feature = "sentinel", feature = "cluster"))]
-    fn note_ignored(&mut self, urls: Option<&[String]>, warning: &'static str) {
+    fn note_ignored(
+        &mut self,
+        urls: Option<&[String]>,
+        reads_replica: bool,
+        warning: &'static str,
+    ) {
         let mut servers = urls.into_iter().flatten().filter_map(|url| Target::parse(url).ok());
-        if servers.any(|server| server.is_fenced() || server.init.is_some()) {
+        let is_ignored = |Target { mut statements, init, .. }| {
+            statements.allows_unchecked_replica &= !reads_replica;
+            init.is_some() || statements != crate::core::members::statements::Statements::default()
+        };
+        if servers.any(is_ignored) {
             self.ignored_parameters = Some(warning);
         }
     }
@@ -172,6 +185,9 @@ impl RedlockBuilder {
     ///
     /// The connections come from the pool, and everlock's parameters, such as `init` and `prefix`, from the URL. So this
     /// client has the same locks as one that got the URL by [`node_urls`](Self::node_urls).
+    ///
+    /// A pool does not show which address a host name has led to. So each restart of a single server with a host name
+    /// counts as a move to another server, unless the URL has `failover=fenced`. [`node_config`](Self::node_config) avoids that.
     ///
     /// The client opens its own connections with the pool's settings and timeouts. They don't count for the pool's size.
     /// Waiters have a second connection for releases. The database is that of the settings, whatever a hook selects.
@@ -300,6 +316,12 @@ impl RedlockBuilder {
             return Err(ConfigError::BadUrl { index: index + 1, problem: problem.to_owned() });
         };
         self.initialise.unwrap_or_default().with_url(target.init).map(|_| target.init)
+    }
+
+    /// Whether the URL or the options for a new cluster ask for a recovery wait of zero.
+    pub(super) fn allows_no_pause(&self) -> bool {
+        self.only_target().is_some_and(|target| target.statements.allows_no_pause)
+            || self.initialise.is_some_and(|options| options.has_no_wait())
     }
 
     pub(super) fn only_target(&self) -> Option<&Target> {

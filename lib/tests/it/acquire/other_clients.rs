@@ -166,7 +166,7 @@ async fn with_pools(cluster: &RedisCluster) -> (Redlock, Vec<Pool>) {
         builder = builder.node_pool_with_url(url, pool.clone());
         pools.push(pool);
     }
-    let client = builder.initialise(Some(MAX_LEASE)).connect().await;
+    let client = builder.initialise_new(Some(MAX_LEASE)).connect().await;
     (client.unwrap(), pools)
 }
 
@@ -235,7 +235,8 @@ async fn idle_connections_of_a_pool_do_not_hide_that_its_address_leads_to_anothe
     config.pool = Some(PoolConfig::new(4));
     let pool = config.create_pool(Some(Runtime::Tokio1)).unwrap();
     let builder = bare().node_urls(cluster.urls().into_iter().take(2));
-    let builder = builder.node_pool_with_url(name.url(), pool.clone()).initialise(Some(MAX_LEASE));
+    let builder =
+        builder.node_pool_with_url(name.url(), pool.clone()).initialise_new(Some(MAX_LEASE));
     let client = builder.connect().await.unwrap();
     let _grant = client.acquire("r", once().lease(MINUTE)).await.unwrap();
     let used = join_all((0..4).map(|_| pool.get())).await;

@@ -9,7 +9,7 @@ use crate::support::prelude::*;
 
 fn connect(cluster: &RedisCluster) -> blocking::Redlock {
     let builder = builder(cluster).node_timeout(SECOND * 5).patience(SLOW_STEP);
-    builder.initialise(Some(MAX_LEASE)).connect_blocking().unwrap()
+    builder.initialise_new(Some(MAX_LEASE)).connect_blocking().unwrap()
 }
 
 fn in_memory() -> blocking::Redlock {

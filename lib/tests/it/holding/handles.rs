@@ -33,7 +33,7 @@ async fn rivals_with_a_dead_node() -> (RedisCluster, [Redlock; 2]) {
     let cluster = RedisCluster::start(3);
     let connect = async || {
         let builder = builder(&cluster).node_timeout(SECOND * 5).patience(SLOW_STEP);
-        builder.initialise(Some(MAX_LEASE)).connect().await.unwrap()
+        builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap()
     };
     let clients = [connect().await, connect().await];
     cluster.kill(0);

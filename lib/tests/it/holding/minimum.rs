@@ -210,7 +210,7 @@ async fn a_revocation_that_only_the_release_meets_ends_the_minimum_of_any_kind_o
     let (_world, in_memory) = in_format_3(3).await;
     ends_minimum_after_revocation(&in_memory).await;
     let cluster = RedisCluster::start(3);
-    let on_redis = builder(&cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
+    let on_redis = builder(&cluster).node_timeout(SLOW_STEP).initialise_new(Some(MAX_LEASE));
     ends_minimum_after_revocation(&on_redis.connect().await.unwrap()).await;
 }
 

@@ -7,7 +7,7 @@ use crate::support::prelude::*;
 /// Ends the client's runtime while the servers have requests that they have not answered.
 async fn end_during_requests(nodes: usize, mut first: Builder, stays: bool) {
     let cluster = RedisCluster::start(nodes);
-    let builder = builder(&cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
+    let builder = builder(&cluster).node_timeout(SLOW_STEP).initialise_new(Some(MAX_LEASE));
     let builder = if stays { builder.in_current_runtime() } else { builder };
     let (built, client) = tokio::sync::oneshot::channel();
     let (end, ended) = tokio::sync::oneshot::channel::<()>();

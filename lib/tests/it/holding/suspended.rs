@@ -107,7 +107,7 @@ async fn a_connection_from_before_a_suspension_does_not_confirm_the_address() {
     let name = FaultProxy::in_front_of(&cluster[0]).await;
     let clock = Arc::new(TokioClock::new(Instant::now()));
     let builder = bare().node_urls([name.url()]).node_timeout(SLOW_STEP).clock(clock.clone());
-    let client = builder.initialise(Some(MAX_LEASE)).connect().await.unwrap();
+    let client = builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap();
     let before = name.connections();
     name.replies(Flow::Stall);
     name.reset_connections();

@@ -371,7 +371,7 @@ async fn a_bad_limit_is_refused_before_anything_is_sent() {
 fn a_blocking_guard_moves_its_limit() {
     let server = RedisServer::start();
     let builder = bare().node_urls([server.url()]).node_timeout(SLOW_STEP);
-    let client = builder.initialise(Some(MAX_LEASE)).connect_blocking().unwrap();
+    let client = builder.initialise_new(Some(MAX_LEASE)).connect_blocking().unwrap();
     let mutex = client.mutex("r").lease(MAX_LEASE).time_limit(MINUTE / 2);
     let guard = mutex.lock().unwrap();
     assert!((1..=30_000).contains(&server.ttl_ms("r")));

@@ -10,7 +10,7 @@ fn builder(cluster: &RedisCluster) -> RedlockBuilder {
 }
 
 async fn client(cluster: &RedisCluster, max_lease: Duration) -> Redlock {
-    builder(cluster).initialise(Some(max_lease)).connect().await.unwrap()
+    builder(cluster).initialise_new(Some(max_lease)).connect().await.unwrap()
 }
 
 fn set(server: &RedisServer, name: &str, value: &str) {

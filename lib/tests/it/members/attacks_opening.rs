@@ -31,7 +31,7 @@ async fn open(
     let clock = world.clock();
     clock.skew(ahead);
     let cluster = Cluster::of(world.nodes(), Arc::new(clock), Arc::new(Dice::new(seed)));
-    cluster.init(Some(MINUTE)).await
+    cluster.init_new(Some(MINUTE)).await
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ async fn a_promoted_replica_that_missed_a_grant_does_not_make_a_second_holder() 
     let [master, second, third, replica] = [(); 4].map(|()| RedisServer::start());
     let nodes = [master.url(), second.url(), third.url()];
     let builder = bare().node_urls(nodes);
-    let before = builder.initialise(Some(MAX_LEASE)).connect().await.unwrap();
+    let before = builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap();
     master.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     let port = master.port().to_string();
     replica.command(&["REPLICAOF", "127.0.0.1", &port]);

@@ -52,7 +52,7 @@ async fn grants_nothing(client: &Redlock) {
 async fn impatient(cluster: &RedisCluster) -> Redlock {
     // With a short timeout, a slow reply to a release would count as a deletion.
     let builder = builder(cluster).patience(Duration::ZERO).node_timeout(SLOW_STEP);
-    builder.initialise(Some(MAX_LEASE)).connect().await.unwrap()
+    builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap()
 }
 
 #[tokio::test]
@@ -185,7 +185,7 @@ async fn a_server_that_keeps_evicting_is_no_peer_and_stops_no_lock() {
 #[tokio::test]
 async fn clients_that_allow_eviction_are_not_stopped_by_one_that_does_not() {
     let cluster = volatile(1);
-    let allowing = builder(&cluster).allow_eviction(true).initialise(Some(MAX_LEASE));
+    let allowing = builder(&cluster).allow_eviction(true).initialise_new(Some(MAX_LEASE));
     let client = allowing.connect().await.unwrap();
     evict(&cluster[0]);
     let error = refusal(cluster.urls()).await.to_string();

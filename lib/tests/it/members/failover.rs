@@ -1,6 +1,6 @@
 //! Hazard: two servers act as one node, or one returns with older data, and a second owner gets a lock.
 
-use everlock::cluster::{InitOptions, Limits};
+use everlock::cluster::Limits;
 
 use crate::support::prelude::*;
 
@@ -148,7 +148,7 @@ async fn a_durable_replica_that_is_restarted_as_the_primary_is_rebuilt() {
 async fn a_spare_server_with_old_data_is_rebuilt_however_long_it_has_run() {
     let (cluster, spare) = (RedisCluster::start(3), RedisServer::start());
     let limits = Limits::new().recovery_wait(Duration::ZERO);
-    operator(cluster.urls()).init_with(InitOptions::new().limits(limits)).await.unwrap();
+    operator(cluster.urls()).init_with(new_servers().limits(limits)).await.unwrap();
     spare.command(&["SET", "everlock~marker", &cluster[0].get("everlock~marker").unwrap()]);
     let holder = connect_to(cluster.urls()).await;
     let _grant = holder.acquire("r", once()).await.unwrap();

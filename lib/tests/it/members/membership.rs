@@ -58,7 +58,7 @@ async fn clients_with_the_old_and_the_new_nodes_exclude_each_other() {
     cluster.kill(4);
     let spare = RedisServer::start();
     let urls = with_last_replaced(&cluster, &spare);
-    operator(urls.clone()).init(None).await.unwrap();
+    operator(urls.clone()).init_new(None).await.unwrap();
     let (new, mut last) = (connect_to(&urls).await, FencingToken::ZERO);
     exclude_each_other([&old, &new], &mut last).await;
     voting_but(&new, 0).await;
@@ -81,7 +81,7 @@ async fn three_nodes_become_five_without_a_second_holder() {
     let urls = [cluster.urls(), more.urls()].concat();
     // Without the steps below, `init` fails and changes nothing.
     let operator = operator(urls.clone());
-    let error = operator.init(None).await.unwrap_err();
+    let error = operator.init_new(None).await.unwrap_err();
     assert!(error.to_string().contains("has 3 nodes"), "{error}");
     let error = refusal(urls.clone()).await;
     assert!(matches!(error, ConfigError::UnfitNodes { .. }), "{error}");
@@ -92,7 +92,7 @@ async fn three_nodes_become_five_without_a_second_holder() {
     for server in cluster.servers() {
         server.command(&DELETE_MARKER);
     }
-    let done = operator.init(Some(MAX_LEASE)).await.unwrap();
+    let done = operator.init_new(Some(MAX_LEASE)).await.unwrap();
     assert!(done.is_new && done.guarded.is_empty(), "{done:?}");
     assert_eq!(done.cluster.nodes, 5);
     let second = connect_to(&urls).await;
@@ -119,6 +119,6 @@ async fn a_running_client_prevents_the_init_of_another_set() {
     };
     assert!(eventually(SETTLED, marked).await);
     let operator = operator([cluster.urls(), more.urls()].concat());
-    let error = operator.init(Some(MAX_LEASE)).await.unwrap_err();
+    let error = operator.init_new(Some(MAX_LEASE)).await.unwrap_err();
     assert!(error.to_string().contains("has 3 nodes"), "{error}");
 }

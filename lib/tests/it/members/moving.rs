@@ -15,7 +15,7 @@ async fn connected(urls: &[String]) -> Redlock {
 
 /// Initialises the nodes, and acquires `r` on them.
 async fn with_holder(urls: &[String]) -> (Redlock, Grant) {
-    operator(urls).init(Some(MAX_LEASE)).await.unwrap();
+    operator(urls).init_new(Some(MAX_LEASE)).await.unwrap();
     let client = connected(urls).await;
     let grant = client.acquire("r", once().retries(20)).await.unwrap();
     (client, grant)
@@ -83,7 +83,7 @@ async fn old_nodes_stay_retired_and_only_one_of_two_rival_moves_succeeds() {
     assert_kept(&targets[winner], &grant).await;
 
     servers.restart(0);
-    assert!(operator(&old).init(None).await.is_err());
+    assert!(operator(&old).init_new(None).await.is_err());
     let error = operator(&old).resume().await.unwrap_err().to_string();
     assert!(error.contains("can't be resumed"), "{error}");
     assert_unavailable(&client.acquire("late", once()).await);
@@ -181,12 +181,12 @@ async fn a_target_that_is_in_use_or_unsuitable_is_refused_before_anything_change
     }
     odd.set_clock_offset(0);
     let [used, earlier, other] = ["used", "earlier", "other"].map(|it| prefixed(&[odd.url()], it));
-    operator(&used).init(None).await.unwrap();
+    operator(&used).init_new(None).await.unwrap();
     refused(&from, used[0].clone(), "in use").await;
     operator(&used).move_to(&operator(&other)).prepare().await.unwrap();
     refused(&from, other[0].clone(), "from another cluster").await;
-    assert!(operator(&other).init(None).await.is_err());
-    operator(&earlier).init(None).await.unwrap();
+    assert!(operator(&other).init_new(None).await.is_err());
+    operator(&earlier).init_new(None).await.unwrap();
     give_format_2(&odd, "earlier:");
     refused(&operator(&earlier), odd.url(), "cluster upgrade").await;
     odd.kill();
@@ -255,7 +255,7 @@ async fn a_client_that_has_seen_the_move_does_not_use_old_nodes_that_have_forgot
 
         // An operator may give the servers a new deployment.
         old[0].command(&["FLUSHALL"]);
-        operator(old.urls()).init(None).await.unwrap();
+        operator(old.urls()).init_new(None).await.unwrap();
         assert!(all_vote(&client, SLOW_STEP).await);
     }
 }

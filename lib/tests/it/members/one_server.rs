@@ -1,11 +1,11 @@
 //! Hazard: a single server loses its data. It must wait, unless its operator has given up the recovery wait.
 
-use everlock::cluster::{InitOptions, Limits};
+use everlock::cluster::Limits;
 
 use crate::support::prelude::*;
 
 async fn without_a_wait(cluster: &RedisCluster) -> Redlock {
-    let options = InitOptions::new().limits(Limits::new().recovery_wait(Duration::ZERO));
+    let options = new_servers().limits(Limits::new().recovery_wait(Duration::ZERO));
     builder(cluster).initialise_with(options).connect().await.unwrap()
 }
 

@@ -38,7 +38,7 @@ impl Lane {
     async fn start(builder: RedisBuilder, options: InitOptions) -> Self {
         let server = tokio::task::spawn_blocking(|| builder.with_power().start());
         let server = Arc::new(server.await.unwrap());
-        let client = bare().node_urls([server.url()]).node_timeout(PATIENT);
+        let client = bare().node_urls([server.url() + "?aof=trusted"]).node_timeout(PATIENT);
         let client = client.initialise_with(options);
         Self { server, client: client.connect().await.unwrap(), losses: 0 }
     }

@@ -151,7 +151,7 @@ async fn holders_reclaim_their_locks_on_a_server_that_stays_full() {
 async fn a_new_client_reclaims_after_an_eviction_only_if_the_last_failover_was_over() {
     let evict_after_promotion = async |has_voted: bool| {
         let server = RedisServer::builder().config("maxmemory-policy", "volatile-lru").start();
-        let (client, other) = (connect(server.url(), 4).await, RedisServer::start());
+        let (client, other) = (connect(server.url() + "?stale=1s", 4).await, RedisServer::start());
         let mut grant = client.acquire("before", held()).await.unwrap();
         // The server gets no data, but counts as promoted.
         other.pause();

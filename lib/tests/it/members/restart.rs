@@ -47,7 +47,7 @@ async fn guarded_nodes_release_but_do_not_vote() {
 async fn clients_that_connect_during_the_init_guard_no_node() {
     let cluster = RedisCluster::start(5);
     let early = [(); 4].map(|()| tokio::spawn(builder(&cluster).connect()));
-    let opened = operator(cluster.urls()).init(Some(MINUTE)).await.unwrap();
+    let opened = operator(cluster.urls()).init_new(Some(MINUTE)).await.unwrap();
     assert_eq!(opened.guarded, []);
     for connecting in early {
         // A client that connects before there is any marker fails.
@@ -67,12 +67,12 @@ async fn missing_and_uninitialised_nodes_are_refused() {
     assert_eq!(error, ConfigError::NotInitialised);
     // Rust prints an error that `main` returns like this.
     let shown = format!("{error:?}");
-    assert!(shown.contains("run `everlock cluster init --unattended`"), "{shown}");
+    assert!(shown.contains("run `everlock cluster init` with"), "{shown}");
 }
 
 /// Neither the operator nor a client can use these nodes, and the message says why.
 async fn are_unfit(urls: &[String], why: &str) {
-    let by_operator = operator(urls).init(Some(MINUTE)).await.unwrap_err();
+    let by_operator = operator(urls).init_new(Some(MINUTE)).await.unwrap_err();
     for error in [by_operator, refusal(urls).await] {
         let is_unfit = matches!(error, ConfigError::UnfitNodes { .. });
         let error = error.to_string();
@@ -126,12 +126,12 @@ async fn an_eviction_policy_is_reported_if_it_is_allowed() {
     let cluster = RedisCluster::start(1);
     let policy = "allkeys-lru";
     cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", policy]);
-    let opening = builder(&cluster).initialise(None).connect().await;
+    let opening = builder(&cluster).initialise_new(None).connect().await;
     let error = opening.unwrap_err().to_string();
     assert!(error.contains(policy) && error.contains("noeviction"));
 
     let warnings = Arc::new(Warnings::default());
-    let allowed = builder(&cluster).allow_eviction(true).initialise(None);
+    let allowed = builder(&cluster).allow_eviction(true).initialise_new(None);
     let client = allowed.observer(warnings.clone()).connect().await;
     assert!(client.unwrap().readiness().await.is_ready());
     let seen = warnings.0.lock().unwrap().concat();

@@ -65,5 +65,5 @@ async fn a_promoted_replica_waits_although_it_hides_its_replication_ids() {
     assert!(eventually(SLOW_STEP, is_linked).await);
     replica.command(&["REPLICAOF", "NO", "ONE"]);
     let hosted = Hosted::start(replica.addr(), NO_REPLICATION_IDS).await;
-    the_rival_waits(&holder, vec![hosted.url()]).await;
+    the_rival_waits(&holder, vec![hosted.url() + "?replica=unchecked&stale=1s"]).await;
 }

@@ -46,7 +46,7 @@ async fn fifty_clients_for_tests_initialise_once_and_never_pause() {
 #[tokio::test]
 async fn a_client_that_starts_before_its_emptied_server_waits_for_the_pause() {
     let server = RedisServer::start();
-    operator([format!("{}?init=3s", server.url())]).init(None).await.unwrap();
+    operator([format!("{}?init=3s", server.url())]).init_new(None).await.unwrap();
     let holder = with_init(&server, "3s").connect().await.unwrap();
     let forgotten = holder.acquire("r", once().lease(3 * SECOND)).await.unwrap();
     drop(holder);
@@ -66,7 +66,7 @@ async fn a_conflict_is_refused_by_name_and_changes_nothing() {
     for builder in [
         with_init(server, "soon"),
         with_init(server, "30s").node_urls([servers[1].url()]),
-        with_init(server, "30s").initialise(Some(MINUTE)),
+        with_init(server, "30s").initialise_new(Some(MINUTE)),
         with_init(server, "30s").initialise_with(with_format(3, 30 * SECOND)),
         bare().node_urls([format!("redis+cluster://{}?init=test", server.addr())]),
     ] {
@@ -76,7 +76,7 @@ async fn a_conflict_is_refused_by_name_and_changes_nothing() {
     with_init(server, "30s").cluster().unwrap().status().await;
     assert!(servers.servers().iter().all(|server| server.get("everlock~marker").is_none()));
 
-    operator([server.url()]).init(Some(MINUTE)).await.unwrap();
+    operator([server.url()]).init_new(Some(MINUTE)).await.unwrap();
     let marker = server.get("everlock~marker");
     for value in ["test", "30s"] {
         let error = with_init(server, value).connect().await.unwrap_err().to_string();

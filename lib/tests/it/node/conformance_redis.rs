@@ -70,7 +70,11 @@ fn redis(durable: bool) -> Redis {
     let server = builder.start();
     let now = SystemClock.wall().as_micros();
     server.stop_clock_at(now);
-    Redis { node: redis_node(&server.url()).unwrap(), server, now: AtomicU64::new(now) }
+    Redis {
+        node: redis_node(&(server.url() + server.trust())).unwrap(),
+        server,
+        now: AtomicU64::new(now),
+    }
 }
 
 everlock_testkit::node_conformance!(redis);

@@ -37,7 +37,7 @@ async fn an_unusable_minority_is_reported_until_it_is_repaired() {
     full_turn(&started, "r").await;
     // `init` also tolerates the minority, and the status agrees with the clients.
     let operator = operator(cluster.urls());
-    let done = operator.init(None).await.unwrap();
+    let done = operator.init_new(None).await.unwrap();
     assert_eq!((done.is_new, done.away.len()), (false, 2));
     let status = operator.status().await;
     let refused: Vec<_> = status.iter().map(|node| node.refused.is_some()).collect();
@@ -66,7 +66,7 @@ async fn a_node_of_another_cluster_is_reported_and_never_counts() {
     let (own, other) = (RedisCluster::start(3), RedisCluster::start(3));
     for cluster in [&own, &other] {
         let operator = operator(cluster.urls());
-        operator.init(Some(MAX_LEASE)).await.unwrap();
+        operator.init_new(Some(MAX_LEASE)).await.unwrap();
     }
     for place in 0..3 {
         let mut urls = own.urls();
@@ -78,7 +78,7 @@ async fn a_node_of_another_cluster_is_reported_and_never_counts() {
         client.drained(SECOND).await;
         assert_eq!(other[place].get("r"), None);
         client.release(&grant).await.unwrap();
-        let done = operator(urls).init(None).await.unwrap();
+        let done = operator(urls).init_new(None).await.unwrap();
         assert_eq!(done.away.len(), 1, "{done:?}");
         // With one node of its own left, the client has no quorum.
         own.pause((place + 1) % 3);
@@ -104,7 +104,7 @@ async fn a_minority_that_is_down_or_hung_causes_no_delay() {
     };
     cluster.kill(0);
     cluster.pause(3);
-    for builder in [builder(&cluster), builder(&cluster).initialise(None)] {
+    for builder in [builder(&cluster), builder(&cluster).initialise_new(None)] {
         let took = time_to_lock(builder).await;
         // A client that waited for one of the two nodes would need at least a second.
         assert!(took < ms(900), "{took:?}");
@@ -145,7 +145,7 @@ async fn many_old_tokens_do_not_delay_a_new_client() {
 async fn the_status_is_not_ready_when_a_majority_of_clocks_has_jumped() {
     let cluster = RedisCluster::start_with_clocks(3);
     let operator = operator(cluster.urls());
-    operator.init(Some(MAX_LEASE)).await.unwrap();
+    operator.init_new(Some(MAX_LEASE)).await.unwrap();
     assert!(is_ready(&operator.status().await));
     cluster.set_clock_offset(0, 60_000);
     let status = operator.status().await;
@@ -254,7 +254,7 @@ async fn urls_can_select_a_socket_a_database_and_a_protocol() {
         format!("redis+unix://{}?db=1", socket(&cluster[1])),
         format!("unix:{}?db=1&protocol=3", socket(&cluster[2])),
     ];
-    let builder = bare().node_urls(urls).initialise(None);
+    let builder = bare().node_urls(urls).initialise_new(None);
     let client = builder.connect().await.unwrap();
     assert!(all_vote(&client, BACK).await);
     full_turn(&client, "r").await;

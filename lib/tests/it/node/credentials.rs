@@ -61,7 +61,7 @@ async fn all_output(urls: Vec<String>, tls: NodeTls) -> String {
     add(&cluster);
     match &cluster {
         Ok(cluster) => {
-            add(&cluster.init(Some(MAX_LEASE)).await);
+            add(&cluster.init_new(Some(MAX_LEASE)).await);
             add(&cluster.status().await);
         }
         Err(error) => add(&error.to_string()),

@@ -16,7 +16,7 @@ async fn an_idle_client_sends_few_commands_and_gets_its_next_lock_at_once() {
             RedisCluster::start_with(nodes, |_, server| server.config("maxmemory-policy", policy));
         let impatient = builder(&cluster).patience(Duration::ZERO).node_timeout(2 * SECOND);
         // With this wait, a look-up is valid for five seconds only.
-        let client = impatient.initialise(Some(20 * SECOND)).connect().await.unwrap();
+        let client = impatient.initialise_new(Some(20 * SECOND)).connect().await.unwrap();
         sleep(2 * SECOND).await;
         let server = &cluster[0];
         let (opened, before, started) = (connections(server), calls(server, ""), Instant::now());

@@ -22,7 +22,7 @@ fn denied(nodes: usize, rules: &str) -> (RedisCluster, Vec<String>) {
 
 /// Neither `init` nor a client accepts the server, and both say why.
 async fn is_refused(urls: &[String], why: &str) {
-    for error in [operator(urls).init(None).await.unwrap_err(), refusal(urls).await] {
+    for error in [operator(urls).init_new(None).await.unwrap_err(), refusal(urls).await] {
         let is_unfit = matches!(error, ConfigError::UnfitNodes { .. });
         assert!(is_unfit && error.to_string().contains(why), "{why}: {error}");
     }
@@ -59,7 +59,7 @@ async fn a_server_with_a_fixed_run_id_is_refused_even_if_eviction_is_allowed() {
     for fields in hidden {
         let hosted = Hosted::start(server.addr(), fields).await;
         is_refused(&[hosted.url()], "no run id").await;
-        let allowing = bare().node_urls([hosted.url()]).allow_eviction(true).initialise(None);
+        let allowing = bare().node_urls([hosted.url()]).allow_eviction(true).initialise_new(None);
         let error = allowing.connect().await.unwrap_err().to_string();
         assert!(error.contains("a restart or a failover could not be noticed"), "{error}");
         assert!(server.keys().is_empty());
@@ -87,7 +87,8 @@ async fn a_server_that_shows_either_its_policy_or_its_evictions_works() {
     for fields in hidden {
         let server = RedisServer::start();
         let hosted = Hosted::start(server.addr(), fields).await;
-        let client = bare().node_urls([hosted.url()]).initialise(Some(MAX_LEASE)).connect().await;
+        let client =
+            bare().node_urls([hosted.url()]).initialise_new(Some(MAX_LEASE)).connect().await;
         full_turn(&client.unwrap(), "r").await;
     }
 }
@@ -97,7 +98,7 @@ async fn servers_without_config_and_client_keep_a_lock_through_a_restart() {
     let without = renamed(3, &["CONFIG", "CLIENT"]);
     let (forbidden, as_user) = denied(3, "-config -client");
     for (cluster, urls) in [(&without, without.urls()), (&forbidden, as_user)] {
-        let connect = || bare().node_urls(&urls).initialise(Some(MAX_LEASE)).connect();
+        let connect = || bare().node_urls(&urls).initialise_new(Some(MAX_LEASE)).connect();
         let (holder, rival) = (connect().await.unwrap(), connect().await.unwrap());
         let grant = holder.acquire("r", once().lease(MAX_LEASE)).await.unwrap();
         held_everywhere(cluster, &grant).await;

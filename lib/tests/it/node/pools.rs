@@ -129,7 +129,7 @@ async fn a_pool_for_sentinel_and_its_configuration_follow_a_failover() {
     let config = Config::from_urls(urls, Sentinels::NAME.to_owned(), SentinelServerType::Master);
     let config = config.with_node_connection_info(Some(primary));
     let others = RedisCluster::start(2);
-    let configured = builder(&others).node_sentinel_config(&config).initialise(None);
+    let configured = builder(&others).node_sentinel_config(&config).initialise_new(None);
     let configured = configured.connect().await.unwrap();
     let pool = config.create_pool(Some(Runtime::Tokio1)).unwrap();
     let alone = bare().node_sentinel_pool("pooled", pool.clone()).connect().await.unwrap_err();
@@ -165,6 +165,8 @@ async fn a_configuration_for_sentinel_warns_of_the_parameters_that_it_ignores() 
     // This is the warning's advice. The parameter takes effect, since it initialises the server.
     let advised = unhurried().node_urls([node.url() + "?init=test"]).connect().await.unwrap();
     assert_eq!(ignored(&advised), [""; 0]);
+    let limits = everlock::cluster::Limits::new().recovery_wait(MINUTE);
+    operator([node.url()]).set(limits).await.unwrap();
     assert_eq!(ignored(&configured("").await), [""; 0]);
     for query in ["?init=30s", "?init=30s&pause=5s", "?failover=fenced"] {
         let client = configured(query).await;

@@ -21,7 +21,7 @@ async fn a_prefix_keeps_all_keys_within_an_acl_also_during_a_rebuild() {
         |server: &RedisServer| format!("redis://app:pw@127.0.0.1:{}?prefix=app:", server.port());
     let connect = async || {
         let builder = Redlock::builder().node_urls(servers.servers().iter().map(url));
-        builder.initialise(Some(MAX_LEASE)).connect().await.unwrap()
+        builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap()
     };
     let (client, rival) = (connect().await, connect().await);
     let options = || AcquireOptions::new().lease(MAX_LEASE);

@@ -6,7 +6,7 @@ mod moves;
 mod tombstones;
 mod wakeups;
 
-use everlock::cluster::{InitOptions, Limits};
+use everlock::cluster::Limits;
 use everlock::internal::Placement;
 use everlock_testkit::ClusterMode;
 
@@ -25,7 +25,7 @@ fn at(url: &str) -> RedlockBuilder {
 }
 
 async fn initialised(url: &str) -> Redlock {
-    let options = InitOptions::new().limits(Limits::new().max_lease(MAX_LEASE));
+    let options = new_servers().limits(Limits::new().max_lease(MAX_LEASE));
     at(url).initialise_with(options).connect().await.unwrap()
 }
 

@@ -43,7 +43,7 @@ impl Scene {
         let urls = cluster.urls().into_iter().map(|url| format!("{url}?{}", parameters.join("&")));
         let warnings = Arc::<Warnings>::default();
         let builder = bare().node_urls(urls).node_timeout(SLOW_STEP).observer(warnings.clone());
-        let client = builder.initialise(Some(MAX_LEASE)).connect().await.unwrap();
+        let client = builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap();
         let grant = client.acquire("r", once()).await.unwrap();
         client.extend(&grant, MAX_LEASE).await.unwrap();
         Self { cluster, client, grant, warnings, folder }

@@ -27,7 +27,7 @@ async fn a_password_file_is_read_for_each_connection() {
         // The password of a URL is kept.
         cluster[2].url(),
     ];
-    let builder = || bare().node_urls(&urls).node_password_file(&file).initialise(None);
+    let builder = || bare().node_urls(&urls).node_password_file(&file).initialise_new(None);
     let missing = builder().connect().await.unwrap_err();
     assert!(missing.to_string().contains("password file can't be read"), "{missing}");
     assert_eq!(builder().node_problems(), [missing]);
@@ -56,7 +56,7 @@ async fn an_open_connection_logs_in_again_before_its_token_ends() {
     };
     let downs = Counter::of(|event| matches!(event, Event::NodeDown { .. }));
     let builder = bare().node_urls([url]).node_credentials(provide).observer(downs.clone());
-    let client = builder.initialise(None).connect().await.unwrap();
+    let client = builder.initialise_new(None).connect().await.unwrap();
     server.command(&["ACL", "SETUSER", "later", "on", ">second", "~*", "&*", "+@all"]);
     *token.lock().unwrap() = ("later", "second");
     let is_renewed = async || !server.command(&["CLIENT", "LIST"]).contains("user=locker");
@@ -74,7 +74,7 @@ async fn a_provider_may_be_slower_than_a_connection_and_its_errors_are_shown() {
     let failing = builder().node_credentials(async |_| Err("no token today"));
     let error = failing.connect().await.unwrap_err().to_string();
     assert!(error.contains("the provider of credentials has failed: no token today"), "{error}");
-    operator(cluster.urls()).init(None).await.unwrap();
+    operator(cluster.urls()).init_new(None).await.unwrap();
     let slow = builder().node_credentials(async |_| {
         sleep(ms(1_500)).await;
         Ok::<_, String>(Credentials::password("first"))

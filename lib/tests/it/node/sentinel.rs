@@ -1,7 +1,7 @@
 //! Hazard: after a failover by Sentinel, clients use the old primary, or a second owner gets a lock.
 
 use everlock::Guard;
-use everlock::cluster::{InitOptions, Limits};
+use everlock::cluster::Limits;
 use everlock_testkit::{Sentinels, TlsFiles};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,7 @@ async fn fifty_workers_keep_their_locks_through_failovers_of_three_nodes() {
     let nodes = [calm(1), calm(1), Sentinels::start()];
     let urls = || nodes.iter().map(Sentinels::url);
     let builder = || bare().node_urls(urls()).node_timeout(2 * SECOND).patience(MINUTE);
-    let rival = builder().initialise(Some(MAX_LEASE)).connect().await.unwrap();
+    let rival = builder().initialise_new(Some(MAX_LEASE)).connect().await.unwrap();
     let (end, mut workers) = (CancellationToken::new(), JoinSet::new());
     let turns: [Arc<AtomicU64>; 10] = Default::default();
     let mut clients = Vec::new();
@@ -96,7 +96,7 @@ async fn fifty_workers_keep_their_locks_through_failovers_of_three_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_follows_a_failover_at_once_and_waits_for_earlier_leases() {
     let node = calm(3);
-    let options = InitOptions::new().limits(Limits::new().max_lease(SECOND));
+    let options = new_servers().limits(Limits::new().max_lease(SECOND));
     let client = bare().node_urls([node.url()]).initialise_with(options).connect().await.unwrap();
     let id = client.readiness().await.nodes[0].0.clone();
     assert!(id.as_str().starts_with("locks@127.0.0.1:"), "{id}");
@@ -118,7 +118,7 @@ async fn a_sentinel_counts_only_while_it_hears_a_majority() {
     let node = Sentinels::builder().sentinels(3).replicas(0).start();
     let only = format!("redis+sentinel://{}/locks", node.sentinels()[2].addr());
     let connect = async |url: &str| bare().node_urls([url]).connect().await.unwrap();
-    operator([&only]).init(Some(MAX_LEASE)).await.unwrap();
+    operator([&only]).init_new(Some(MAX_LEASE)).await.unwrap();
     node.sentinels()[0].pause();
     for url in [&only, &node.url()] {
         let client = connect(url).await;
@@ -153,7 +153,7 @@ async fn a_sentinel_that_has_forgotten_the_others_is_no_majority() {
     let node = Sentinels::builder().sentinels(3).replicas(0).start();
     let [first, second, alone] = node.sentinels() else { panic!("there are three") };
     let only = format!("redis+sentinel://{}/locks", alone.addr());
-    operator([node.url()]).init(Some(MAX_LEASE)).await.unwrap();
+    operator([node.url()]).init_new(Some(MAX_LEASE)).await.unwrap();
     // The others are behind a partition, where they may have chosen another primary.
     first.pause();
     second.pause();
@@ -177,7 +177,7 @@ async fn sentinels_that_remember_dead_ones_name_a_remedy_that_works() {
     let (alive, dead) = node.sentinels().split_at(3);
     let addresses: Vec<_> = alive.iter().map(|it| it.addr().to_string()).collect();
     let url = format!("redis+sentinel://{}/locks", addresses.join(","));
-    operator([&url]).init(Some(MAX_LEASE)).await.unwrap();
+    operator([&url]).init_new(Some(MAX_LEASE)).await.unwrap();
     dead.iter().for_each(RedisServer::kill);
     is_refused(&url, "hears only 3 of 6 Sentinels").await;
     is_refused(&url, "SENTINEL RESET").await;
@@ -194,7 +194,7 @@ async fn a_sentinel_with_two_addresses_counts_once() {
     let [first, second, alone] = node.sentinels() else { panic!("there are three") };
     let twin = FaultProxy::in_front_of(alone).await;
     let url = format!("redis+sentinel://{},{},{}/locks", first.addr(), alone.addr(), twin.addr());
-    operator([&url]).init(Some(MAX_LEASE)).await.unwrap();
+    operator([&url]).init_new(Some(MAX_LEASE)).await.unwrap();
     first.kill();
     is_usable(&url).await;
     second.kill();
@@ -208,7 +208,7 @@ async fn sentinels_and_their_primary_have_tls_and_separate_passwords() {
     let node = node.sentinel(RedisServer::builder().password("for+sentinel")).tls(&files).start();
     let builder = |end: &str| {
         let builder = bare().node_urls([node.url() + end]).node_tls(trusting(&files));
-        builder.initialise(Some(MAX_LEASE))
+        builder.initialise_new(Some(MAX_LEASE))
     };
     let client = builder("/2?sentinel_password=for+sentinel").connect().await.unwrap();
     full_turn(&client, "r").await;

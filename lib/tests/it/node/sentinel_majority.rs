@@ -1,6 +1,6 @@
 //! Hazard: a client believes a Sentinel that a partition has just separated from the others.
 
-use everlock::cluster::{InitOptions, Limits};
+use everlock::cluster::Limits;
 use everlock_testkit::Sentinels;
 use tokio::task::block_in_place;
 
@@ -18,7 +18,7 @@ const REPLICA: usize = 1;
 /// Three Sentinels that begin no failover themselves, and a primary that votes.
 async fn deployment(max_lease: Duration) -> Sentinels {
     let node = Sentinels::builder().sentinels(3).down_after(MINUTE).separable().start();
-    let options = InitOptions::new().format(4).limits(Limits::new().max_lease(max_lease));
+    let options = new_servers().format(4).limits(Limits::new().max_lease(max_lease));
     unhurried(node.url()).cluster().unwrap().init_with(options).await.unwrap();
     let is_copied = async || node.servers()[REPLICA].command(&["EXISTS", "everlock~marker"]) == "1";
     assert!(eventually(SLOW_STEP, is_copied).await);
@@ -184,7 +184,7 @@ async fn one_of_several_nodes_needs_the_answers_of_a_majority_too() {
     let node = Sentinels::builder().sentinels(3).replicas(0).down_after(MINUTE).start();
     let ((links, url), others) = (behind_links(&node).await, RedisCluster::start(2));
     let builder = || unhurried(url.clone()).node_urls(others.urls());
-    builder().initialise(Some(MAX_LEASE)).connect().await.unwrap();
+    builder().initialise_new(Some(MAX_LEASE)).connect().await.unwrap();
     join_all(links.iter().map(|link| link.door(Door::Closed))).await;
     let client = builder().connect().await.unwrap();
     assert!(granted(&client, "on the others").await.is_valid());

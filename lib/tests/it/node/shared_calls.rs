@@ -15,7 +15,7 @@ const RELEASED_ACL: &str = "resetchannels &everlock~free:* resetkeys ~Evermind:*
 
 async fn connect<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Redlock {
     let builder = Redlock::builder().node_urls(urls).node_timeout(2 * SECOND).patience(10 * SECOND);
-    builder.initialise(Some(MAX_LEASE)).connect().await.unwrap()
+    builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap()
 }
 
 fn add_user(server: &RedisServer) -> String {

@@ -8,7 +8,7 @@ use crate::support::prelude::*;
 
 /// Checks that `cluster init` fails, and that its error has all these parts.
 async fn init_says(url: &str, parts: &[&str]) {
-    let error = operator([url]).init(None).await.unwrap_err().to_string();
+    let error = operator([url]).init_new(None).await.unwrap_err().to_string();
     assert!(parts.iter().all(|part| error.contains(part)), "{url}: {error}");
 }
 
@@ -67,7 +67,7 @@ async fn the_error_for_forbidden_keys_suggests_a_prefix() {
     let server = RedisServer::builder().acl_user("app", "secret", "~app:* &* +@all").start();
     let url = server.url_as("app", "secret");
     init_says(&url, &["ZADD", "NOPERM", "?prefix="]).await;
-    let builder = bare().node_urls([url + "?prefix=app:"]).initialise(None);
+    let builder = bare().node_urls([url + "?prefix=app:"]).initialise_new(None);
     full_turn(&builder.connect().await.unwrap(), "r").await;
 }
 

@@ -17,7 +17,7 @@ async fn two_lists_that_share_one_node_do_not_both_get_a_quorum() {
     let (cluster, _running) = real(3).await;
     let others = RedisCluster::start(2);
     let urls = [cluster[0].url(), others[0].url(), others[1].url()];
-    let error = operator(urls.clone()).init(None).await.unwrap_err().to_string();
+    let error = operator(urls.clone()).init_new(None).await.unwrap_err().to_string();
     assert!(error.contains("may still grant locks"), "{error}");
     refusal(urls).await;
     assert!(
@@ -34,7 +34,7 @@ async fn an_unattended_init_of_emptied_nodes_waits_until_it_is_resumed() {
     let grant = client(&cluster, MAX_LEASE).await.acquire("r", once()).await.unwrap();
     flush(cluster.servers());
     let operator = operator(cluster.urls());
-    let done = operator.init_with(InitOptions::new().unattended(true)).await.unwrap();
+    let done = operator.init_with(InitOptions::new()).await.unwrap();
     assert!(done.guarded.len() == 3 && done.guarded.iter().all(|(_, left)| *left > 4 * MINUTE));
     let rival = builder(&cluster).connect().await.unwrap();
     assert_unavailable(&rival.acquire("r", once()).await);
@@ -52,7 +52,7 @@ async fn a_running_client_follows_a_cluster_that_was_initialised_again() {
         link.both(Flow::Stall);
     }
     flush(cluster.servers());
-    assert!(operator(cluster.urls()).init(Some(MINUTE)).await.unwrap().is_new);
+    assert!(operator(cluster.urls()).init_new(Some(MINUTE)).await.unwrap().is_new);
     join_all(links.iter().map(FaultProxy::heal)).await;
     assert!(all_vote(&running, SLOW_STEP).await, "{:?}", running.readiness().await);
     let _grant = running.acquire("r", once()).await.unwrap();
@@ -62,7 +62,7 @@ async fn a_running_client_follows_a_cluster_that_was_initialised_again() {
 #[tokio::test]
 async fn locks_return_after_a_majority_was_emptied_although_only_short_clients_run() {
     let cluster = RedisCluster::start(3);
-    operator(cluster.urls()).init(Some(SECOND)).await.unwrap();
+    operator(cluster.urls()).init_new(Some(SECOND)).await.unwrap();
     flush(&cluster.servers()[..2]);
     let status = operator(cluster.urls()).status().await;
     assert!(!status[0].votes() && !status[1].votes());
@@ -87,7 +87,7 @@ async fn the_limits_change_in_service() {
     held_everywhere(&cluster, &grant).await;
     // Deployment files may keep the first value.
     for max_lease in [MAX_LEASE, 7 * DAY] {
-        assert_eq!(operator.init(Some(max_lease)).await.unwrap().cluster.max_lease, 7 * DAY);
+        assert_eq!(operator.init_new(Some(max_lease)).await.unwrap().cluster.max_lease, 7 * DAY);
     }
     operator.set(Limits::new().max_lease(SECOND)).await.unwrap();
     assert!(client.acquire("other", once()).await.is_err(), "also before the client has noticed");
@@ -103,7 +103,7 @@ async fn the_limits_change_in_service() {
 async fn a_short_recovery_wait_ends_the_outage_of_a_single_node() {
     let cluster = RedisCluster::start(1);
     let limits = Limits::new().max_lease(DAY).recovery_wait(SECOND);
-    let builder = builder(&cluster).initialise_with(InitOptions::new().limits(limits));
+    let builder = builder(&cluster).initialise_with(new_servers().limits(limits));
     let client = builder.patience(SLOW_STEP).connect().await.unwrap();
     let first = client.acquire("r", once().lease(SECOND)).await.unwrap();
     flush(cluster.servers());

@@ -169,7 +169,7 @@ async fn a_former_holder_does_not_bring_back_its_lock_through_a_node_that_was_do
     let cluster = RedisCluster::start_durable(3);
     let connect = async || {
         let builder = builder(&cluster).node_timeout(5 * SECOND);
-        builder.initialise(Some(MAX_LEASE)).connect().await.unwrap()
+        builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap()
     };
     let (holder, hour) = (connect().await, 60 * MINUTE);
     let kinds =

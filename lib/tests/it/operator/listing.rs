@@ -1,6 +1,5 @@
 //! Hazard: a list misses a held lock, shows one twice, shows that of another identity, or continues at a wrong place.
 
-use everlock::cluster::InitOptions;
 use everlock::operator::ListedLock;
 use everlock_testkit::ClusterMode;
 
@@ -101,7 +100,7 @@ async fn a_prefix_is_plain_text_and_stays_within_the_identity() {
     let of = async |identity: &str| {
         let builder =
             Redlock::builder().node_urls([format!("{}?prefix=app:[1]", cluster[0].url())]);
-        builder.identity(identity).initialise(Some(MAX_LEASE)).connect().await.unwrap()
+        builder.identity(identity).initialise_new(Some(MAX_LEASE)).connect().await.unwrap()
     };
     let (own, other) = (of("a").await, of("ab").await);
     let keys = ["*", "?x", "[a]", "\\", "a", "größe"];
@@ -131,7 +130,7 @@ async fn any_client_can_continue_a_list_for_ten_minutes() {
 async fn a_redis_cluster_lists_and_revokes_the_locks_of_all_groups() {
     let redis = ClusterMode::start(3, 0);
     let builder = bare().node_urls([redis.url()]).node_timeout(2 * SECOND).patience(10 * SECOND);
-    let client = builder.initialise_with(InitOptions::new()).connect().await.unwrap();
+    let client = builder.initialise_with(new_servers()).connect().await.unwrap();
     let all = hold(&client, "{k}:", MANY).await;
     assert_eq!(names(&client, "{k}").await, all);
 

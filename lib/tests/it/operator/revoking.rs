@@ -135,7 +135,8 @@ async fn only_that_acquisition_ends_in_memory() {
 async fn only_that_acquisition_ends_on_servers_of_which_one_is_dead() {
     let cluster = RedisCluster::start(3);
     let urls = || cluster.urls().into_iter().map(|url| format!("{url}?prefix=app:"));
-    let builder = || bare().node_urls(urls()).node_timeout(2 * SECOND).initialise(Some(MAX_LEASE));
+    let builder =
+        || bare().node_urls(urls()).node_timeout(2 * SECOND).initialise_new(Some(MAX_LEASE));
     let (holder, operator) =
         (builder().connect().await.unwrap(), builder().connect().await.unwrap());
     cluster.kill(0);

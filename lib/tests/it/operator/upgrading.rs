@@ -14,7 +14,7 @@ const HELD: &str = "1797546850123456+1797546840123456 owner";
 /// Servers of format 2 with the lock `old`, whose name that format has deleted from the set of tokens.
 async fn in_format_2(nodes: usize) -> RedisCluster {
     let cluster = RedisCluster::start(nodes);
-    operator(cluster.urls()).init(Some(MAX_LEASE)).await.unwrap();
+    operator(cluster.urls()).init_new(Some(MAX_LEASE)).await.unwrap();
     for server in cluster.servers() {
         give_format_2(server, "");
         server.command(&["SET", "old", HELD, "PX", "100000"]);
@@ -61,7 +61,7 @@ async fn clients_refuse_format_2_until_an_upgrade_has_indexed_its_locks() {
 #[tokio::test]
 async fn a_marker_without_its_index_is_refused_and_finished() {
     let cluster = RedisCluster::start(3);
-    operator(cluster.urls()).init(None).await.unwrap();
+    operator(cluster.urls()).init_new(None).await.unwrap();
     for server in cluster.servers() {
         set_word(server, STATE, "0");
         server.command(&["SET", "old", HELD, "PX", "100000"]);
@@ -82,7 +82,7 @@ async fn a_single_server_gets_format_4_unless_the_operator_asks_for_3() {
     assert_eq!(format(), "4");
     assert_contended(&client(&cluster, MAX_LEASE).await.acquire("old", once()).await);
     cluster[0].command(&["FLUSHALL"]);
-    operator(cluster.urls()).init(None).await.unwrap();
+    operator(cluster.urls()).init_new(None).await.unwrap();
     assert_eq!(format(), "4");
 }
 

@@ -115,7 +115,7 @@ async fn a_slow_node_gets_all_locks_that_the_others_have_granted() {
     let slow = FaultProxy::in_front_of(&cluster[2]).await;
     let mut urls = cluster.urls();
     urls[2] = slow.url();
-    let builder = bare().node_urls(urls).initialise(Some(MAX_LEASE));
+    let builder = bare().node_urls(urls).initialise_new(Some(MAX_LEASE));
     // Long enough for a busy machine to send the waiting commands.
     let builder = builder.node_timeout(3 * SECOND);
     let client = builder.connect().await.unwrap();
@@ -135,7 +135,7 @@ async fn missing_scripts_are_loaded_while_many_requests_wait_for_the_network() {
     const LONG: usize = 2_500;
     const SHORT: usize = 130;
     let cluster = RedisCluster::start(3);
-    let builder = builder(&cluster).initialise(Some(MAX_LEASE));
+    let builder = builder(&cluster).initialise_new(Some(MAX_LEASE));
     let client = builder.node_timeout(3 * SECOND).connect().await.unwrap();
     let held = client.acquire("held", once()).await.unwrap();
     held_everywhere(&cluster, &held).await;

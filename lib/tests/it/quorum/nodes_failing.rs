@@ -24,7 +24,7 @@ impl Network {
     /// For faults that show without a timeout. Its node timeout allows for a busy machine.
     async fn without_timeouts(nodes: usize) -> Self {
         let network = Self::of(nodes).await;
-        let builder = bare().node_urls(network.proxies.iter().map(FaultProxy::url));
+        let builder = bare().node_urls(network.proxies.iter().map(|it| it.url() + "?aof=trusted"));
         let client = builder.node_timeout(SLOW_STEP).connect().await.unwrap();
         assert!(all_vote(&client, SLOW_STEP).await, "{:?}", client.readiness().await);
         Self { client, ..network }

@@ -47,7 +47,7 @@ async fn log_of(configure: fn(TracingObserver) -> TracingObserver) -> String {
     let losses = Counter::of(|event| matches!(event, Event::Lost { .. }));
     let observer = Arc::new(configure(TracingObserver::forwarding_to(losses.clone())));
     let builder = builder(&cluster).observer(observer).node_timeout(SECOND * 5);
-    let client = builder.initialise(Some(MAX_LEASE)).connect().await.unwrap();
+    let client = builder.initialise_new(Some(MAX_LEASE)).connect().await.unwrap();
     let mutex = client.mutex("s3cret").lease(SECOND * 2);
     let guard = mutex.lock().instrument(tracing::info_span!("job")).await.unwrap();
     held_everywhere(&cluster, &guard).await;

@@ -68,7 +68,7 @@ async fn a_holder_survives_a_rebuild_beside_the_lock_that_was_released_before() 
         let cluster = RedisCluster::start(3);
         let query = if prefix.is_empty() { "" } else { "?prefix=app:" };
         let urls: Vec<_> = cluster.urls().iter().map(|url| format!("{url}{query}")).collect();
-        let client = bare().node_urls(urls.clone()).initialise(Some(MAX_LEASE));
+        let client = bare().node_urls(urls.clone()).initialise_new(Some(MAX_LEASE));
         let client = client.connect().await.unwrap();
         let on = (cluster.servers(), prefix);
         let grants =
@@ -176,7 +176,7 @@ async fn only_extended_locks_leave_a_tombstone_and_it_expires() {
 #[tokio::test]
 async fn an_upgrade_does_not_take_a_tombstone_for_a_lock() {
     let cluster = RedisCluster::start(1);
-    operator(cluster.urls()).init(None).await.unwrap();
+    operator(cluster.urls()).init_new(None).await.unwrap();
     give_format_2(&cluster[0], "");
     // A client may release a lock between the change of the marker and the search for locks.
     let (key, value) = ("everlock~tombstone:0", "1797546850123456+1797546840123456 ");

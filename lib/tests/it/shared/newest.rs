@@ -8,7 +8,7 @@ use crate::support::prelude::*;
 async fn a_holder_that_comes_and_goes_counts_like_any_other() {
     let cluster = RedisCluster::start(1);
     let client = builder(&cluster).global_prefix("Evermind").node_timeout(SLOW_STEP);
-    let client = client.initialise(Some(MAX_LEASE)).connect().await.unwrap();
+    let client = client.initialise_new(Some(MAX_LEASE)).connect().await.unwrap();
     let server = &cluster.servers()[0];
     let permit = |lease| once().permits(2).lease(lease);
     let key = |suffix| format!("Evermind{suffix}:anonymous:s");

@@ -74,7 +74,7 @@ impl World {
         let world = Self::uninitialised(count);
         let clock = Arc::new(world.clock());
         let cluster = Cluster::of(world.nodes(), clock, Arc::new(SystemEntropy));
-        cluster.init(Some(max_lease)).await.unwrap();
+        cluster.init_new(Some(max_lease)).await.unwrap();
         world
     }
 

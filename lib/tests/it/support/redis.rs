@@ -26,7 +26,7 @@ pub(crate) async fn real_for_a_crowd(nodes: usize) -> (RedisCluster, Redlock) {
 
 /// Like [`client`], with the node timeout of [`real_for_a_crowd`].
 pub(crate) async fn client_in_a_crowd(cluster: &RedisCluster) -> Redlock {
-    let builder = builder(cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
+    let builder = builder(cluster).node_timeout(SLOW_STEP).initialise_new(Some(MAX_LEASE));
     builder.connect().await.unwrap()
 }
 
@@ -37,13 +37,13 @@ pub(crate) fn builder(cluster: &RedisCluster) -> RedlockBuilder {
 
 /// A client of these servers, which are initialised if they were not.
 pub(crate) async fn client(cluster: &RedisCluster, max_lease: Duration) -> Redlock {
-    let builder = builder(cluster).initialise(Some(max_lease));
+    let builder = builder(cluster).initialise_new(Some(max_lease));
     builder.connect().await.unwrap()
 }
 
 /// The options for a new cluster of this format.
 pub(crate) fn with_format(format: u32, max_lease: Duration) -> InitOptions {
-    InitOptions::new().format(format).limits(Limits::new().max_lease(max_lease))
+    new_servers().format(format).limits(Limits::new().max_lease(max_lease))
 }
 
 /// Gives an initialised server the marker of format 2 that has the same cluster, times and clocks.
@@ -61,8 +61,9 @@ pub(crate) async fn behind_proxies(
     max_lease: Duration,
 ) -> (Vec<FaultProxy>, Redlock) {
     let proxies = join_all(cluster.servers().iter().map(FaultProxy::in_front_of)).await;
-    let builder = bare().node_urls(proxies.iter().map(FaultProxy::url));
-    let client = builder.initialise(Some(max_lease)).connect().await;
+    let urls = proxies.iter().zip(cluster.servers()).map(|(it, server)| it.url() + server.trust());
+    let builder = bare().node_urls(urls);
+    let client = builder.initialise_new(Some(max_lease)).connect().await;
     (proxies, client.unwrap())
 }
 
@@ -151,7 +152,7 @@ pub(crate) fn trusting(files: &TlsFiles) -> NodeTls {
 
 /// Checks that a client with this configuration can use all servers.
 pub(crate) async fn works(builder: RedlockBuilder, cluster: &RedisCluster) {
-    let builder = builder.global_prefix("").initialise(Some(MAX_LEASE));
+    let builder = builder.global_prefix("").initialise_new(Some(MAX_LEASE));
     let client = builder.connect().await.unwrap();
     let grant = client.acquire("r", once()).await.unwrap();
     held_everywhere(cluster, &grant).await;

@@ -10,7 +10,7 @@ async fn connect(urls: impl IntoIterator<Item = String>) -> Redlock {
     bare()
         .node_urls(urls)
         .node_timeout(SLOW_STEP)
-        .initialise(Some(MAX_LEASE))
+        .initialise_new(Some(MAX_LEASE))
         .connect()
         .await
         .unwrap()

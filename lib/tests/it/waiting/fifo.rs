@@ -30,7 +30,7 @@ async fn clients(cluster: &RedisCluster, count: usize) -> (Vec<Redlock>, Arc<Cou
     let arrivals = Counter::of(|event| matches!(event, Event::Queued { .. }));
     let mut clients = Vec::new();
     for _ in 0..count {
-        let builder = builder(cluster).initialise(Some(MAX_LEASE));
+        let builder = builder(cluster).initialise_new(Some(MAX_LEASE));
         let client = builder.observer(arrivals.clone()).connect().await;
         clients.push(client.unwrap());
     }

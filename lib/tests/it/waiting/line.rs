@@ -46,7 +46,7 @@ async fn waiters_of_a_process_get_equal_shares_without_polling() {
     let cluster = RedisCluster::start(5);
     for drops_guards in [false, true] {
         let attempts = Counter::of(|event| matches!(event, Event::Attempted { .. }));
-        let builder = builder(&cluster).initialise(None);
+        let builder = builder(&cluster).initialise_new(None);
         let client = builder.observer(attempts.clone()).connect().await.unwrap();
         let clients = [client];
         let running = take_turns(&clients, (16, 25), patient(), drops_guards);

@@ -148,7 +148,7 @@ async fn twenty_clients_get_one_lock_in_turn() {
     let mut clients = Vec::new();
     for _ in 0..20 {
         // On a busy machine, the servers may respond late.
-        let builder = builder(&cluster).initialise(Some(MAX_LEASE));
+        let builder = builder(&cluster).initialise_new(Some(MAX_LEASE));
         let client = builder.node_timeout(3 * SECOND).connect().await;
         clients.push(client.unwrap());
     }
@@ -166,7 +166,7 @@ async fn an_outage_shorter_than_the_patience_is_tolerated() {
         [[RedisCluster::pause, RedisCluster::resume], [RedisCluster::kill, RedisCluster::restart]];
     for [begin, end] in outages {
         let cluster = RedisCluster::start_durable(5);
-        let builder = builder(&cluster).initialise(Some(MAX_LEASE));
+        let builder = builder(&cluster).initialise_new(Some(MAX_LEASE));
         let client = builder.patience(5 * SECOND).connect().await.unwrap();
         for node in 0..3 {
             begin(&cluster, node);

@@ -82,7 +82,7 @@ async fn waiters_are_woken_with_resp2_and_on_servers_without_hello() {
         cluster[1].url() + "?protocol=resp2",
         format!("unix://{}?protocol=resp2", socket.display()),
     ];
-    let builder = || bare().node_urls(&urls).node_tls(trusting(&files)).initialise(None);
+    let builder = || bare().node_urls(&urls).node_tls(trusting(&files)).initialise_new(None);
     let (one, other) = (builder().connect().await.unwrap(), builder().connect().await.unwrap());
     wakes(&one, &other, &cluster).await;
     for server in cluster.servers() {

@@ -42,7 +42,7 @@ impl World {
         let all = faulty.iter().map(|node| node.clone() as Arc<dyn Node>);
         let cluster = Cluster::of(all.collect(), Arc::new(clock), Arc::new(Dice::new(seed)));
         let limits = Limits::new().max_lease(notes.terms.max_lease);
-        let opened = cluster.init_with(InitOptions::new().limits(limits)).await;
+        let opened = cluster.init_with(InitOptions::new().new_servers(true).limits(limits)).await;
         let cluster = opened.unwrap().cluster;
         for node in &servers {
             node.joined(cluster.clone(), &servers);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use everlock::internal::majority;
 use serde::Serialize;
 
-pub(super) use self::one_node::{failover_note, old_primary_note, short_pause_note};
+use self::one_node::old_server_note;
 use super::{no_wait, shortened};
 use crate::config::shown;
 
@@ -36,12 +36,23 @@ pub(super) struct Server {
     pub(super) has_sentinels: bool,
     /// Its URL, unless they do, or that has `failover=fenced`.
     pub(super) unfenced_url: Option<String>,
+    /// For how long its address may lead to an old server; `None` if its URL rules that out.
+    pub(super) stale_time: Option<Duration>,
+    /// Whether DNS can move its address.
+    pub(super) has_name: bool,
     /// Whether its URL has `pause`.
     pub(super) has_pause: bool,
     /// Whether it has a replica, or was one.
     pub(super) replicates: bool,
     /// Whether Redis Cluster stops while a slot has no primary; `None` if that is not known.
     pub(super) requires_full_coverage: Option<bool>,
+}
+
+impl Server {
+    /// The stale time, if clients would take some losses of data for a change of the server.
+    fn outwaited(&self) -> Option<Duration> {
+        self.stale_time.filter(|time| !time.is_zero() && (self.has_name || self.replicates))
+    }
 }
 
 /// A slot that shares its primary with another node of its group.
@@ -150,11 +161,7 @@ impl Deployment {
         if self.recovery_wait.is_zero() {
             said.change.insert(0, no_wait(self.max_lease));
         }
-        // The pause also protects from an old primary.
-        let needs_pause =
-            matches!(&self.servers[..], [it] if it.replicates && it.unfenced_url.is_some());
-        let can_shorten = self.is_initialised && !needs_pause;
-        if tolerated == 0 && self.pause() > LONG_PAUSE && can_shorten {
+        if tolerated == 0 && self.pause() > LONG_PAUSE && self.is_initialised {
             let urls =
                 ". Clients with another init in their URL don't start after that: write init=30s";
             said.change.push(format!(
@@ -181,6 +188,17 @@ impl Deployment {
         Duration::from_secs(pause.as_secs())
     }
 
+    /// Whether leases can outlast the recovery wait. An empty server has no maximum lease yet.
+    fn has_short_wait(&self) -> bool {
+        self.is_initialised && self.recovery_wait < self.max_lease
+            || self.servers.iter().any(|server| server.has_pause)
+    }
+
+    /// The pause that also outlasts an old server, and when it applies.
+    fn longer_pause(&self, stale_time: Duration, condition: &str) -> String {
+        format!("for {} instead if {condition}", shown(self.pause() + stale_time))
+    }
+
     /// Each kind of deployment returns the number of servers that may fail.
     fn nodes(&self, said: &mut Assessment) -> usize {
         let (count, pause) = (self.servers.len(), shown(self.pause()));
@@ -205,11 +223,14 @@ impl Deployment {
                            --wait 5m` follows each";
             said.ends.push(in_turn.to_owned());
         }
-        let may_stay = |server: &&Server| server.replicates && server.unfenced_url.is_some();
-        if self.servers.iter().filter(may_stay).count() > tolerated {
-            let limit = old_primary_note(self.recovery_wait);
+        let stale_times: Vec<_> = self.servers.iter().filter_map(Server::outwaited).collect();
+        if let Some(stale_time) = stale_times.iter().min().filter(|_| stale_times.len() > tolerated)
+            && !self.has_short_wait()
+        {
+            said.pauses.push(self.longer_pause(*stale_time, "their addresses may have moved"));
+            let limit = old_server_note(*stale_time);
             said.needs.push(format!(
-                "primaries in different zones. If a majority fails over together: {limit}"
+                "servers in different zones. If a majority is replaced together, {limit}"
             ));
         }
         if count.is_multiple_of(2) {

@@ -2,22 +2,29 @@
 //!
 //! It waits only for nodes that do not respond. It returns other errors at once.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use everlock::cluster::{Cluster, InitOptions, Initialised, Limits, Overview, Recovery};
+use everlock::internal::mistakes::url_with;
 use everlock::internal::prelude::*;
 use everlock::protocol::FaultKind;
 use everlock::{ConfigError, NodeId};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::assessment::{counted, failover_note, old_primary_note, short_pause_note};
-use super::{WaitArg, Waiting, no_wait, notes};
-use crate::cli::output::{Failure, JsonArg, Result, print_stderr, show_result};
+use super::assessment::{Assessment, counted};
+use super::status::State;
+use super::{WaitArg, Waiting, no_wait, notes, question};
+use crate::cli::output::{Failure, JsonArg, Result, is_json, print_stderr, show_result};
 use crate::config::{NodeAccess, shown};
 use crate::millis::{millis, millis_up};
+
+const FIRST_PAUSE: &str = "the nodes begin with the pause, since new servers look like ones that have lost their data; \
+    under an allkeys- policy, they do so even with --new. If no lock has ever been held on them, `everlock cluster resume` \
+    ends it";
 
 #[derive(Args)]
 pub(in crate::cli) struct InitArgs {
@@ -45,8 +52,10 @@ pub(in crate::cli) struct InitArgs {
     /// [default: 3, or 1 with fewer than three primaries]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_GROUP_SIZE")]
     group_size: Option<usize>,
-    /// Let a new cluster begin with the recovery wait, since its nodes may have lost locks.
-    /// `cluster resume` ends the wait
+    /// State that no lock has ever been held on these servers, so that they begin without the pause
+    #[arg(long)]
+    new: bool,
+    /// Don't ask whether the servers are new, and accept nodes that have another recovery wait or await a move
     #[arg(long, env = "EVERLOCK_CLUSTER_UNATTENDED")]
     unattended: bool,
     /// Succeed if the nodes are initialised with other limits, which they keep
@@ -62,14 +71,15 @@ impl InitArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let limits = self.max_lease.into_iter().fold(Limits::new(), Limits::max_lease);
         let limits = self.recovery_wait.into_iter().fold(limits, Limits::recovery_wait);
-        let options = InitOptions::new().limits(limits).unattended(self.unattended);
+        let options = InitOptions::new().limits(limits).new_servers(self.new);
         let options = options.keep_limits(self.keep_limits);
         let options = self.groups.into_iter().fold(options, InitOptions::groups);
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
         let access = self.nodes.clone().checked()?;
         let cluster = access.for_operator().cluster()?;
         let options = self.format.into_iter().fold(options, InitOptions::format);
-        let done = init_within(&cluster, options, self.wait.wait).await;
+        let may_ask = !(self.new || self.unattended || is_json()) && question::can_be_asked();
+        let done = init_within(&cluster, options, may_ask, self.wait.wait).await;
         // Deployment files start their proxies after this command, and those wait for the move.
         if self.unattended
             && matches!(done, Err(ConfigError::UnfitNodes { .. } | ConfigError::AwaitsMove))
@@ -94,20 +104,11 @@ impl InitArgs {
         let groups = groups.map(|groups| groups.len());
         let (mut lines, mut object) = (lines(&done, overview.as_ref(), groups), object(&done));
         object["groups"] = json!(groups.unwrap_or(1));
-        if let Some(overview) = overview {
+        if let Some(overview) = &overview {
             let format = overview.nodes.iter().filter_map(|node| node.format).max();
             let wait = overview.recovery_wait;
             let mut notes = if done.is_new { notes(overview.max_lease, wait) } else { Vec::new() };
-            if done.cluster.nodes == 1 && format.is_some() {
-                notes.push(pause_of_one_node(&overview));
-                if format == Some(4) {
-                    notes.extend(notes_on_server(&cluster, &access, wait).await);
-                }
-                if format == Some(3) && groups.is_none() {
-                    let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade` changes that";
-                    notes.push(remedy.to_owned());
-                }
-            }
+            notes.extend((done.is_new && !done.guarded.is_empty()).then(|| FIRST_PAUSE.to_owned()));
             if self.max_lease.is_some_and(|wanted| millis_up(wanted) < millis(overview.max_lease)) {
                 notes.push(format!(
                     "the maximum lease stays: give --max-lease {} to protect its leases if all nodes lose their data",
@@ -139,6 +140,15 @@ impl InitArgs {
             object["recoveryWait"] = json!(millis(wait));
             object["notes"] = json!(notes);
         }
+        let url = url_for_clients(&access, overview.as_ref());
+        lines.push(format!("URL for all clients: '{url}'"));
+        object["url"] = json!(url);
+        let state = State::read(&cluster, overview).await;
+        let assessment = state.assess(&cluster, &access).await;
+        let warnings: BTreeSet<_> = state.rows.iter().flat_map(|row| &row.warnings).collect();
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.extend(assessment.iter().flat_map(Assessment::lines));
+        object["deployment"] = json!(assessment);
         Ok(show_result(&object, &lines.join("\n")))
     }
 
@@ -171,23 +181,16 @@ async fn warn(cluster: &Cluster, access: &NodeAccess) {
     }
 }
 
-/// What a failover and an eviction do to a single server of format 4.
-async fn notes_on_server(cluster: &Cluster, access: &NodeAccess, wait: Duration) -> Vec<String> {
-    let has_pause = access.builder().has_pause();
-    let unfenced_url = access.node.first().filter(|_| !access.builder().is_fenced() && !has_pause);
-    let of_holders = if has_pause {
-        short_pause_note(wait)
-    } else {
-        failover_note(unfenced_url.map(String::as_str))
+/// The URLs without their secrets. That of a single server also lets clients initialise it after a loss of data.
+fn url_for_clients(access: &NodeAccess, overview: Option<&Overview>) -> String {
+    let may_have_init = |it: &&Overview| {
+        matches!(&it.nodes[..], [node] if node.format == Some(4))
+            && it.recovery_wait == it.max_lease
+            && access.builder().recovery_wait_of_url().is_none()
     };
-    let mut notes = vec![of_holders];
-    for (facts, _) in cluster.status().await.into_iter().flat_map(|node| node.answer) {
-        notes.extend(unfenced_url.filter(|_| facts.replicas > 0).map(|_| old_primary_note(wait)));
-        notes.extend(facts.evicts_any_key().map(|policy| {
-            format!("with {policy}, a full server grants no locks, and may lose holders, revocations and minimum holds")
-        }));
-    }
-    notes
+    let init = overview.filter(may_have_init).map(|it| format!("init={}", shown(it.max_lease)));
+    let init = init.unwrap_or_default().replace(' ', "");
+    access.node.iter().map(|url| url_with(url, &init)).collect::<Vec<_>>().join(",")
 }
 
 fn other_wait(present: Duration, wanted: Duration) -> Failure {
@@ -199,26 +202,18 @@ fn other_wait(present: Duration, wanted: Duration) -> Failure {
     ))
 }
 
-/// A single node has no peers that it could be rebuilt from.
-fn pause_of_one_node(overview: &Overview) -> String {
-    let flag =
-        if overview.recovery_wait < overview.max_lease { "recovery-wait" } else { "max-lease" };
-    format!(
-        "with one node, no new lock is granted for {} after a failover, an eviction of any key, or a restart \
-         unless the server syncs every write and has no replica; a lower --{flag} shortens this \
-         pause, also with `everlock cluster set`, and three nodes avoid it",
-        shown(Duration::from_secs(overview.pause().as_secs()))
-    )
-}
-
-/// Initialises the cluster as soon as enough nodes answer.
+/// Initialises the cluster as soon as enough nodes answer. If they are empty, it `may_ask` whether they are new.
 async fn init_within(
     cluster: &Cluster,
-    options: InitOptions,
+    mut options: InitOptions,
+    mut may_ask: bool,
     wait: Duration,
 ) -> Result<Initialised, ConfigError> {
     let (deadline, mut waiting) = (Instant::now() + wait, Waiting::default());
     loop {
+        if may_ask && cluster.overview().await == Err(ConfigError::NotInitialised) {
+            (options, may_ask) = (options.new_servers(question::are_servers_new().await), false);
+        }
         let error = match cluster.init_with(options).await {
             Err(
                 error @ (ConfigError::CannotInitialise { .. } | ConfigError::Unreachable { .. }),
@@ -278,7 +273,6 @@ fn lines(done: &Initialised, overview: Option<&Overview>, groups: Option<usize>)
             let nodes = counted(done.away.len(), "node", "nodes");
             lines.push(format!("{nodes} can't be used, such as {node}: {fault}"));
         }
-        lines.push("`everlock cluster status` says what this deployment survives".to_owned());
         return lines;
     }
     for (node, left) in &done.guarded {

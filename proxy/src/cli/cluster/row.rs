@@ -119,7 +119,7 @@ impl Row {
         }
         if let Some(policy) = facts.evicts_any_key().filter(|_| row.state == NEW) {
             row.why = Some(format!(
-                "if it was in use, {policy} has evicted its marker, and `cluster init` needs --unattended"
+                "if it was in use, {policy} has evicted its marker, so don't give `cluster init` --new"
             ));
         }
         row.describe(facts);

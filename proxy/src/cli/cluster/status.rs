@@ -8,9 +8,11 @@ use clap::Args;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::cluster::{Cluster, Overview};
 use everlock::internal::prelude::*;
-use everlock::internal::{DEFAULT_MAX_LEASE, NodeStatus, Pause, Placement, is_ready, majority};
+use everlock::internal::{
+    DEFAULT_MAX_LEASE, DataNode, NodeStatus, Pause, Placement, is_ready, majority,
+};
 
-use super::assessment::{Deployment, HashSlots, Move, Server};
+use super::assessment::{Assessment, Deployment, HashSlots, Move, Server};
 use super::known_locks::KnownLocks;
 use super::row::Row;
 use crate::cli::output::{JsonArg, Result, is_json};
@@ -44,10 +46,11 @@ impl StatusArgs {
             row.warnings.extend(builder.prefix_warning());
             row.warnings.extend(builder.ignored_setting().map(str::to_owned));
         }
-        let url_problem = cluster.url_problem().await;
-        let if_empty = nodes.if_empty().await;
-        let deployment = state.deployment(&nodes.node);
-        let assessment = deployment.map(|it| Deployment { url_problem, if_empty, ..it }.assess());
+        for ((row, node), url) in state.rows.iter_mut().zip(&state.nodes).zip(&nodes.node) {
+            let facts = node.answer.as_ref().ok().filter(|_| of_url(url).trusts_aof());
+            row.warnings.extend(facts.and_then(|(it, _)| it.aof_warning()).map(str::to_owned));
+        }
+        let assessment = state.assess(&cluster, &nodes).await;
         let known = match &state.pause {
             Some(pause) => Some(KnownLocks::read(pause).await),
             None => None,
@@ -97,7 +100,8 @@ impl State {
                 row.complete(overview, node);
             }
             for (row, node) in rows.iter_mut().zip(cluster.data_nodes().await.unwrap_or_default()) {
-                row.warnings.extend(node.sentinel_warning(overview.recovery_wait));
+                row.warnings
+                    .extend(node.sentinel_warning(overview.recovery_wait < overview.max_lease));
             }
         }
         // Either request may have failed alone. Then the status has one entry with the reason.
@@ -141,36 +145,52 @@ impl State {
         missing.collect::<Vec<_>>().join("; ")
     }
 
-    /// The facts for the assessment. `None` if no server answers, or clients refuse all of them.
-    fn deployment(&self, urls: &[String]) -> Option<Deployment> {
+    /// What the deployment survives. `None` if no server answers, or clients refuse all of them.
+    pub(super) async fn assess(
+        &self,
+        cluster: &Cluster,
+        access: &NodeAccess,
+    ) -> Option<Assessment> {
+        let nodes = cluster.data_nodes().await.unwrap_or_default();
+        let full_lists: Vec<_> = nodes.iter().map(DataNode::has_full_sentinel_list).collect();
+        let deployment = self.deployment(&access.node, &full_lists)?;
+        let (url_problem, if_empty) = (cluster.url_problem().await, access.if_empty().await);
+        Some(Deployment { url_problem, if_empty, ..deployment }.assess())
+    }
+
+    /// The facts for the assessment. `full_lists` says for each node whether its URL lists enough Sentinels.
+    fn deployment(&self, urls: &[String], full_lists: &[bool]) -> Option<Deployment> {
         if self.rows.iter().all(|row| row.replicas.is_none() || row.state == "refused") {
             return None;
         }
         let is_marked = |node: &NodeStatus| {
             node.answer.as_ref().is_ok_and(|(_, clock)| clock.state.marker.is_some())
         };
-        let node = |((node, row), url): ((&NodeStatus, &Row), &String)| Server {
-            name: row.node.clone(),
-            replicas: row.replicas,
-            evicts: row.evicts,
-            keeps_data: node.answer.as_ref().is_ok_and(|(facts, _)| {
-                facts.survives_restart() && facts.replicas == 0 && facts.evicts().is_none()
-            }),
-            has_sentinels: url
-                .split_once("://")
-                .is_some_and(|(scheme, _)| scheme.ends_with("+sentinel")),
-            unfenced_url: (!everlock::Redlock::builder().node_urls([url]).is_fenced())
-                .then(|| url.clone()),
-            has_pause: everlock::Redlock::builder().node_urls([url]).has_pause(),
-            replicates: node
-                .answer
-                .as_ref()
-                .is_ok_and(|(facts, _)| facts.replicas > 0 || facts.promoted),
-            requires_full_coverage: None,
+        let node = |(index, ((node, row), url)): (usize, ((&NodeStatus, &Row), &String))| {
+            let (facts, own) = (node.answer.as_ref().ok().map(|(facts, _)| facts), of_url(url));
+            let has_sentinels =
+                url.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with("+sentinel"));
+            let is_fenced = own.states_fence() || full_lists.get(index) == Some(&true);
+            Server {
+                name: row.node.clone(),
+                replicas: row.replicas,
+                evicts: row.evicts,
+                keeps_data: own.trusts_aof()
+                    && facts.is_some_and(|it| {
+                        it.survives_restart() && it.replicas == 0 && it.evicts().is_none()
+                    }),
+                has_sentinels,
+                unfenced_url: (!own.states_fence() && !has_sentinels).then(|| url.clone()),
+                stale_time: (!is_fenced).then(|| own.stale_time()),
+                has_name: !own.has_fixed_address(),
+                has_pause: own.has_pause(),
+                replicates: facts.is_some_and(|it| it.replicas > 0 || it.promoted),
+                requires_full_coverage: None,
+            }
         };
         let servers = match &self.placement {
             Some(placement) => primaries(placement, &self.rows),
-            None => self.nodes.iter().zip(&self.rows).zip(urls).map(node).collect(),
+            None => self.nodes.iter().zip(&self.rows).zip(urls).enumerate().map(node).collect(),
         };
         let overview = self.overview.as_ref();
         let first_wait = everlock::Redlock::builder().node_urls(urls).recovery_wait_of_url();
@@ -234,6 +254,11 @@ impl State {
             println!("\n{headline}: {}\nholders {}", notice.why, notice.holders);
         }
     }
+}
+
+/// A builder that only serves to read one URL.
+fn of_url(url: &str) -> everlock::RedlockBuilder {
+    everlock::Redlock::builder().node_urls([url])
 }
 
 /// One row for each primary, and one for the nodes without any. `rows` are those of the nodes.

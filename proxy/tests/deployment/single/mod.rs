@@ -11,7 +11,9 @@ use std::time::Duration;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
 use everlock_testkit::simulated::{Data, Server};
-use everlock_testkit::workload::single::{DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, refusal};
+use everlock_testkit::workload::single::{
+    DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, STALE_TIME, refusal,
+};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -25,10 +27,15 @@ const OLD_DISCOVERY: u64 = 7_500;
 /// The milliseconds between two look-ups of a proxy that only renews and releases.
 const LOOK_UP_INTERVAL: u64 = 2 * DISCOVERY;
 
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Single {
     notes: Arc<Notes>,
     is_fenced: bool,
     has_init: bool,
+    /// See [`Plan::moves_name`].
+    moves_name: bool,
+    /// Whether a pause may have to outlast an old server.
+    may_outwait: bool,
     servers: Arc<Servers>,
     /// An old primary that still runs, although no address leads to it.
     deposed: Mutex<Option<Arc<Server>>>,
@@ -40,6 +47,8 @@ impl Single {
             notes: Arc::clone(&servers.notes),
             is_fenced: plan.is_fenced,
             has_init: plan.has_init(),
+            moves_name: plan.moves_name(),
+            may_outwait: plan.has(Incident::Promotion) && !plan.is_fenced,
             servers: Arc::clone(servers),
             deposed: Mutex::default(),
         }
@@ -69,7 +78,7 @@ impl Single {
         notes.say(format_args!("{} for {length} ms", incident.name()));
         match incident {
             Incident::Restart => self.restart(length, dice, newcomer).await,
-            Incident::Promotion => self.promote(length, dice).await,
+            Incident::Promotion => self.promote(length, dice, newcomer).await,
             Incident::Flush => {
                 server.flush();
                 self.lost(from, from, true);
@@ -102,9 +111,16 @@ impl Single {
         }
     }
 
+    /// The longest pause, in milliseconds.
+    const fn pause(&self) -> u64 {
+        PAUSE + if self.may_outwait { STALE_TIME } else { 0 }
+    }
+
     fn lost(&self, from: u64, back: u64, has_reclaims: bool) {
-        let until =
-            self.notes.now() + (PAUSE + if self.has_init { OLD_DISCOVERY } else { 0 }) * 1_000;
+        let until = self.notes.now()
+            + (self.pause() + if self.has_init { OLD_DISCOVERY } else { 0 }) * 1_000;
+        // Behind a host name, a proxy that starts in the outage makes no reclaims.
+        let has_reclaims = has_reclaims && !(self.moves_name && self.has_init);
         self.notes.record(Event::DataLost { from, back, until, has_reclaims });
     }
 
@@ -136,12 +152,17 @@ impl Single {
         self.lost(from, self.notes.now(), true);
     }
 
-    /// A replica takes over. Without a fence, the old primary takes writes until the last address has moved, or for
-    /// ever if all move at once.
-    async fn promote(&self, length: u64, dice: &Dice) {
+    /// A replica or an empty server takes over. Without a fence, the old primary takes writes until the last address has
+    /// moved, or for ever if all move at once. A `newcomer` may be the first to find an empty server.
+    async fn promote(&self, length: u64, dice: &Dice, newcomer: impl Future) {
         self.end_old_primary();
         let old = self.primary();
-        let new = old.successor(old.snapshot(), |it| it.is_promoted = true);
+        let new = if self.moves_name {
+            self.notes.count("name moves to an empty server");
+            old.successor(Data::default(), |it| it.machine += 1)
+        } else {
+            old.successor(old.snapshot(), |it| it.is_promoted = true)
+        };
         sleep(dice.mostly_short(1, 500)).await;
         let from = self.notes.now();
         if self.is_fenced {
@@ -157,6 +178,10 @@ impl Single {
             return self.lost(from, from + DISCOVERY * 1_000, false);
         } else {
             self.notes.count("promotion with two primaries");
+            if self.moves_name {
+                self.servers.set(0, Arc::clone(&new));
+                newcomer.await;
+            }
             self.announce(&new, || {
                 Duration::from_millis([0, dice.below(length), length][dice.index(3)])
             })
@@ -177,8 +202,8 @@ impl Single {
         sleep(Duration::from_millis(length)).await;
         self.notes.say(format_args!("the look-ups of proxy {proxy} fail"));
         self.servers.announce(|_| true);
-        self.servers.fail_look_ups(|it| it.number == proxy, Duration::from_millis(PAUSE));
-        sleep(Duration::from_millis(PAUSE)).await;
+        self.servers.fail_look_ups(|it| it.number == proxy, Duration::from_millis(self.pause()));
+        sleep(Duration::from_millis(self.pause())).await;
     }
 
     /// Moves the deployment to another server, after any pause. The old proxies are under load meanwhile.

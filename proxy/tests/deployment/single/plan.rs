@@ -4,7 +4,7 @@
 
 use everlock_testkit::Dice;
 use everlock_testkit::workload::Verb;
-use everlock_testkit::workload::single::{Incident, MAX_LEASE};
+use everlock_testkit::workload::single::{Incident, MAX_LEASE, STALE_TIME};
 
 use crate::plan::{Fault, Harm, LONGEST_LEASE, Link, Plan};
 
@@ -18,7 +18,9 @@ impl Plan {
     pub(crate) fn draw_single(seed: u64) -> Self {
         let (dice, mut plan) = (&Dice::stream(seed, 2), Self::draw(seed));
         plan.nodes.truncate(1);
-        (plan.length, plan.is_fenced, plan.is_durable) = (LENGTH, dice.one_in(2), false);
+        // A server that syncs every write may still start from an old disk, so its URL does not trust it.
+        (plan.is_fenced, plan.is_durable, plan.trusts_aof) =
+            (dice.one_in(2), seed.is_multiple_of(5), false);
         plan.delays.retain(|(link, _)| matches!(link, Link::Node { node: 0, .. }));
         plan.connect_all_clients(dice);
         let incident = |_| {
@@ -30,7 +32,10 @@ impl Plan {
             }
         };
         let incidents: Vec<_> = (0..[1, 1, 1, 2, 3][dice.index(5)]).map(incident).collect();
-        let mut busy = vec![0, LENGTH - 4_000];
+        let is_promotion = |it: &Fault| it.harm == Harm::Incident(Incident::Promotion);
+        let has_long_pause = !plan.is_fenced && incidents.iter().any(is_promotion);
+        plan.length = LENGTH + if has_long_pause { STALE_TIME } else { 0 };
+        let mut busy = vec![0, plan.length - 4_000];
         busy.extend(incidents.iter().map(|fault| fault.at.saturating_sub(dice.below(500))));
         busy.sort_unstable();
         plan.draw_turns_around(&busy, TURNS, dice);
@@ -38,9 +43,9 @@ impl Plan {
             fault.at += busy[dice.index(busy.len())];
         }
         plan.faults.extend(incidents);
-        if plan.has(Incident::Promotion) && !plan.is_fenced {
+        if has_long_pause {
             // Only a holder that works through the whole pause can meet the first one of the new primary.
-            plan.turns[0].turn.actions[0].verb = Verb::Work(LENGTH);
+            plan.turns[0].turn.actions[0].verb = Verb::Work(plan.length);
         }
         plan.fit_to_one_node();
         plan
@@ -70,7 +75,20 @@ impl Plan {
     pub(crate) fn query(&self) -> String {
         let fence = self.is_fenced.then(|| "failover=fenced".to_owned());
         let init = self.has_init().then(|| format!("init={}ms", 2 * self.max_lease));
-        fence.into_iter().chain(init).collect::<Vec<_>>().join("&")
+        let aof = self.trusts_aof.then(|| "aof=trusted".to_owned());
+        let stale = Some(format!("stale={}ms", self.stale_time));
+        [fence, init, aof, stale].into_iter().flatten().collect::<Vec<_>>().join("&")
+    }
+
+    /// Whether the name of a single node moves to an empty server in place of each promotion. The old server runs on.
+    pub(crate) fn moves_name(&self) -> bool {
+        self.has(Incident::Promotion) && !self.is_fenced && self.seed % 8 < 3
+    }
+
+    /// Whether the URLs have host names. On a single node, a new process then knows less than the others.
+    pub(crate) fn has_names(&self) -> bool {
+        let has_zone_event = self.faults.iter().any(|it| matches!(it.harm, Harm::Zones(_)));
+        self.nodes.len() > 1 || has_zone_event || self.moves_name()
     }
 
     pub(crate) fn eviction_policy(&self) -> &'static str {

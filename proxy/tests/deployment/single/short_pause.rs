@@ -48,10 +48,14 @@ impl Deployment {
             has_replica: true,
             ..Setup::new("server", clock.clone())
         };
-        let servers = Servers::start(vec![setup], query, &Zones::new([0; 3], &notes), &notes);
+        let servers =
+            Servers::start(vec![setup], (query, false), &Zones::new([0; 3], &notes), &notes);
         let deployment = Self { clock, servers };
         let operator = deployment.builder(1).cluster().unwrap();
-        operator.init_with(InitOptions::new().format(4).limits(limits)).await.unwrap();
+        operator
+            .init_with(InitOptions::new().new_servers(true).format(4).limits(limits))
+            .await
+            .unwrap();
         deployment
     }
 

@@ -227,7 +227,7 @@ async fn init_waits_for_late_nodes_and_reports_them() {
     let nodes = RedisCluster::start(3);
     let urls = nodes.urls();
     nodes.kill(1);
-    let init = format!("cluster init --wait 60s {}", node_flags(&urls).join(" "));
+    let init = format!("cluster init --new --wait 60s {}", node_flags(&urls).join(" "));
     let mut waiting = ProcessUnderTest::spawn(BINARY, &words(&init), &[]);
     let line = |line: &str| line.contains("waiting for") && line.contains("does not answer");
     waiting.wait_for_line(line, SOON).await;

@@ -63,12 +63,10 @@ async fn init_states_the_pause_of_one_node_and_refuses_one_that_could_not_extend
     let (status, output) = cluster("init", &[server.url_as("u", "p")], &[]).await;
     assert!(!status.success() && output.contains("keys that they don't declare"), "{output}");
     let (status, output) = cluster("init", &[server.url()], &[]).await;
-    for part in
-        ["no new lock is granted for 5m 2s", "failover", "eviction", "restart", "--max-lease"]
-    {
+    for part in ["pauses: for 5m 2s", "failover", "eviction", "restart", "--max-lease"] {
         assert!(status.success() && output.contains(part), "{output}");
     }
-    assert!(!succeeds("cluster init", &RedisCluster::start(3)).await.contains("one node"));
+    assert!(!succeeds("cluster init", &RedisCluster::start(3)).await.contains("one server"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

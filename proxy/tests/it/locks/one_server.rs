@@ -151,7 +151,7 @@ async fn jobs_outlive_a_fenced_failover() {
 async fn an_old_primary_that_is_back_at_the_address_waits() {
     let (old, new) = replicated("5s").await;
     let address = FaultProxy::in_front_of(&old).await;
-    let proxy = Proxy::over_urls(&[address.url()], &[]).await.ready().await;
+    let proxy = Proxy::over_urls(&[address.url() + "?stale=2s"], &[]).await.ready().await;
     new.command(&["REPLICAOF", "NO", "ONE"]);
     lead_to(&address, &new);
     proxy.client().until_ready(503).await;
@@ -190,7 +190,7 @@ async fn renewals_without_new_connections_end_before_a_successor_votes() {
     let mut holder = job(&format!("k --node {}", address.url())).await;
     address.door(everlock_testkit::Door::Reset).await;
     new.command(&["REPLICAOF", "NO", "ONE"]);
-    let proxy = Proxy::over_urls(&[new.url()], &[]).await;
+    let proxy = Proxy::over_urls(&[new.url() + "?stale=0s"], &[]).await;
     assert!(eventually(2 * SOON, async || try_lock(&proxy, "k").await == 200).await);
     assert_eq!(holder.wait_exit(Duration::from_secs(3)).await.code(), LOST);
 }

@@ -22,7 +22,7 @@ async fn lines_with(text: &str, command: &str, url: &str) -> Vec<String> {
 /// The number of such lines for `cluster init`, `cluster status` and `lock`.
 async fn counts(text: &str, url: &str) -> [usize; 3] {
     let count = async |command| lines_with(text, command, url).await.len();
-    [count("cluster init").await, count("cluster status").await, count("lock other").await]
+    [count("cluster init --new").await, count("cluster status").await, count("lock other").await]
 }
 
 /// `cluster status` fails on servers that are not initialised, but it warns already.
@@ -36,19 +36,21 @@ async fn operators_are_warned_of_a_missing_replication_id_and_clients_if_there_i
     let (server, replica) = (RedisServer::start(), RedisServer::start());
     let hidden = Hosted::start(server.addr(), HIDDEN).await;
     warns_before_init(&hidden.url()).await;
-    let said = lines_with(NO_ID, "cluster init", &hidden.url()).await;
+    let said = lines_with(NO_ID, "cluster init --new", &hidden.url()).await;
     Message::check("Failover: no replication id", &said.join("\n"));
     assert_eq!(counts(NO_ID, &hidden.url()).await, [1, 1, 0]);
     let rows = succeeds(&format!("cluster status --json --node {}", hidden.url())).await;
     let rows: Value = serde_json::from_str(&rows).unwrap();
     assert!(rows[0]["warnings"].to_string().contains(NO_ID), "{rows}");
 
-    let proxy = Proxy::over_urls(&[hidden.url()], &[]).await.ready().await;
+    let unchecked = |hosted: &Hosted| hosted.url() + "?replica=unchecked";
+    let proxy = Proxy::over_urls(&[unchecked(&hidden)], &[]).await.ready().await;
     server.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     replica.command(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]);
     let warnings = || proxy.process.output().matches(NO_ID).count();
     assert!(eventually(SOON, async || warnings() > 0).await, "{}", proxy.process.output());
-    assert_eq!(counts(NO_ID, &hidden.url()).await, [1, 1, 1]);
+    assert_eq!(counts(NO_ID, &unchecked(&hidden)).await, [1, 1, 1]);
+    super::lock_says("Failover: a replica and no replication id", &hidden.url()).await;
 
     // A new connection is checked again, and gives no second warning.
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
@@ -57,7 +59,7 @@ async fn operators_are_warned_of_a_missing_replication_id_and_clients_if_there_i
     assert_eq!(warnings(), 1, "{}", proxy.process.output());
 
     let fixed = Hosted::start(server.addr(), FIXED).await;
-    assert_eq!(counts(NO_ID, &fixed.url()).await, [1, 1, 1]);
+    assert_eq!(counts(NO_ID, &unchecked(&fixed)).await, [1, 1, 1]);
     assert_eq!(counts(NO_ID, &server.url()).await, [0, 0, 0]);
 }
 
@@ -71,9 +73,9 @@ async fn all_groups_of_a_redis_cluster_share_the_warning_of_a_missing_replicatio
         primary.command(&["CLUSTER", "NODES"]).contains(&format!(":{}@", hidden.addr.port()))
     };
     assert!(eventually(SOON, is_announced).await);
-    let url = format!("redis+cluster://{}", hidden.addr);
+    let url = format!("redis+cluster://{}?replica=unchecked", hidden.addr);
     warns_before_init(&url).await;
-    succeeds(&format!("cluster init --groups 4 --node {url}")).await;
+    succeeds(&format!("cluster init --new --groups 4 --node {url}")).await;
     assert_eq!(counts(NO_ID, &url).await, [1, 1, 1]);
 }
 

@@ -8,7 +8,7 @@ use super::{Job, everlock, lock_says, says, succeeds};
 /// A server with this maximum lease, which grants locks at once.
 async fn server(max_lease: &str) -> RedisServer {
     let server = RedisServer::start();
-    succeeds(&format!("cluster init --max-lease {max_lease} --node {}", server.url())).await;
+    succeeds(&format!("cluster init --new --max-lease {max_lease} --node {}", server.url())).await;
     server
 }
 
@@ -51,7 +51,7 @@ async fn a_server_for_tests_becomes_one_for_production() {
     let server = RedisServer::start();
     let (test, url) = (server.url() + "?init=test", server.url() + "?init=30s");
     lock_says("Empty: init=test", &test).await;
-    let job = Job::on(&server.url()).await;
+    let job = Job::on(&(server.url() + "?pause=0s")).await;
     let said = lock_says("Limits: init=30s after init=test", &url).await;
     succeeds(&format!("{} --node {url}", said.advice(0))).await;
     job.excludes_on(&url).await;
@@ -69,7 +69,7 @@ async fn the_advised_changes_of_the_recovery_wait_end_no_holder() {
     let said = lock_says("Limits: a plain URL after init=test", &url).await;
     succeeds(&format!("{} --node {url}", said.advice(0))).await;
     assert!(!succeeds(&format!("lock other --node {url} -- true")).await.contains("warning"));
-    let init = format!("cluster init --recovery-wait 30s --node {url}");
+    let init = format!("cluster init --new --recovery-wait 30s --node {url}");
     let said = says("Limits: cluster init with another wait", &init).await;
     succeeds(&format!("{} --node {url}", said.advice(0))).await;
     succeeds(&init).await;
@@ -96,7 +96,7 @@ async fn a_url_without_the_pause_is_led_to_one_that_shuts_out_no_client() {
     let server = RedisServer::start();
     let url = |query: &str| format!("{}?{query}", server.url());
     let right = url("init=30s&pause=5s");
-    succeeds(&format!("cluster init --node {right}")).await;
+    succeeds(&format!("cluster init --new --node {right}")).await;
     let said =
         lock_says("Limits: init=30s for a server with a short pause", &url("init=30s")).await;
     server.restart();
@@ -109,7 +109,7 @@ async fn a_url_without_the_pause_is_led_to_one_that_shuts_out_no_client() {
 async fn limits_that_no_url_can_state_get_no_init() {
     let server = RedisServer::start();
     let url = server.url();
-    succeeds(&format!("cluster init --max-lease 30s --recovery-wait 1s --node {url}")).await;
+    succeeds(&format!("cluster init --new --max-lease 30s --recovery-wait 1s --node {url}")).await;
     let job = Job::on(&url).await;
     let said = lock_says("Limits: no init fits", &format!("{url}?init=30s")).await;
     assert!(!said.0.contains("write init="), "{}", said.0);

@@ -16,7 +16,7 @@ pub(super) async fn assessment(title: &str, url: &str) -> Message {
 async fn the_first_advice_for_an_empty_server_is_safe_after_a_loss_of_data() {
     let server = RedisServer::start();
     let url = server.url();
-    succeeds(&format!("cluster init --max-lease 30s --node {url}")).await;
+    succeeds(&format!("cluster init --new --max-lease 30s --node {url}")).await;
     let asked = tokio::time::Instant::now();
     succeeds(&format!("acquire job --lease 30s --node {url}")).await;
     server.restart();
@@ -26,6 +26,7 @@ async fn the_first_advice_for_an_empty_server_is_safe_after_a_loss_of_data() {
     let said = lock_says("Empty: one server", &url).await;
     assert_eq!(in_rust.advice(0), said.advice(0));
 
+    assert!(said.0.contains("give init its earlier maximum lease"), "{}", said.0);
     let url = url + said.advice(0);
     lock_says("Pause: the first lock", &url).await;
     says("Pause: status", &format!("status job --node {url}")).await;
@@ -49,7 +50,9 @@ async fn the_second_advice_for_an_empty_server_needs_no_pause() {
     for (title, url) in
         [("one server", server.url()), ("a URL with a prefix", server.url() + "?prefix=app:")]
     {
-        let url = url.clone() + lock_says(&format!("Empty: {title}"), &url).await.advice(1);
+        let said = lock_says(&format!("Empty: {title}"), &url).await;
+        succeeds(&said.advice(1).replace('\'', "")).await;
+        let url = url + said.advice(0);
         Job::on(&format!("{url} --wait 5s")).await.excludes_on(&url).await;
     }
 }
@@ -77,7 +80,7 @@ async fn two_more_servers_are_added_by_a_move() {
     succeeds(&format!("acquire job --lease 5m --node {old}")).await;
     let said = says(
         "Set-up: cluster init with a server that is in use",
-        &format!("cluster init --node {all}"),
+        &format!("cluster init --new --node {all}"),
     )
     .await;
     let new = all.replacen(',', "?prefix=new:,", 1);
@@ -91,7 +94,7 @@ async fn two_more_servers_are_added_by_a_move() {
 async fn an_unsuitable_server_names_what_to_change() {
     let nodes = RedisCluster::start(2);
     let (url, primary) = (nodes[0].url(), nodes[0].addr());
-    init(&nodes.urls()[..1]).await;
+    succeeds(&format!("cluster init --new --max-lease 30s --node {url}")).await;
     nodes[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     let said = lock_says("Set-up: a cache", &url).await;
     let query = said.0.split("redis://HOST").nth(1).unwrap().lines().next().unwrap();
@@ -121,13 +124,13 @@ async fn mistakes_with_sentinels_lead_to_the_whole_url() {
     let node =
         Sentinels::builder().sentinels(3).replicas(0).down_after(super::AFTER_THE_PAUSE).start();
     let one = format!("redis+sentinel://{}/locks", node.sentinels()[0].addr());
-    succeeds(&format!("cluster init --max-lease 30s --node {}", node.url())).await;
+    lock_says("Empty: Sentinel", &node.url()).await;
+    let limits = "--max-lease 30s --recovery-wait 20s";
+    succeeds(&format!("cluster init --new {limits} --node {}", node.url())).await;
     let job = Job::on(&node.url()).await;
     lock_says("Set-up: an unknown name for the Sentinels", &one.replace("locks", "other")).await;
-    let said = lock_says("Set-up: one of three Sentinels", &one).await;
+    lock_says("Set-up: one of three Sentinels", &one).await;
     job.excludes_on(&node.url()).await;
-    succeeds(&format!("{} --node {one}", said.advice(0))).await;
-    job.excludes_on(&format!("{one}?init=300s")).await;
 }
 
 #[tokio::test]
@@ -136,7 +139,7 @@ async fn a_cache_that_has_evicted_its_marker_says_so() {
     let url = server.url();
     let nodes = format!("{url} --allow-eviction");
     lock_says("Empty: one server", &nodes).await;
-    succeeds(&format!("cluster init --max-lease 5s --node {nodes}")).await;
+    succeeds(&format!("cluster init --new --max-lease 5s --node {nodes}")).await;
     crate::recipes::evict(&server);
     let said = lock_says("Empty: a cache that has evicted keys", &nodes).await;
     assert!(said.0.contains("evicted") && !said.0.contains("init="), "{}", said.0);

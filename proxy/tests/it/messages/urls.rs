@@ -40,7 +40,8 @@ async fn a_socket_takes_its_login_as_parameters() {
     let path = setting[setting.find('/').unwrap()..].trim_end_matches([']', '"']).to_owned();
     let folder = TempDir::new("socket");
     let file = folder.path().join("password").display().to_string();
-    let job = Job::on(&(server.url() + "?init=test")).await;
+    crate::support::init(&[server.url()]).await;
+    let job = Job::on(&server.url()).await;
     std::fs::write(&file, PASSWORD).unwrap();
     job.excludes_on(&format!("unix://{path}?db=&user=&pass= --node-password-file {file}")).await;
     for (title, login) in [("a password", ""), ("a user", "default")] {
@@ -82,8 +83,7 @@ async fn the_advice_for_a_url_with_a_fragment_has_the_right_order() {
     let empty = lock_says("Empty: a URL with #insecure", &url).await;
     assert!(!empty.0.contains(PASSWORD), "{}", empty.0);
     let appended = refusal("a parameter after #insecure", &format!("{url}?init=30s")).await;
-    let for_tests = filled(empty.advice(1), &server);
-    Job::on(&for_tests).await.excludes_on(&for_tests).await;
+    succeeds(&filled(empty.advice(1), &server).replace('\'', "")).await;
     let job = Job::on(&filled(empty.advice(0), &server)).await;
     job.excludes_on(&filled(appended.advice(0), &server)).await;
 }

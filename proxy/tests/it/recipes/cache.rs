@@ -92,7 +92,7 @@ async fn jobs_are_safe_under_allkeys_random() {
 async fn each_command_says_what_a_cache_can_not_keep() {
     let (server, other) = (cache("allkeys-lru"), RedisServer::start());
     let (plain, url) = (server.url(), server.url() + "?init=30s");
-    assert_says(&fails(&format!("cluster init --node {plain}")).await, "?init=");
+    assert_says(&fails(&format!("cluster init --new --node {plain}")).await, "?init=");
     for command in ["init", "status"] {
         assert_says(
             &succeeds(&format!("cluster {command} --node {url}")).await,
@@ -109,7 +109,7 @@ async fn each_command_says_what_a_cache_can_not_keep() {
     let serve = format!("serve --listen 127.0.0.1:0 --auth keys --node {url}");
     assert_says(&run(&words(&serve), &[(SECRETS_ENV, SECRET)]).await.1, "deleted API keys");
     succeeds(&format!(
-        "cluster init --format 3 --max-lease 30s --allow-eviction --node {plain}?prefix=old:"
+        "cluster init --new --format 3 --max-lease 30s --allow-eviction --node {plain}?prefix=old:"
     ))
     .await;
     assert_says(
@@ -123,5 +123,8 @@ async fn each_command_says_what_a_cache_can_not_keep() {
         assert_says(&fails(&format!("{command} --allow-eviction --node {plain}")).await, cause);
     }
     server.command(&["CONFIG", "RESETSTAT"]);
-    assert_says(&succeeds(&format!("cluster init --node {url}")).await, "may have lost grants");
+    assert_says(
+        &succeeds(&format!("cluster init --new --node {url}")).await,
+        "may have lost grants",
+    );
 }

@@ -9,9 +9,10 @@ async fn restarted(count: usize, default_user: &str) -> (RedisCluster, String, S
     let servers = RedisCluster::start_with(count, |_, server| {
         server.durable().config("user", default_user).acl_user("app", "secret", "~* &* +@all")
     });
-    let urls: Vec<_> = servers.servers().iter().map(|it| it.url_as("app", "secret")).collect();
+    let urls: Vec<_> =
+        servers.servers().iter().map(|it| it.url_as("app", "secret") + "?aof=trusted").collect();
     let nodes = format!("--node {}", urls.join(","));
-    succeeds(&format!("cluster init {nodes}")).await;
+    succeeds(&format!("cluster init --new {nodes}")).await;
     let acquire = format!("acquire k --permits 1 --lease 2m --wait 0s {nodes}");
     succeeds(&acquire).await;
     (0..count).for_each(|server| servers.restart(server));

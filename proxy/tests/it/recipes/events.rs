@@ -1,6 +1,6 @@
-//! Takes each row of "Choosing a set-up" in the manual through the events under "What holders outlive".
+//! Takes each row of "What each set-up survives" in the manual, and the opt-outs, through the events under "What holders outlive".
 //!
-//! The URLs and the promises are read from these pages. Their times are scaled down.
+//! The URLs and the promises are read from that page. Their times are scaled down.
 //! `testing/scenarios/setups.py` has the typical fault of each row at its full length.
 
 use std::collections::BTreeSet;
@@ -12,12 +12,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Holder, JOB, evict, fail_over, finished, lock, replica_of, succeeds};
 
-const PAGES: &str = concat!(
-    include_str!("../../../../docs/start/choosing-a-setup.md"),
-    include_str!("../../../../docs/concepts/failures.md"),
-);
+const PAGE: &str = include_str!("../../../../docs/concepts/failures.md");
 const LEASE: Duration = Duration::from_secs(12);
-const SCALED: [(&str, &str); 2] = [("init=30s", "init=12s"), ("init=300s", "init=24s")];
+const OPT_OUTS: [&str; 2] =
+    ["`redis://HOST?init=30s&pause=5s`", "`redis://HOST?init=test&prefix=test:`"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
@@ -46,7 +44,7 @@ const EVENTS: [(Event, bool, &str); 9] = [
 
 /// The cells of the first table under a heading.
 fn table(heading: &str) -> Vec<Vec<&'static str>> {
-    let lines = PAGES.split_once(heading).unwrap().1.lines().skip_while(|it| !it.starts_with('|'));
+    let lines = PAGE.split_once(heading).unwrap().1.lines().skip_while(|it| !it.starts_with('|'));
     let rows = lines.take_while(|line| line.starts_with('|')).skip(2);
     rows.map(|row| row.split('|').skip(1).map(str::trim).collect()).collect()
 }
@@ -59,20 +57,16 @@ struct Recipe {
 
 impl Recipe {
     fn all() -> BTreeSet<Self> {
-        let code = |cell: &str| {
-            let text = cell.split('`').nth(1)?.to_owned();
-            Some(SCALED.iter().fold(text, |text, (from, to)| text.replace(from, to)))
-        };
-        let of_row = |row: Vec<&str>| {
-            let url = code(row[1]).unwrap();
+        let of_cell = |cell: &str| {
+            let url = cell.trim_matches('`').replace("init=30s", "init=12s&stale=10s");
             Self {
                 nodes: url.split(',').count(),
                 query: url[url.find('?').unwrap_or(url.len())..].to_owned(),
             }
         };
         // `shortening.rs` has the recipe for Sentinel.
-        let rows = ["## Safe set-ups", "## Exceptions"].into_iter().flat_map(table);
-        rows.filter(|row| !row[1].contains("+sentinel")).map(of_row).collect()
+        let cells = table("## What each set-up survives").into_iter().map(|row| row[1]);
+        cells.chain(OPT_OUTS).filter(|cell| !cell.contains("+sentinel")).map(of_cell).collect()
     }
 
     /// Whether the page says that holders keep their locks. `None` if it promises nothing.
@@ -151,7 +145,7 @@ async fn check(recipe: &Recipe, (event, has_replica, row): (Event, bool, &str)) 
     urls[0] = address.url() + &recipe.query;
     let nodes = format!("--node {}", urls.join(","));
     // With `init` in the URL, this only skips the first pause.
-    succeeds(&format!("cluster init {nodes}")).await;
+    succeeds(&format!("cluster init --new {nodes}")).await;
     let status =
         serde_json::from_str(&succeeds(&format!("cluster status --json {nodes}")).await).unwrap();
     let keeps_holders = recipe.keeps_holders(row);
@@ -193,7 +187,7 @@ async fn check(recipe: &Recipe, (event, has_replica, row): (Event, bool, &str)) 
 #[test]
 fn each_recipe_keeps_its_promises_through_ordinary_events() {
     let recipes = Recipe::all();
-    assert_eq!(recipes.len(), 6, "{recipes:?}");
+    assert_eq!(recipes.len(), 5, "{recipes:?}");
     std::thread::scope(|scope| {
         for (recipe, event) in recipes.iter().flat_map(|recipe| EVENTS.map(|it| (recipe, it))) {
             let thread = std::thread::Builder::new().name(format!("{recipe:?} {event:?}"));

@@ -10,24 +10,26 @@ async fn a_server_without_a_recovery_wait_is_reported_until_the_advice_is_follow
     let node = format!("--node {}", server.url());
     let first_try = succeeds(&format!("lock k {node}?init=test -- true")).await;
     assert!(!first_try.contains("wait is zero"), "{first_try}");
-    succeeds(&format!("cluster init {node}?init=test")).await;
-    succeeds(&format!("cluster init {node} --recovery-wait 0s")).await;
+    succeeds(&format!("cluster init --new {node}?init=test")).await;
+    succeeds(&format!("cluster init --new {node} --recovery-wait 0s")).await;
     let warned = [
         format!("cluster status {node}"),
-        format!("lock k {node} -- true"),
         format!("cluster init {node} --unattended"),
-        format!("cluster init {node} --keep-limits"),
+        format!("cluster init --new {node} --keep-limits"),
     ];
     for line in &warned {
         assert_says(&succeeds(line).await, "the recovery wait is zero");
     }
-    assert_says(&fails(&format!("cluster init {node}")).await, "--recovery-wait 5m`");
+    assert_says(&fails(&format!("cluster init --new {node}")).await, "--recovery-wait 5m`");
     let cure = "cluster set --max-lease 30s --recovery-wait 30s";
-    let refused =
-        [format!("cluster init {node} --max-lease 30s"), format!("lock k {node}?init=30s -- true")];
+    let refused = [
+        format!("cluster init --new {node} --max-lease 30s"),
+        format!("lock k {node}?init=30s -- true"),
+    ];
     for line in &refused {
         assert_says(&fails(line).await, cure);
     }
+    assert_says(&fails(&format!("lock k {node} -- true")).await, "its recovery wait is zero");
     succeeds(&format!("{cure} {node}?init=30s")).await;
     for line in warned.iter().chain(&refused) {
         assert!(!succeeds(line).await.contains("wait is zero"), "{line}");
@@ -44,20 +46,19 @@ async fn a_url_with_too_few_sentinels_is_reported_until_the_advice_is_followed()
     let node = node.down_after(std::time::Duration::from_mins(1)).start();
     let (all, one) = (node.url(), format!("redis+sentinel://{}/locks", node.sentinels()[0].addr()));
     initialised(&all, "30s").await;
-    let lines = |url: &str| {
-        [format!("cluster status --node {url}"), format!("lock k --node {url} -- true")]
-    };
-    for line in lines(&one) {
-        assert_says(&succeeds(&line).await, "the URL lists 1 of 3 Sentinels");
+    let status = async |url: &str| succeeds(&format!("cluster status --node {url}")).await;
+    let lock = async |url: &str| succeeds(&format!("lock k --node {url} -- true")).await;
+    for part in ["the URL lists too few Sentinels", "for 3m 2s instead"] {
+        assert_says(&status(&one).await, part);
+        assert!(!status(&all).await.contains(part));
     }
-    let assert_no_warning = async |url: &str| {
-        for line in lines(url) {
-            assert!(!succeeds(&line).await.contains("the URL lists"), "{line}");
-        }
-    };
-    assert_no_warning(&all).await;
-    succeeds(&format!("cluster set --max-lease 5m --recovery-wait 5m --node {one}")).await;
-    assert_no_warning(&one).await;
+    assert_eq!(lock(&one).await, "");
+    // Only a short pause makes that list unsafe.
+    succeeds(&format!("cluster set --recovery-wait 3s --node {all}")).await;
+    for said in [status(&one).await, lock(&one).await] {
+        assert_says(&said, "the URL lists 1 of 3 Sentinels");
+    }
+    assert!(!(status(&all).await + &lock(&all).await).contains("the URL lists"));
 }
 
 #[tokio::test]
@@ -69,7 +70,7 @@ async fn a_second_question_mark_begins_no_deployment() {
     let wrong = format!("{url}?failover=fenced");
     for line in [
         format!("lock k --node {wrong} -- true"),
-        format!("cluster init --node {wrong}"),
+        format!("cluster init --new --node {wrong}"),
         format!("cluster move --node {url} --to {wrong}"),
     ] {
         assert_says(&fails(&line).await, "write &failover=");
@@ -85,22 +86,14 @@ async fn a_second_question_mark_begins_no_deployment() {
 
 #[tokio::test]
 async fn the_status_says_for_how_long_clients_may_reach_an_old_primary() {
-    for (time, tolerated, is_short) in [("30s", "15s", true), ("300s", "2m 30s", false)] {
+    for (time, tolerated, pause) in [("30s", "2m 30s", "3m 2s"), ("30s&stale=45s", "45s", "1m 17s")]
+    {
         let server = RedisServer::start();
         let (_replica, url) = (replica_of(&server).await, initialised(&server.url(), time).await);
         let status = succeeds(&format!("cluster status --node {url}")).await;
-        assert_says(&status, &format!("leave the old primary within {tolerated},"));
-        assert_eq!(status.contains("write init=300s"), is_short, "{status}");
-        assert!(!status.contains("shorten the pause"), "{status}");
+        assert_says(&status, &format!("to an old server within {tolerated};"));
+        assert_says(&status, &format!("pauses: for {pause} instead if it has failed over"));
     }
-}
-
-/// `testing/scenarios/setups.py` takes holders through the longer outage.
-#[tokio::test]
-async fn init_says_which_lease_outlives_a_failover() {
-    let server = RedisServer::start();
-    let line = format!("cluster init --node {}?init=30s&failover=fenced", server.url());
-    assert_says(&succeeds(&line).await, "default of 10s covers only 2s, and 30s covers 14s");
 }
 
 #[tokio::test]
@@ -121,12 +114,12 @@ async fn a_url_of_celery_has_its_login_database_and_certificates() {
             files.key().display()
         )
     };
-    let output = succeeds(&format!("cluster init {}", node(&files.ca()))).await;
+    let output = succeeds(&format!("cluster init --new {}", node(&files.ca()))).await;
     assert!(!output.contains("hunter2") && server.info("db2").is_some(), "{output}");
     succeeds(&format!("lock k {} -- true", node(&files.ca()))).await;
-    assert_says(&fails(&format!("cluster init {}", node(&other.ca()))).await, "certificate");
+    assert_says(&fails(&format!("cluster init --new {}", node(&other.ca()))).await, "certificate");
     assert_says(
-        &fails(&format!("cluster init {}", node("/nowhere".as_ref()))).await,
+        &fails(&format!("cluster init --new {}", node("/nowhere".as_ref()))).await,
         "ssl_ca_certs can't be read",
     );
 }

@@ -19,7 +19,7 @@ async fn a_holder_whose_look_ups_are_stale_and_then_fail_ends_before_its_rival_b
     let (url, new) = (initialised(&address.url(), "20s").await, replica_of(&old).await);
     let holder = Holder::start(&format!("k --node {url} --lease 5s --kill-after 100ms")).await;
     new.command(&["REPLICAOF", "NO", "ONE"]);
-    let rival = holder.rival(&format!("k --node {}?init=20s", new.url()));
+    let rival = holder.rival(&format!("k --node {}?init=20s&stale=0s", new.url()));
     sleep(Duration::from_secs(9)).await;
     holder.assert_running();
     address.door(Door::Reset).await;
@@ -56,7 +56,7 @@ async fn a_job_with_a_wrong_clock_that_starts_in_an_outage_runs_once() {
             links.push(FaultProxy::in_front_of(server).await);
         }
         let urls = links.iter().map(FaultProxy::url).collect::<Vec<_>>().join(",");
-        succeeds(&format!("cluster init --node {urls}")).await;
+        succeeds(&format!("cluster init --new --node {urls}")).await;
         let job = || {
             lock(
                 &format!("k --node {urls} --if-held skip --min-hold 50s --patience 2m"),
@@ -99,7 +99,7 @@ async fn a_running_job_continues_if_a_new_one_finds_the_server_empty_first() {
 async fn patience_covers_an_address_that_leads_to_a_replica_or_an_empty_server() {
     let old = RedisServer::start();
     let address = FaultProxy::in_front_of(&old).await;
-    let job = |key| lock(&format!("{key} --node {} {JOB}", address.url()), "echo ran");
+    let job = |key| lock(&format!("{key} --node {}?stale=2s {JOB}", address.url()), "echo ran");
     let mut early = job("early");
     early.wait_for_line(|line| line.contains("not initialised"), SOON).await;
     initialised(&address.url(), "5s").await;

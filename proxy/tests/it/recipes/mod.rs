@@ -14,7 +14,7 @@ use everlock_testkit::{ProcessUnderTest, RedisServer, eventually};
 use crate::support::{BINARY, SOON, run, words};
 
 /// The flags of `docs/guides/scheduled-jobs.md`.
-const JOB: &str = "--if-held skip --min-hold 1h --patience 2m";
+const JOB: &str = "--if-held skip --min-hold 1h --patience 4m";
 
 /// Starts `everlock lock` with a shell script.
 fn lock(key_and_flags: &str, script: &str) -> ProcessUnderTest {
@@ -91,7 +91,7 @@ fn assert_says(output: &str, part: &str) {
 /// Initialises a server with this time, without a pause. Returns its URL with `init`.
 async fn initialised(url: &str, time: &str) -> String {
     let url = format!("{url}?init={time}");
-    succeeds(&format!("cluster init --node {url}")).await;
+    succeeds(&format!("cluster init --new --node {url}")).await;
     url
 }
 

@@ -1,6 +1,6 @@
 //! `?pause=` and short recovery waits on real servers: wrong URLs, responses, warnings and holders.
 
-use everlock_testkit::{RedisCluster, RedisServer, Signal, eventually};
+use everlock_testkit::{RedisCluster, RedisServer, eventually};
 use serde_json::{Value, json};
 
 use super::{Holder, assert_says, fails, initialised, replica_of, succeeds};
@@ -26,7 +26,7 @@ async fn a_wrong_pause_is_refused_with_the_right_form_and_stores_nothing() {
         (&others, "only for a single server"),
     ] {
         assert_says(&fails(&format!("lock k --node {url}?{query} -- true")).await, remedy);
-        assert_says(&fails(&format!("cluster init --node {url}?{query}")).await, remedy);
+        assert_says(&fails(&format!("cluster init --new --node {url}?{query}")).await, remedy);
     }
     let slow = format!("--node {url}{form} --node-timeout 1s");
     for line in [format!("lock k {slow} -- true"), format!("serve --listen 127.0.0.1:0 {slow}")] {
@@ -53,8 +53,10 @@ async fn only_a_url_with_pause_compares_the_maximum_lease() {
     succeeds(&format!("lock k --node {url}?pause=5000ms&init=30s -- true")).await;
 
     let url = old.url();
-    succeeds(&format!("cluster init --node {url} --format 3 --max-lease 30s --recovery-wait 3s"))
-        .await;
+    succeeds(&format!(
+        "cluster init --new --node {url} --format 3 --max-lease 30s --recovery-wait 3s"
+    ))
+    .await;
     assert_says(
         &fails(&format!("lock k --node {url}?init={SHORT} -- true")).await,
         "cluster upgrade",
@@ -95,7 +97,7 @@ async fn grants_and_extensions_say_how_soon_to_renew_if_the_lease_outlasts_the_w
 async fn commands_keep_their_locks_through_a_flush_with_a_short_recovery_wait() {
     let server = RedisServer::start();
     let node = format!("--node {}", server.url());
-    succeeds(&format!("cluster init {node} --recovery-wait 3s")).await;
+    succeeds(&format!("cluster init --new {node} --recovery-wait 3s")).await;
     let proxy = Proxy::over_urls(&[server.url()], &[]).await.ready().await;
     let holders = [
         Holder::start(&format!("direct {node} --lease 2m")).await,
@@ -132,33 +134,6 @@ async fn the_status_warns_of_what_a_short_pause_gives_up() {
 }
 
 #[tokio::test]
-async fn a_client_warns_once_of_a_lease_that_a_stale_address_would_put_at_risk() {
-    const WARNING: &str = "a lease of 30s is more than half of the recovery wait of 30s";
-    let server = RedisServer::start();
-    let url = initialised(&server.url(), "30s").await;
-    let warnings = async |url: &str, flags: &str| {
-        let output = succeeds(&format!("lock {flags} --node {url} -- true")).await;
-        output.matches("is more than half").count()
-    };
-    let permit = "permit --permits 9 --lease 5s --min-hold 30s";
-    assert_eq!(warnings(&url, permit).await, 0, "there is no replica");
-    let _replica = replica_of(&server).await;
-    assert_eq!(warnings(&url, permit).await, 1);
-    assert_eq!(warnings(&format!("{url}&failover=fenced"), permit).await, 0);
-    assert_eq!(warnings(&url, "job --lease 15s --min-hold 1h").await, 0);
-
-    let mut proxy = Proxy::over_urls(&[url], &[]).await.ready().await;
-    for key in ["a", "b", "c"] {
-        let body = json!({"key": key, "permits": 2, "lease": 5_000, "minHold": 30_000});
-        let validity = proxy.client().acquire(body).await.json["validity"].as_u64();
-        assert!(validity > Some(20_000), "{validity:?}");
-    }
-    proxy.process.signal(Signal::TERM);
-    proxy.process.wait_exit(SOON).await;
-    assert_eq!(proxy.process.output().matches(WARNING).count(), 1, "{}", proxy.process.output());
-}
-
-#[tokio::test]
 async fn a_client_warns_once_of_a_pause_beside_a_replica() {
     let server = RedisServer::start();
     let url = initialised(&server.url(), SHORT).await;
@@ -172,24 +147,15 @@ async fn a_client_warns_once_of_a_pause_beside_a_replica() {
 }
 
 #[tokio::test]
-async fn a_quorum_warns_of_a_long_lease_if_most_of_its_servers_have_replicas() {
+async fn a_quorum_needs_different_zones_if_most_of_its_servers_have_replicas() {
     let servers = RedisCluster::start(3);
     let nodes = format!("--node {}", servers.urls().join(","));
-    succeeds(&format!("cluster init {nodes} --max-lease 30s")).await;
-    let warnings = async || {
-        let output = succeeds(&format!("lock k {nodes} --lease 16s -- sleep 1")).await;
-        output
-            .matches("raise --max-lease and --recovery-wait of `everlock cluster set` to 32s")
-            .count()
-    };
+    succeeds(&format!("cluster init --new {nodes} --max-lease 30s")).await;
+    let status = async || succeeds(&format!("cluster status {nodes}")).await;
     let _first = replica_of(&servers[0]).await;
-    assert_eq!(warnings().await, 0);
+    assert!(!status().await.contains("needs:"));
     let _others = (replica_of(&servers[1]).await, replica_of(&servers[2]).await);
-    assert_eq!(warnings().await, 1);
-    assert_says(
-        &succeeds(&format!("cluster status {nodes}")).await,
-        "needs: primaries in different zones",
-    );
-    succeeds(&format!("cluster set {nodes} --max-lease 32s --recovery-wait 32s")).await;
-    assert_eq!(warnings().await, 0);
+    assert_says(&status().await, "needs: servers in different zones");
+    // Any accepted lease is safe.
+    assert_eq!(succeeds(&format!("lock k {nodes} --lease 30s -- true")).await, "");
 }

@@ -137,9 +137,8 @@ async fn old_wait_has_passed(url: &str) -> bool {
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 1)]
-async fn follow(recipe: &Recipe) {
-    let (has_sentinels, has_replica) =
-        (recipe.name.contains("Sentinel"), !recipe.name.contains("no replica"));
+async fn follow(recipe: &Recipe, has_replica: bool) {
+    let has_sentinels = recipe.name.contains("Sentinel");
     // Without Sentinels in the URL, one of them does the failovers of a managed service.
     let servers = Sentinels::builder().sentinels(if has_sentinels { 3 } else { 1 });
     let servers = servers.replicas(has_replica.into()).down_after(SOON).start();
@@ -148,10 +147,12 @@ async fn follow(recipe: &Recipe) {
     let first_sentinel = servers.sentinels()[0].addr().to_string();
     let before = bare.replace(&servers.addresses(), &first_sentinel) + &scaled("?init=300s");
     let earlier = last_release().unwrap_or_else(|| BINARY.to_owned());
-    let mut init = ProcessUnderTest::spawn(&earlier, &["cluster", "init", "--node", &before], &[]);
+    let new = if last_release().is_some() { "" } else { "--new" };
+    let line = format!("cluster init {new} --node {before}");
+    let mut init = ProcessUnderTest::spawn(&earlier, &words(&line), &[]);
     assert!(init.wait_exit(SOON).await.success(), "{}", init.output());
 
-    // Step 1: both releases run beside each other.
+    // Before the runbook, both releases run beside each other.
     let ports = [(); 2].map(|()| ReservedPort::take());
     let proxies = ports.each_ref().map(|it| format!("--base-url http://127.0.0.1:{}", it.port()));
     let mut fleet = Fleet { proxies: Vec::new(), ports, holders: Vec::new(), last_token: 0 };
@@ -167,27 +168,28 @@ async fn follow(recipe: &Recipe) {
     }
     fleet.holders.pop();
 
-    // Steps 2 to 4: all Sentinels, short leases, and no `init`.
-    fleet.restart_proxies(&bare).await;
-    fleet.hold(BINARY, "between", &format!("--node {bare} --permits 2")).await;
+    let same_init = bare.clone() + &scaled("?init=300s");
+    fleet.restart_proxies(&same_init).await;
+    fleet.hold(BINARY, "between", &format!("--node {same_init} --permits 2")).await;
 
-    // Steps 5 and 6. A client that has missed step 4 can't start any more.
+    // Step 2. A client with the old URL can't start any more.
     succeeds(&format!("{} --node {bare}", recipe.command)).await;
     assert!(!old_wait_has_passed(&bare).await);
     assert_says(&fails(&format!("lock late --node {before} -- true")).await, "recovery wait");
+    fleet.check().await;
+
+    // Step 3.
+    let after = format!("{bare}{}", recipe.query);
+    fleet.restart_proxies(&after).await;
+    fleet.holders.pop();
     while !old_wait_has_passed(&bare).await {
         fleet.check().await;
         sleep(Duration::from_secs(4)).await;
     }
-
-    // Step 7.
-    let after = format!("{bare}{}", recipe.query);
-    fleet.restart_proxies(&after).await;
-    fleet.holders.pop();
     fleet.hold(BINARY, "after", &format!("--node {after} --shared")).await;
 
-    // Behind DNS, holders outlive no failover.
-    if has_replica && !recipe.name.contains("DNS") {
+    // With a plain URL, holders outlive no failover.
+    if has_replica && (has_sentinels || recipe.query.contains("pause")) {
         address.move_to(&servers.servers()[servers.promote()]);
         address.reset_connections();
     } else {
@@ -201,11 +203,12 @@ async fn follow(recipe: &Recipe) {
 #[test]
 fn holders_run_through_the_runbook_to_each_recipe() {
     let recipes = Recipe::all();
-    assert_eq!(recipes.len(), 5, "{recipes:?}");
+    assert_eq!(recipes.len(), 3, "{recipes:?}");
     std::thread::scope(|scope| {
-        for recipe in &recipes {
+        let cases = recipes.iter().map(|it| (it, true)).chain([(&recipes[0], false)]);
+        for (recipe, has_replica) in cases {
             let thread = std::thread::Builder::new().name(recipe.name.to_owned());
-            thread.spawn_scoped(scope, move || follow(recipe)).unwrap();
+            thread.spawn_scoped(scope, move || follow(recipe, has_replica)).unwrap();
             // Each case mostly waits, after a busy start.
             std::thread::sleep(Duration::from_secs(1));
         }

@@ -3,6 +3,7 @@
 use everlock::Redlock;
 use everlock::cluster::NodeUpgrade;
 use everlock::testing::prelude::*;
+use everlock_testkit::InitNew;
 use everlock_testkit::{RedisCluster, ReservedPort};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -138,7 +139,7 @@ async fn the_documented_user_can_upgrade_once_it_may_scan() {
 #[tokio::test]
 async fn nodes_in_memory_have_the_current_format() {
     let cluster = Redlock::builder().memory_nodes(3).cluster().unwrap();
-    cluster.init(None).await.unwrap();
+    cluster.init_new(None).await.unwrap();
     let upgrade = cluster.upgrade().await.unwrap();
     assert_eq!(upgrade.nodes.iter().filter(|(_, it)| *it == NodeUpgrade::Current).count(), 3);
 }

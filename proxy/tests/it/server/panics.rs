@@ -9,6 +9,7 @@ use everlock::testing::prelude::*;
 use everlock::testing::{MemoryNode, Node};
 use everlock_proxy::admin::{self, AdminState};
 use everlock_proxy::{App, Authenticator, Metrics, Recorders, server};
+use everlock_testkit::InitialiseNew;
 use everlock_testkit::nodes::faulty::FaultyNode;
 use tokio::net::TcpListener;
 
@@ -49,7 +50,7 @@ async fn a_panic_is_a_500_and_is_logged_with_the_request_id() {
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
     let _logging = tracing::subscriber::set_default(subscriber.with_ansi(false).finish());
     let settings = settings();
-    let redlock = Redlock::builder().nodes([fragile_node()]).initialise(None);
+    let redlock = Redlock::builder().nodes([fragile_node()]).initialise_new(None);
     let recorders = Recorders { metrics: Metrics::on(), ..Recorders::default() };
     let app = App::new(
         redlock.connect().await.unwrap(),

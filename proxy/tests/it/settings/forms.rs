@@ -151,7 +151,7 @@ async fn pem_files_are_read_as_editors_save_and_join_them() {
         for line in [
             format!("health --url https://{} --ca {ca}", proxy.addr),
             format!(
-                "cluster init --node {node} --node-ca {ca} --node-cert {certificate} --node-key {key}"
+                "cluster init --new --node {node} --node-ca {ca} --node-cert {certificate} --node-key {key}"
             ),
         ] {
             let (status, output) = run(&words(&line), &[]).await;

@@ -1,6 +1,6 @@
 //! Hazard: the default lease does not suit the set-up, or keeps a lock beyond the limits that its holder has set.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use everlock::lease::{Lease as _, LeaseOptions};
 use everlock::{AcquireOptions, Redlock};
@@ -8,6 +8,7 @@ use everlock_testkit::{
     Door, FaultProxy, ProcessUnderTest, RedisCluster, RedisServer, Sentinels, eventually,
 };
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{PATIENT, operate};
 use crate::support::{BINARY, Proxy, SOON, words};

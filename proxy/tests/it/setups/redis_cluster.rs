@@ -81,7 +81,7 @@ async fn status_names_the_weak_points_and_a_proxy_stays_ready_without_one_group(
     assert_eq!(code.code(), Some(1), "{output}");
     for text in [
         "set-up: Redis Cluster of 3 primaries, which would get 2 groups of 3 nodes",
-        "Run `everlock cluster init --unattended`",
+        "Run `everlock cluster init` with all nodes",
         "change: set `cluster-require-full-coverage no`",
         "change: add a replica to",
     ] {

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use everlock_testkit::{ClusterMode, RedisCluster, RedisServer, Sentinels, TestDns, eventually};
+use everlock_testkit::{
+    ClusterMode, ProcessUnderTest, RedisCluster, RedisServer, Sentinels, TestDns, eventually,
+};
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::operate;
 use crate::identity::setup::{Holder, SECRET, SECRETS_ENV, issue};
-use crate::support::{Answer, Proxy, SOON, run, timed};
+use crate::support::{Answer, BINARY, Proxy, SOON, run, timed};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The time for each name while the first of two name servers is dead.
@@ -132,9 +134,35 @@ async fn with_slow_dns_a_server_that_restarts_empty_is_rebuilt() {
 }
 
 #[tokio::test]
-async fn one_server_keeps_its_holders_and_its_error_leads_back_to_new_locks() {
+async fn one_server_grants_new_locks_also_if_search_domains_multiply_the_delay() {
     let server = RedisServer::start();
     let site = Site::initialised(&[server.url()], &["--max-lease", "30s"]).await;
+    let events = async {
+        site.dns.set_delay(3 * SLOW);
+        let job = [
+            "lock",
+            "job",
+            "--identity",
+            "acme",
+            "--wait",
+            "1m",
+            "--node",
+            &site.urls[0],
+            "--",
+            "true",
+        ];
+        let mut new = ProcessUnderTest::spawn(BINARY, &job, &site.dns.env());
+        let (status, ()) = tokio::join!(new.wait_exit(3 * SOON), sleep(45 * SECOND));
+        assert!(status.success(), "{}", new.output());
+    };
+    locks_outlive(&site, events).await;
+}
+
+#[tokio::test]
+async fn with_a_short_wait_one_server_keeps_its_holders_and_its_error_leads_back_to_new_locks() {
+    let server = RedisServer::start();
+    let limits = ["--max-lease", "1m", "--recovery-wait", "30s"];
+    let site = Site::initialised(&[server.url()], &limits).await;
     let (_proxy, holder) = site.ready_proxy().await;
     expect(&holder, "acquire", "held", "holder", 200).await;
     site.dns.set_delay(SLOW);

@@ -16,7 +16,7 @@ fn assert_says(output: &str, texts: &[&str]) {
 async fn one_server_pauses_for_as_long_as_its_limits_say() {
     let urls = RedisCluster::start(1);
     let (_, output) = cluster("status", &urls.urls(), &[]).await;
-    let before = ["set-up: one server", "for 5m 2s after a restart", "Add `?init=30s` to the URL"];
+    let before = ["set-up: one server", "for 5m 2s after a restart", "add `?init=30s` to the URL"];
     assert_says(&output, &before);
     operate("init", &urls.urls(), &["--max-lease", "20s"]).await;
     let output = operate("status", &urls.urls(), &[]).await;
@@ -25,7 +25,7 @@ async fn one_server_pauses_for_as_long_as_its_limits_say() {
         &[
             "pauses: for 22s after a restart",
             "running holders keep their locks",
-            "`appendfsync always`",
+            "keep this server and add two tiny ones",
         ],
     );
     assert!(!output.contains("cluster init") && !output.contains("with all locks"), "{output}");

@@ -49,7 +49,7 @@ async fn the_authorities_of_the_system_are_trusted_and_need_not_exist() {
         server.tls(&files.certificate(), &files.key(), &files.ca()).config("tls-auth-clients", "no")
     });
     let (url, ca) = (nodes[0].url(), files.ca());
-    let (init, ca) = (["cluster", "init", "--node", &url], ca.to_str().unwrap());
+    let (init, ca) = (["cluster", "init", "--new", "--node", &url], ca.to_str().unwrap());
     let (status, output) = run(&init, &[("SSL_CERT_FILE", ca)]).await;
     assert!(status.success(), "{output}");
     let none = [("SSL_CERT_FILE", "/nowhere/ca.pem")];

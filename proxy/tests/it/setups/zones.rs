@@ -218,7 +218,8 @@ async fn old_servers_wait_if_three_names_lead_to_them_again() {
     let (old, new, history) = (RedisCluster::start(3), RedisCluster::start(3), History::default());
     let names = names_of(old.servers()).await;
     operate("init", &urls_of(&names), &LIMITS).await;
-    let (holder, rival) = (proxy(&urls_of(&names)).await, proxy(&urls_of(&names)).await);
+    let urls: Vec<_> = names.iter().map(|name| name.url() + "?stale=2s").collect();
+    let (holder, rival) = (proxy(&urls).await, proxy(&urls).await);
     move_to(&names, &new);
     names.iter().for_each(FaultProxy::reset_connections);
     until_taken_over(&new, &holder, &history).await;

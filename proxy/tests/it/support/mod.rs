@@ -157,7 +157,7 @@ pub(crate) async fn init(urls: &[String]) {
     assert!(status.success(), "{output}");
 }
 
-/// Runs `everlock cluster COMMAND` until it exits.
+/// Runs `everlock cluster COMMAND` until it exits. `init` takes the servers for new, unless it is `--unattended`.
 pub(crate) async fn cluster(
     command: &str,
     urls: &[String],
@@ -165,8 +165,9 @@ pub(crate) async fn cluster(
 ) -> (ExitStatus, String) {
     let nodes = node_flags(urls);
     let nodes = nodes.iter().map(String::as_str);
-    let args: Vec<_> =
-        ["cluster", command].into_iter().chain(nodes).chain(flags.iter().copied()).collect();
+    let new = (command == "init" && !flags.contains(&"--unattended")).then_some("--new");
+    let flags = flags.iter().copied().chain(new);
+    let args: Vec<_> = ["cluster", command].into_iter().chain(nodes).chain(flags).collect();
     run(&args, &[]).await
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use everlock::Redlock;
 use everlock::cluster::Cluster;
+use everlock_testkit::workload::single::STALE_TIME;
 use everlock_testkit::{FaultProxy, HaProxy, ProcessUnderTest, RedisCluster, ReservedPort, Signal};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -35,6 +36,8 @@ pub(super) struct Deployment {
     pub(super) primary: AtomicUsize,
     /// Whether new proxies get `?failover=fenced`.
     pub(super) is_fenced: AtomicBool,
+    /// Whether the single node has had a replica.
+    pub(super) has_replicated: AtomicBool,
     pub(super) probes: Arc<Probes>,
     /// The output of the proxies that have ended.
     log: Mutex<String>,
@@ -42,6 +45,8 @@ pub(super) struct Deployment {
 
 pub(super) struct Proxy {
     pub(super) program: PathBuf,
+    /// Whether its URL has the short stale time of a run.
+    has_stale_time: bool,
     port: ReservedPort,
     /// One for each node.
     pub(super) links: Vec<FaultProxy>,
@@ -73,9 +78,17 @@ impl Deployment {
             }
             let (program, port) =
                 (options.programs.of_proxy(number, PROXIES), ReservedPort::take());
-            let process = start_proxy(&program, port.addr(), &urls(&links, is_fenced));
+            let has_stale_time = count == 1 && !options.programs.is_other(&program);
+            let process =
+                start_proxy(&program, port.addr(), &urls(&links, is_fenced, has_stale_time));
             probes.watch(process.pid(), Target::Proxy(number));
-            proxies.push(Proxy { program, port, links, process: Mutex::new(process) });
+            proxies.push(Proxy {
+                program,
+                has_stale_time,
+                port,
+                links,
+                process: Mutex::new(process),
+            });
         }
         let addresses: Vec<_> = proxies.iter().map(|proxy| proxy.port.addr()).collect();
         for address in &addresses {
@@ -91,6 +104,7 @@ impl Deployment {
             operator: (count > 1).then_some(operator),
             primary: 0.into(),
             is_fenced: is_fenced.into(),
+            has_replicated: false.into(),
             probes,
             log: Mutex::default(),
         };
@@ -130,7 +144,7 @@ impl Deployment {
         *process = start_proxy(
             &proxy.program,
             proxy.port.addr(),
-            &urls(&proxy.links, self.is_fenced.load(Ordering::Relaxed)),
+            &urls(&proxy.links, self.is_fenced.load(Ordering::Relaxed), proxy.has_stale_time),
         );
         self.probes.watch(process.pid(), Target::Proxy(number));
         until_listening(proxy.port.addr()).await;
@@ -192,6 +206,11 @@ fn start_servers(nodes: usize) -> RedisCluster {
     })
 }
 
-fn urls(links: &[FaultProxy], is_fenced: bool) -> Vec<String> {
-    links.iter().map(|link| link.url() + if is_fenced { "?failover=fenced" } else { "" }).collect()
+fn urls(links: &[FaultProxy], is_fenced: bool, has_stale_time: bool) -> Vec<String> {
+    let query = match (is_fenced, has_stale_time) {
+        (true, _) => "?failover=fenced".to_owned(),
+        (false, true) => format!("?stale={STALE_TIME}ms"),
+        (false, false) => String::new(),
+    };
+    links.iter().map(|link| link.url() + &query).collect()
 }

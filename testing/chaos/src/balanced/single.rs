@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use everlock_testkit::history::Event;
-use everlock_testkit::workload::single::{DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, refusal};
+use everlock_testkit::workload::single::{
+    DISCOVERY, Incident, LONGEST_MIXED_SPLIT, LOOK_UP_RETRY, PAUSE, STALE_TIME, refusal,
+};
 use everlock_testkit::{Dice, RedisServer};
 use futures_util::future::join_all;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -58,7 +60,7 @@ impl Run {
             }
             let incident = deck.swap_remove(dice.index(deck.len()));
             if is_paused && !(incident.loses_data() && dice.one_in(4)) {
-                self.rest(Duration::from_millis(PAUSE)).await;
+                self.rest(Duration::from_millis(self.pause())).await;
             }
             if !self.rest(dice.millis(4_000, 14_000)).await {
                 return self.end_old_primary().await;
@@ -113,9 +115,15 @@ impl Run {
         self.recorder.add(Event::DataLost {
             from,
             back,
-            until: now() + PAUSE * 1_000,
+            until: now() + self.pause() * 1_000,
             has_reclaims,
         });
+    }
+
+    /// The longest pause, in milliseconds. After a sign of a replica, it also outlasts an old primary.
+    fn pause(&self) -> u64 {
+        let outwaits = !self.is_fenced() && self.deployment.has_replicated.load(Ordering::Relaxed);
+        PAUSE + if outwaits { STALE_TIME } else { 0 }
     }
 
     fn position(&self) -> usize {
@@ -179,6 +187,9 @@ impl Run {
     /// A replica takes over. Without a fence, the old primary takes writes until the last address has moved, or until
     /// the next incident if all move at once.
     async fn promote(&self, length: Duration, at_once: bool, dice: &Dice) {
+        let longest = Duration::from_millis(LONGEST_MIXED_SPLIT);
+        let length = if self.options.programs.has_other() { length.min(longest) } else { length };
+        self.deployment.has_replicated.store(true, Ordering::Relaxed);
         let (old, replica) = (self.position(), self.spare().await);
         let mut console = Console::open(replica).await;
         console.send(&[&format!("REPLICAOF 127.0.0.1 {}", self.primary().port())]).await;

@@ -24,6 +24,7 @@ pub(super) enum Mode {
 /// The configuration of a server, from [`RedisServer::builder`].
 #[derive(Clone, Debug, Default)]
 #[must_use = "a server runs once it is started"]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct RedisBuilder {
     directives: Vec<(String, String)>,
     pub(super) mode: Mode,
@@ -31,11 +32,13 @@ pub struct RedisBuilder {
     pub(super) tls: bool,
     pub(super) clock: bool,
     pub(super) power: bool,
+    pub(super) is_durable: bool,
 }
 
 impl RedisBuilder {
     /// The server syncs each write to disk before it replies, so it loses no acknowledged write.
-    pub fn durable(self) -> Self {
+    pub fn durable(mut self) -> Self {
+        self.is_durable = true;
         self.config("appendonly", "yes")
             .config("appendfsync", "always")
             .config("no-appendfsync-on-rewrite", "no")

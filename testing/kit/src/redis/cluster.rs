@@ -41,9 +41,9 @@ impl RedisCluster {
         Self::start_with(n, |_, server| server.with_clock())
     }
 
-    /// The URLs in the order of the nodes.
+    /// The URLs in the order of the nodes. They [trust](RedisServer::trust) durable servers.
     pub fn urls(&self) -> Vec<String> {
-        self.servers.iter().map(RedisServer::url).collect()
+        self.servers.iter().map(|it| it.url() + it.trust()).collect()
     }
 
     /// The servers in the order of the nodes.

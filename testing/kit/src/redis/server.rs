@@ -87,6 +87,11 @@ impl RedisServer {
         format!("{}{}/", self.builder.url_start("", None), self.addr())
     }
 
+    /// The parameters that let clients trust a [durable](RedisBuilder::durable) server. Other servers have none.
+    pub const fn trust(&self) -> &'static str {
+        if self.builder.is_durable { "?aof=trusted" } else { "" }
+    }
+
     /// The URL for a user of [`RedisBuilder::acl_user`].
     pub fn url_as(&self, user: &str, password: &str) -> String {
         format!("{}{}/", self.builder.url_start("", Some((user, password))), self.addr())

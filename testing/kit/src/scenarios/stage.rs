@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::time::Duration;
 
+use crate::InitialiseNew;
 use everlock::internal::DEFAULT_IDENTITY;
 use everlock::operator::Holder;
 use everlock::testing::DEFAULT_GLOBAL_PREFIX;
@@ -78,7 +79,7 @@ impl Stage {
     /// Starts the nodes.
     pub async fn start() -> Self {
         let nodes = RedisCluster::start(3);
-        let rival = Self::builder(nodes.urls()).initialise(None).connect().await;
+        let rival = Self::builder(nodes.urls()).initialise_new(None).connect().await;
         Self { nodes, rival: rival.expect("the nodes are new") }
     }
 

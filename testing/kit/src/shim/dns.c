@@ -1,7 +1,7 @@
-/* Resolves each name that ends in ".test" to 127.0.0.1, after a delay.
+/* Resolves each name that ends in ".test" to an address on loopback, after a delay.
  *
- * This library is preloaded. The file TESTKIT_DNS contains the delay in milliseconds. Like the system's resolver with a
- * dead name server, a call blocks its thread for that long. */
+ * This library is preloaded. The file TESTKIT_DNS contains the delay in milliseconds, and that address. Like the system's
+ * resolver with a dead name server, a call blocks its thread for that long. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -13,11 +13,11 @@
 
 typedef int resolver(const char *, const char *, const struct addrinfo *, struct addrinfo **);
 
-static void delay(void) {
+static void ask(char address[static 16]) {
     const char *path = getenv("TESTKIT_DNS");
     FILE *file = path ? fopen(path, "re") : NULL;
     long millis;
-    if (!file || fscanf(file, "%ld", &millis) != 1)
+    if (!file || fscanf(file, "%ld %15s", &millis, address) != 2)
         abort();
     fclose(file);
     struct timespec left = {millis / 1000, millis % 1000 * 1000000};
@@ -27,9 +27,10 @@ static void delay(void) {
 
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
     const char *end = name ? strrchr(name, '.') : NULL;
+    char address[16];
     if (end && strcmp(end, ".test") == 0) {
-        delay();
-        name = "127.0.0.1";
+        ask(address);
+        name = address;
     }
     return ((resolver *)dlsym(RTLD_NEXT, "getaddrinfo"))(name, service, hints, found);
 }

@@ -27,6 +27,8 @@ pub enum Flaw {
 pub struct Setup {
     /// The host name in its URL.
     pub name: String,
+    /// The last number of its IP address.
+    pub machine: u8,
     /// The zone in which it runs.
     pub zone: usize,
     /// Its clock.
@@ -48,6 +50,7 @@ impl Setup {
     pub fn new(name: &str, clock: Arc<dyn Clock>) -> Self {
         Self {
             name: name.to_owned(),
+            machine: 1,
             zone: 0,
             clock,
             policy: "noeviction",

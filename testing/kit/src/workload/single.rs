@@ -1,6 +1,6 @@
 //! The limits of a run on a single node, and its incidents. Times are in milliseconds.
 //!
-//! The pause is short, so that a run has many. It exceeds the lease, so that the design tolerates two primaries.
+//! The pause and the stale time are short, so that a run has many incidents.
 
 use std::time::Duration;
 
@@ -16,8 +16,12 @@ const RECOVERY_WAIT: u64 = 2 * MAX_LEASE;
 pub const DISCOVERY: u64 = 2_000;
 /// The time without grants after a loss of data, which an idle proxy notices within 5 s.
 pub const PAUSE: u64 = 5_000 + DISCOVERY + RECOVERY_WAIT;
-/// The longest time for which clients are led to two primaries. It has a margin for clocks that drift.
-const LONGEST_SPLIT: u64 = RECOVERY_WAIT - MAX_LEASE - 1_000;
+/// The stale time in the URLs. The recovery wait alone would not outlast the leases that an old server grants in it.
+pub const STALE_TIME: u64 = 25_000;
+/// The longest time for which clients are led to two servers. It has a margin for clocks that drift.
+pub const LONGEST_SPLIT: u64 = STALE_TIME - 1_000;
+/// The same beside clients of 0.9.0, which know no stale time.
+pub const LONGEST_MIXED_SPLIT: u64 = RECOVERY_WAIT - MAX_LEASE - 1_000;
 /// The longest time for which the server refuses new connections.
 const LONGEST_REFUSAL: u64 = 12_000;
 /// A client learns within this time that the server takes connections again.
@@ -25,7 +29,9 @@ pub const LOOK_UP_RETRY: u64 = 1_300;
 
 /// The maximum lease and the recovery wait are twice the longest lease of the clients.
 pub fn init_options(longest_lease: u64) -> InitOptions {
-    InitOptions::new().limits(Limits::new().max_lease(Duration::from_millis(2 * longest_lease)))
+    InitOptions::new()
+        .new_servers(true)
+        .limits(Limits::new().max_lease(Duration::from_millis(2 * longest_lease)))
 }
 
 /// How long a server refuses connections. With a replica, the design tolerates half of the length that was drawn.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::clock_behind::{allow_for_clock, shows_clock_behind};
 use super::evictions::EvictionRecord;
+use super::old_server::OldServer;
 use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
 use super::{Cause, ClusterInfo, DataLoss, HEADROOM, MarkerCommand, NotVoting};
 use crate::core::clocks::Baseline;
@@ -40,9 +41,9 @@ pub(crate) enum Change {
     Restore(Box<StoredMarker>),
     /// Activates a prepared node .
     Activate { nonce: String, position: usize, settings: ClusterSettings },
-    /// Treats a replaced server as one that has lost data.
+    /// Treats a server as one that has lost data.
     Renew { generation: u64 },
-    /// The same for a single node whose address leads to an earlier server again.
+    /// The same for a server that was replaced, and that its node's address leads to again.
     Returned { generation: u64 },
     /// Gives a server that has lost data its new generation.
     Number { position: usize, generation: u64 },
@@ -61,11 +62,21 @@ pub(crate) enum Change {
     Finish { id: u64, known: Vec<u64>, floor_base: FencingToken },
     /// Ends the wait without a rebuild.
     Resume { generation: u64 },
+    /// Another change, and in the same write a longer wait.
+    Outwaiting(Box<Change>, OldServer),
 }
 
 impl Change {
     pub(crate) const READ: Self = Self::Command(MarkerCommand::Read);
     pub(crate) const RAISE: Self = Self::Command(MarkerCommand::Raise);
+
+    /// The same change, after which a node that waits also outwaits this old server.
+    pub(crate) fn outwaiting(self, old: Option<OldServer>) -> Self {
+        match old {
+            Some(old) => Self::Outwaiting(Box::new(self), old),
+            None => self,
+        }
+    }
 
     /// Applies the change to the marker of a server. It is written by `now` at the latest.
     pub(crate) fn apply(self, stored: &mut Option<StoredMarker>, run: &ServerRun, now: WallTime) {
@@ -92,6 +103,13 @@ impl Change {
                 Self::Guard(loss, settings).apply(stored, run, now);
                 if let Some(stored) = stored.as_mut().filter(|_| was_empty) {
                     begin_first_wait(stored, run, now);
+                }
+            }
+            Self::Outwaiting(change, old) => {
+                let is_first = stored.as_ref().is_none_or(|it| !it.is_of(run));
+                change.apply(stored, run, now);
+                if let Some(stored) = stored.as_mut().filter(|_| is_first || old.is_seen) {
+                    old.outwait(stored, run, now);
                 }
             }
             Self::Restore(mut earlier) if stored.is_none() => {
@@ -138,6 +156,7 @@ impl Change {
             (Self::Returned { generation: seen }, Some(recovery)) if Some(seen) == generation => {
                 recovery.lose(run, now);
                 recovery.promotion = run.promotion.clone().or_else(|| Some(RETURNED.into()));
+                marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
                 marker.cause = Some(Cause::Restarted);
             }
             (Self::Finish { id, known, floor_base }, Some(recovery))

@@ -153,10 +153,17 @@ impl StoredMarker {
             && self.recovery.as_ref().is_some_and(|it| !it.is_promoted(run))
     }
 
-    /// Whether the server has voted since its start and its last promotion, and only evictions have made it wait.
-    pub(crate) fn has_voted_until_eviction(&self, run: &ServerRun) -> bool {
-        let is_noted = |it: &Recovery| it.reclaims_from == Some(AT_ONCE) && !it.is_promoted(run);
-        *self.marker.run_id == *run.id && self.recovery.as_ref().is_some_and(is_noted)
+    /// Whether the marker is active, and was written for this run of the server after its last promotion.
+    pub(crate) fn is_of(&self, run: &ServerRun) -> bool {
+        *self.marker.run_id == *run.id
+            && self.recovery.as_ref().is_some_and(|it| !it.is_promoted(run))
+    }
+
+    /// Whether the server has voted since its start and its last promotion, and at most evictions have made it wait.
+    pub(crate) fn has_voted(&self, run: &ServerRun, now: WallTime) -> bool {
+        let is_over =
+            |it: &Recovery| it.wait_left(now).is_zero() || it.reclaims_from == Some(AT_ONCE);
+        self.is_of(run) && self.recovery.as_ref().is_some_and(is_over)
     }
 
     /// The number of evictions that the server counts, if its statistics have shown its last loss of data. It is zero

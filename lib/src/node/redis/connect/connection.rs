@@ -5,6 +5,7 @@
 
 mod sections;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,6 +30,8 @@ pub(crate) struct Connection {
     redis: MultiplexedConnection,
     pub(crate) listener: Listener,
     pub(crate) renewal: Option<Renewal>,
+    /// See [`Link::addresses`].
+    pub(crate) addresses: Option<Arc<[SocketAddr]>>,
     pub(crate) run_id: Arc<str>,
     /// The keys of the node that uses this clone.
     pub(crate) keys: Keys,
@@ -114,7 +117,7 @@ impl Connection {
 
     /// Reads this `section` of `INFO`, or the whole answer.
     async fn identify(link: Link, section: Option<&str>) -> Result<Self, Fault> {
-        let Link { mut redis, listener, renewal } = link;
+        let Link { mut redis, listener, renewal, addresses } = link;
         // If the server refuses the connection, its first answer is the reason.
         let info = redis.send_packed_command(redis::cmd("INFO").arg(section)).await.and_then(text);
         let info =
@@ -132,6 +135,7 @@ impl Connection {
             redis,
             listener,
             renewal,
+            addresses,
             run_id,
             keys: Keys::default(),
             is_slot: false,

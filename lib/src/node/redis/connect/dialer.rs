@@ -23,6 +23,7 @@ use super::handshake::Handshakes;
 use super::link::Link;
 use super::listener::Listener;
 use super::login::{Login, auth};
+use super::previous_answer::PreviousAnswer;
 use super::probe::Probe;
 use super::resolver::Resolver;
 use crate::config::Credentials;
@@ -74,7 +75,17 @@ impl Dialer {
         Self { is_cluster: true, ..self }
     }
 
+    /// For a single address, whose look-ups may use this answer while DNS is slow.
+    pub(crate) fn using(self, previous: PreviousAnswer) -> Self {
+        Self { resolver: self.resolver.using(previous), ..self }
+    }
+
     pub(crate) async fn open(&self, address: &Address) -> Result<Link, Fault> {
+        let own = Self { resolver: self.resolver.for_one_connection(), ..self.clone() };
+        own.open_once(address).await
+    }
+
+    async fn open_once(&self, address: &Address) -> Result<Link, Fault> {
         let credentials = self.login.credentials().await?;
         let (mut redis, listener) = match self.resp3(address, credentials.as_ref()).await? {
             Some(opened) => opened,
@@ -86,7 +97,7 @@ impl Dialer {
             selected.map_err(|error| errors::of_command("SELECT", &error))?;
         }
         let renewal = self.login.renewal(&redis, credentials);
-        Ok(Link { redis, listener, renewal })
+        Ok(Link { redis, listener, renewal, addresses: self.resolver.last_answer() })
     }
 
     /// With RESP3, a connection can have subscriptions and send other commands. `None` if RESP2 must be used.
@@ -201,8 +212,8 @@ impl Dialer {
             Address::Unix(_) => return Err(io::ErrorKind::Unsupported.into()),
         };
         // All at once, since some addresses of a name may not answer.
-        let found = self.resolver.addresses(host, port).await?.into_iter();
-        let (socket, _) = select_ok(found.map(|it| TcpStream::connect(it).boxed())).await?;
+        let found = self.resolver.addresses(host, port).await?;
+        let (socket, _) = select_ok(found.iter().map(|it| TcpStream::connect(*it).boxed())).await?;
         socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
         Ok(Box::new(Box::pin(tls.connect(host, socket)).await?))

@@ -1,5 +1,6 @@
 //! A new connection, opened by the library, a pool or the application.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -21,6 +22,8 @@ pub(crate) struct Link {
     pub(crate) listener: Listener,
     /// `None` if the credentials never change.
     pub(crate) renewal: Option<Renewal>,
+    /// The answer of DNS that has led to the server. `None` if the library has not asked for it.
+    pub(crate) addresses: Option<Arc<[SocketAddr]>>,
 }
 
 /// Opens connections with a function of the application. They can't subscribe.
@@ -30,7 +33,7 @@ where
 {
     let link = |connected: RedisResult<MultiplexedConnection>| {
         let redis = connected.map_err(|error| errors::of_connect(&error))?;
-        Ok(Link { redis, listener: Listener::none(), renewal: None })
+        Ok(Link { redis, listener: Listener::none(), renewal: None, addresses: None })
     };
     Arc::new(move || connect().map(link).boxed())
 }

@@ -3,8 +3,8 @@
 //! A call can't be cancelled, and takes 5 s if one packet is lost. So a name that usually resolves quickly is asked for
 //! again while the first call still runs.
 //!
-//! Invariants: each answer comes from a call that began after it was asked for, so nothing is cached. Only a few calls
-//! for one name run at once.
+//! Invariants: each answer comes from a call that began after it was asked for, unless DNS is slow and the node has a
+//! [previous answer](super::previous_answer). Only a few calls for one name run at once.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,6 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::dns_delay::{DnsWait, Stopwatch};
+use super::previous_answer::{PATIENCE, PreviousAnswer};
 
 /// The most calls that run at once for one name.
 const MOST_CALLS: usize = 6;
@@ -34,12 +35,16 @@ const MANY_NAMES: usize = 256;
 const REPEAT_AFTER: Duration = Duration::from_millis(900);
 
 type Call = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
+type Answer = Arc<[SocketAddr]>;
 
 /// Clones share their limits.
 #[derive(Clone)]
 pub(super) struct Resolver {
     call: Call,
     names: Arc<Mutex<HashMap<String, Arc<Name>>>>,
+    previous: PreviousAnswer,
+    /// The last answer that this resolver or a clone has given.
+    last: Arc<Mutex<Option<Answer>>>,
 }
 
 struct Name {
@@ -51,15 +56,66 @@ struct Name {
 impl Resolver {
     pub(super) fn new() -> Self {
         let call: Call = |host, port| Ok((host, port).to_socket_addrs()?.collect());
-        Self { call, names: Arc::default() }
+        Self {
+            call,
+            names: Arc::default(),
+            previous: PreviousAnswer::default(),
+            last: Arc::default(),
+        }
+    }
+
+    /// For a resolver that is only asked for one name.
+    pub(super) fn using(self, previous: PreviousAnswer) -> Self {
+        Self { previous, ..self }
+    }
+
+    /// A clone with its own [last answer](Self::last_answer).
+    pub(super) fn for_one_connection(&self) -> Self {
+        Self { last: Arc::default(), ..self.clone() }
+    }
+
+    /// The last addresses that a name has led to. They are sorted, since name servers rotate them.
+    pub(super) fn last_answer(&self) -> Option<Answer> {
+        let mut addresses = self.last.lock().as_deref()?.to_vec();
+        addresses.sort_unstable();
+        Some(addresses.into())
     }
 
     /// The addresses of a host, which may be an IP address itself. There is at least one.
-    pub(super) async fn addresses(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    pub(super) async fn addresses(&self, host: &str, port: u16) -> io::Result<Answer> {
         if let Ok(address) = host.parse::<IpAddr>() {
-            return Ok(vec![(address, port).into()]);
+            return Ok([(address, port).into()].into());
         }
-        let (name, _wait) = (self.name(host), DnsWait::begin());
+        let _wait = DnsWait::begin();
+        let answer = self.answer(host, port).await?;
+        *self.last.lock() = Some(Arc::clone(&answer));
+        Ok(answer)
+    }
+
+    async fn answer(&self, host: &str, port: u16) -> io::Result<Answer> {
+        let name = self.name(host);
+        if let Some(previous) = self.previous.get().filter(|_| self.previous.is_slow()) {
+            if (name.calls.available_permits() == MOST_CALLS || self.previous.is_call_due())
+                && let Ok(permit) = Arc::clone(&name.calls).try_acquire_owned()
+            {
+                // Its thread runs on, and keeps the answer for a later look-up.
+                drop(self.call(host, port, permit));
+            }
+            return Ok(previous);
+        }
+        let mut asking = std::pin::pin!(self.ask(&name, host, port));
+        loop {
+            if let Ok(answer) = timeout(PATIENCE, &mut asking).await {
+                return answer;
+            }
+            if let Some(previous) = self.previous.instead_of_slow_call() {
+                return Ok(previous);
+            }
+        }
+    }
+
+    /// Waits for a new answer.
+    async fn ask(&self, name: &Name, host: &str, port: u16) -> io::Result<Answer> {
         let permit = Arc::clone(&name.calls).acquire_owned().await.map_err(io::Error::other)?;
         let mut calls = FuturesUnordered::new();
         calls.push(self.call(host, port, permit));
@@ -95,19 +151,19 @@ impl Resolver {
         host: &str,
         port: u16,
         permit: OwnedSemaphorePermit,
-    ) -> impl Future<Output = io::Result<(Vec<SocketAddr>, Duration)>> + use<> {
+    ) -> impl Future<Output = io::Result<(Answer, Duration)>> + use<> {
         let (call, host, stopwatch) = (self.call, host.to_owned(), Stopwatch::start());
+        let keep = self.previous.begin_call();
         let thread = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            call(&host, port)
+            let answer = call(&host, port).and_then(|addresses| match &addresses[..] {
+                [] => Err(io::Error::other("the host has no address")),
+                addresses => Ok(Answer::from(addresses)),
+            });
+            keep(answer.as_ref().ok());
+            answer
         });
-        async move {
-            let addresses = thread.await??;
-            if addresses.is_empty() {
-                return Err(io::Error::other("the host has no address"));
-            }
-            Ok((addresses, stopwatch.time()))
-        }
+        async move { Ok((thread.await??, stopwatch.time())) }
     }
 }
 
@@ -117,7 +173,11 @@ impl AsyncDNSResolver for Resolver {
         host: &'b str,
         port: u16,
     ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
-        async move { Ok(Box::new(self.addresses(host, port).await?.into_iter()) as Box<_>) }.boxed()
+        let found = async move {
+            let addresses = self.addresses(host, port).await?;
+            Ok(Box::new((0..addresses.len()).map(move |index| addresses[index])) as Box<_>)
+        };
+        found.boxed()
     }
 }
 
@@ -147,7 +207,31 @@ mod tests {
         let resolver = Resolver { call, ..Resolver::new() };
         let answer = timeout(Duration::from_secs(20), resolver.addresses("redis-1", 7)).await;
         FIRST_CALL.close();
-        assert_eq!(answer.unwrap().unwrap(), found(7));
+        assert_eq!(*answer.unwrap().unwrap(), found(7));
+    }
+
+    #[tokio::test]
+    async fn a_previous_answer_stands_in_for_a_slow_call_only_while_it_is_young_and_allowed() {
+        static IS_SLOW: AtomicBool = AtomicBool::new(false);
+        static OUTAGE: Semaphore = Semaphore::const_new(0);
+        let call: Call = |_, port| {
+            if IS_SLOW.load(Ordering::Relaxed) {
+                _ = tokio::runtime::Handle::current().block_on(OUTAGE.acquire());
+            }
+            Ok(found(port))
+        };
+        let answers = async |resolver: &Resolver| {
+            timeout(2 * PATIENCE, resolver.addresses("redis-1", 7)).await.is_ok()
+        };
+        let previous = [150, 150, 150, 1].map(|it| PreviousAnswer::within(Duration::from_secs(it)));
+        let resolvers = previous.clone().map(|it| Resolver { call, ..Resolver::new() }.using(it));
+        assert_eq!(join_all(resolvers.iter().map(answers)).await, [true; 4]);
+        IS_SLOW.store(true, Ordering::Relaxed);
+        previous[1].forget();
+        previous[2].forbid(true);
+        let answered = join_all(resolvers.iter().map(answers)).await;
+        OUTAGE.close();
+        assert_eq!(answered, [true, false, false, false]);
     }
 
     #[test]
@@ -168,7 +252,7 @@ mod tests {
             assert!(runtime.block_on(join_all((0..10).map(give_up))).iter().all(Result::is_err));
         }
         drop(outage);
-        assert_eq!(runtime.block_on(resolver.addresses("redis-1", 7)).unwrap(), found(7));
+        assert_eq!(*runtime.block_on(resolver.addresses("redis-1", 7)).unwrap(), found(7));
         drop(runtime);
         assert_eq!(CALLS.load(Ordering::Relaxed), MOST_CALLS + 1);
     }

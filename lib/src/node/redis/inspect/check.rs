@@ -15,8 +15,10 @@ use super::first::Findings;
 use super::marker::Found;
 use crate::clock::{Moment, WallTime};
 use crate::core::members::admission::{
-    ServerFacts, admit_marked, unfit, unfit_as_cache, unfit_by_eviction, untrusted_restart,
+    ServerFacts, UNCHECKED_REPLICA, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,
+    untrusted_restart,
 };
+use crate::core::members::init::unfit_without_wait;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::members::marker::{DataLoss, MarkerCommand};
@@ -25,6 +27,7 @@ use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::Facts;
+use crate::node::redis::lineage::Lineage;
 use crate::node::{Admission, Checked};
 
 /// Commands wait for at most this long after a marker was restored.
@@ -44,6 +47,7 @@ pub(crate) struct Check {
 pub(crate) struct Checker {
     pub(crate) connection: Connection,
     pub(crate) context: Arc<ClientContext>,
+    pub(crate) lineage: Arc<Lineage>,
     pub(crate) node: usize,
     pub(crate) id: NodeId,
     /// Facts from after this moment need not be read again.
@@ -96,11 +100,12 @@ impl Checker {
         }
         let Marked { run, stored, .. } = &found.marked;
         let has_returned =
-            stored.as_ref().is_some_and(|it| self.context.succession.lock().has_returned(it, run));
+            stored.as_ref().is_some_and(|it| self.lineage.succession().has_returned(it, run));
         let mut found = match loss {
             Some(loss) => {
-                let skipped = facts.may_have_skipped_its_file;
-                if let Some(restart) = untrusted_restart(&loss, &found.marked, skipped) {
+                let is_untrusted =
+                    facts.may_have_skipped_its_file || !self.lineage.statements.trusts_aof;
+                if let Some(restart) = untrusted_restart(&loss, &found.marked, is_untrusted) {
                     self.guard(restart).await?;
                 }
                 self.guard(loss).await?
@@ -108,16 +113,20 @@ impl Checker {
             None => self.renew_redirected(found).await?,
         };
         if has_returned && let Some(generation) = found.marked.generations().map(|it| it.own) {
-            found = self.connection.change(found, &Change::Returned { generation }).await?;
+            let change = self.lineage.returned(generation, &self.connection, &found.marked);
+            found = self.connection.change(found, &change).await?;
         }
         if let Some(stored) = &found.marked.stored
             && let Some(announcement) = self.context.note_generations(stored)
         {
             found = self.connection.change(found, &announcement).await?;
         }
+        // Another client may have begun a wait that is too short for what this one has seen.
+        self.lineage.see(&self.connection, &found.marked);
+        found = self.connection.change(found, &self.lineage.outwaiting(Change::READ)).await?;
         let state = self.connection.raise(found).await?;
-        if let Marked { stored: Some(stored), run, time } = &state.marked {
-            self.context.succession.lock().note(stored, run, *time);
+        if let Marked { stored: Some(stored), run, .. } = &state.marked {
+            self.lineage.succession().note_generation(stored, run);
         }
         self.context.set_cluster(self.node, state.marked.stored.as_ref());
         Ok(Check { facts, admission, state: Some(state) })
@@ -129,7 +138,7 @@ impl Checker {
         facts: &ServerFacts,
         findings: Option<Findings>,
     ) -> Result<Result<Found, String>, Fault> {
-        let Self { connection, context, .. } = self;
+        let Self { connection, context, lineage, .. } = self;
         // Slots may share a server.
         let is_own = !connection.is_slot && !facts.run_id.is_empty();
         let twin = is_own.then(|| context.claim(self.node, &facts.run_id)).flatten();
@@ -137,6 +146,13 @@ impl Checker {
         let takes_any_policy = connection.allows_eviction || settings.init.is_some();
         if let Some(problem) = twin.or_else(|| unfit(facts, takes_any_policy)) {
             return Ok(Err(problem));
+        }
+        let latest = connection.latest();
+        if latest.replicates
+            && latest.lacks_replication_id
+            && !lineage.statements.allows_unchecked_replica
+        {
+            return Ok(Err(UNCHECKED_REPLICA.to_owned()));
         }
         let sign = context.sign();
         let (lacking, found, is_signed) = if let Some(findings) = findings {
@@ -174,10 +190,22 @@ impl Checker {
         }
         let problem = unfit_by_eviction(facts, &found.marked, connection.latest().may_evict)
             .or_else(|| unfit_as_cache(facts, &found.marked, settings.stores_identities));
-        match problem.filter(|_| !connection.allows_eviction) {
-            Some(problem) => Ok(Err(problem)),
-            None => Box::pin(self.apply_init(found)).await,
+        if let Some(problem) = problem.filter(|_| !connection.allows_eviction) {
+            return Ok(Err(problem));
         }
+        let found = Box::pin(self.apply_init(found)).await?;
+        Ok(found.and_then(|found| self.lack_of_wait(&found.marked).map_or(Ok(found), Err)))
+    }
+
+    /// The problem of a single server without a recovery wait. A running client follows `cluster set`, so that it ends
+    /// no holder, and an operator's commands must be able to raise the wait.
+    fn lack_of_wait(&self, marked: &Marked) -> Option<String> {
+        let stored = marked.stored.as_ref().filter(|it| it.marker.cluster.nodes == 1)?;
+        let is_accepted = self.context.environment.settings.allows_no_pause
+            || self.connection.is_slot
+            || self.context.is_dropped()
+            || self.context.cluster().is_some_and(|known| known.cluster == stored.marker.cluster);
+        stored.settings().filter(|_| !is_accepted).and_then(unfit_without_wait)
     }
 
     fn admit(&self, facts: &ServerFacts, state: &Marked) -> (Admission, Option<DataLoss>) {
@@ -208,8 +236,10 @@ impl Checker {
             (None, Some(settings)) => Change::Guard(loss, settings),
             (None, None) => Change::Command(MarkerCommand::Guard(loss)),
         };
-        let found = self.connection.change(found, &change).await?;
-        if matches!(change, Change::Restore(_)) {
+        let is_restored = matches!(change, Change::Restore(_));
+        self.lineage.see(&self.connection, &found.marked);
+        let found = self.connection.change(found, &self.lineage.outwaiting(change)).await?;
+        if is_restored {
             until_tokens_fit(&found.marked).await;
         }
         Ok(found)

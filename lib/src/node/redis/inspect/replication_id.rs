@@ -1,4 +1,4 @@
-//! The warning for a server that reports no replication id. Such a server is used like any other.
+//! The warning for a server that reports no replication id. Unless it shows a replica, it is used like any other.
 
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::format::Server;

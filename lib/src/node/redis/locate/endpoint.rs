@@ -7,12 +7,14 @@ use futures_util::future::FutureExt;
 use super::moves::Moves;
 use super::sentinel::{Asker, Sentinels};
 use crate::config::Provider;
+use crate::core::members::statements::Statements;
 use crate::core::names::NodeId;
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::Route;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::link::Connect;
 use crate::node::redis::connect::login::Login;
+use crate::node::redis::connect::previous_answer::PreviousAnswer;
 use crate::node::redis::url::{Access, Address, Encryption, Servers, Target};
 
 #[derive(Clone)]
@@ -28,8 +30,10 @@ pub(crate) struct Endpoint {
     pub(crate) can_subscribe: bool,
     /// Whether the node's own connections are known to use TLS.
     pub(crate) has_tls: bool,
-    /// Whether the URL rules out that clients write to an old primary.
-    pub(crate) is_fenced: bool,
+    pub(crate) statements: Statements,
+    /// Whether DNS can't move the address.
+    pub(crate) has_fixed_address: bool,
+    pub(crate) previous_answer: PreviousAnswer,
     pub(crate) moves: Moves,
     /// The node's task listens for their failovers.
     pub(crate) sentinels: Option<Arc<Sentinels>>,
@@ -46,7 +50,9 @@ impl Endpoint {
             look_up: None,
             can_subscribe: true,
             has_tls: false,
-            is_fenced: false,
+            statements: Statements::default(),
+            has_fixed_address: false,
+            previous_answer: PreviousAnswer::default(),
             moves,
             sentinels: None,
         }
@@ -65,7 +71,7 @@ impl Endpoint {
 /// The ways to the servers of a target.
 pub(crate) enum Located {
     Node(Endpoint),
-    Cluster { seeds: Vec<Address>, dialer: Dialer, prefix: String },
+    Cluster { seeds: Vec<Address>, dialer: Dialer, prefix: String, statements: Statements },
 }
 
 impl Target {
@@ -76,27 +82,34 @@ impl Target {
         provider: Option<&Provider>,
         asker: Asker,
     ) -> Result<Located, String> {
-        let (id, is_fenced) = (self.id(), self.is_fenced());
-        let Self { servers, access, prefix, .. } = self;
+        let (id, has_fixed_address) = (self.id(), self.has_fixed_address());
+        let Self { servers, access, prefix, statements, .. } = self;
         let login = Login::new(&access, provider, &id);
         let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
         let endpoint = match servers {
             Servers::One(address) => {
+                let previous_answer = PreviousAnswer::within(statements.stale_time);
+                let dialer = dialer.using(previous_answer.clone());
                 let connect = move || {
                     let (dialer, address) = (dialer.clone(), address.clone());
                     async move { dialer.open(&address).await }.boxed()
                 };
-                Endpoint::new(id, Arc::new(connect))
+                Endpoint { previous_answer, ..Endpoint::new(id, Arc::new(connect)) }
             }
             Servers::Sentinel { sentinels, name } => {
                 through(Sentinels::new(sentinels, name, tls, asker)?, id, dialer)
             }
             Servers::Cluster(seeds) => {
-                return Ok(Located::Cluster { seeds, dialer: dialer.for_cluster(), prefix });
+                return Ok(Located::Cluster {
+                    seeds,
+                    dialer: dialer.for_cluster(),
+                    prefix,
+                    statements,
+                });
             }
         };
         let has_tls = access.encryption != Encryption::None;
-        Ok(Located::Node(Endpoint { prefix, has_tls, is_fenced, ..endpoint }))
+        Ok(Located::Node(Endpoint { prefix, has_tls, statements, has_fixed_address, ..endpoint }))
     }
 }
 

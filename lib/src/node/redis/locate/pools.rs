@@ -77,7 +77,8 @@ where
             let pooled = Arc::clone(&pooled);
             async move { pooled.for_reading().await.ok().map(feed) }.boxed()
         };
-        Link { redis, listener: Listener::second_connection(Box::new(open), false), renewal: None }
+        let listener = Listener::second_connection(Box::new(open), false);
+        Link { redis, listener, renewal: None, addresses: None }
     }
 
     /// The application may hold all connections while it waits for a lock, so a full pool is no reason to wait.

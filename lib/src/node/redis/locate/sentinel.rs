@@ -159,8 +159,13 @@ impl Sentinels {
     }
 
     /// The problem if there are too few Sentinels, or the URL lists too few of them.
-    pub(crate) fn warning(&self, recovery_wait: Duration) -> Option<String> {
-        self.coverage.lock().filter(|_| self.asker.relies_on_sentinels)?.warning(recovery_wait)
+    pub(crate) fn warning(&self, has_short_wait: bool) -> Option<String> {
+        self.coverage.lock().filter(|_| self.asker.relies_on_sentinels)?.warning(has_short_wait)
+    }
+
+    /// Whether the last look-up has needed a majority of all Sentinels.
+    pub(crate) fn is_full_list(&self) -> bool {
+        self.coverage.lock().is_some_and(Coverage::needs_majority)
     }
 
     /// Signals each failover. It never ends.

@@ -26,6 +26,7 @@ use super::endpoint::Endpoint;
 use crate::clock::Clock;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::layout::{Layout, Tag};
+use crate::core::members::statements::Statements;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::connect::connection::Connection;
@@ -37,6 +38,7 @@ use crate::node::redis::url::Address;
 pub(crate) struct HashSlots {
     id: NodeId,
     prefix: String,
+    statements: Statements,
     topology: Topology,
     /// The layout that the client's nodes were opened with.
     layout: OnceLock<Layout>,
@@ -58,6 +60,7 @@ impl HashSlots {
         seeds: Vec<Address>,
         dialer: Dialer,
         prefix: String,
+        statements: Statements,
         clock: &Arc<dyn Clock>,
         node_timeout: Duration,
     ) -> Arc<Self> {
@@ -65,6 +68,7 @@ impl HashSlots {
         Arc::new(Self {
             id: NodeId::new(addresses.join(",")),
             prefix,
+            statements,
             topology: Topology::new(seeds, dialer, clock, node_timeout),
             layout: OnceLock::new(),
             is_same_layout: Recent::new(clock),
@@ -140,6 +144,7 @@ impl HashSlots {
         Endpoint {
             prefix: format!("{}{tag}", self.prefix),
             route: Some(Arc::new(slot)),
+            statements: self.statements,
             ..endpoint
         }
     }

@@ -9,11 +9,12 @@ use super::Session;
 use super::task::QueuedOp;
 use crate::clock::Moment;
 use crate::core::confirmation::Terms;
+use crate::core::members::admission::ServerFacts;
 use crate::core::members::init::unprotected;
 use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::members::moving::is_retired;
-use crate::core::members::succession::UNFENCED;
+use crate::core::members::settings::ClusterSettings;
 use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::redis::client_context::Named;
@@ -50,6 +51,7 @@ impl Session<'_> {
         let checker = Checker {
             connection: self.connection.clone(),
             context: Arc::clone(&self.task.context),
+            lineage: Arc::clone(&self.task.lineage),
             node: self.task.index,
             id: self.task.id.clone(),
             facts_after,
@@ -68,11 +70,14 @@ impl Session<'_> {
         let took = state.as_ref().map(Checked::round_trip).unwrap_or_default();
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
-        self.note_replicas();
-        self.warn_of_hidden_failover();
+        if state.is_some() {
+            self.warn_of_old_primary();
+            self.warn_of_hidden_failover();
+        }
         self.task.back_off.note_clients(self.connection.latest().clients);
         self.has_commands = !matches!(admission, Admission::Refused(_));
         if facts.replica {
+            self.task.previous_answer.forget();
             self.task.moves.signal();
         }
         let (node, environment) = (&self.task.id, &self.task.context.environment);
@@ -80,19 +85,9 @@ impl Session<'_> {
             environment.event(&Event::NodeDown { node, fault: &refused(problem) });
             self.reported = None;
         }
-        let evicted = state.as_ref().and_then(Marked::eviction_problem).map(str::to_owned);
-        let mut warnings: Vec<_> =
-            facts.warnings().into_iter().chain(self.discovery.warning()).chain(evicted).collect();
-        let stored = state.as_ref().and_then(|state| state.stored.as_ref());
-        warnings.extend(environment.settings.init.zip(stored).and_then(|(it, of)| it.mismatch(of)));
-        warnings
-            .extend(stored.and_then(|it| unprotected(it.settings()?, environment.settings.init)));
-        if stored.is_some_and(StoredMarker::has_reclaims) && self.task.context.forbids_reclaims() {
-            warnings.push(UNFENCED.to_owned());
-        }
-        let wait =
-            stored.map(|it| it.settings().map_or_else(|| it.max_lease(), |it| it.recovery_wait));
-        warnings.extend(wait.and_then(|wait| self.task.data.sentinel_warning(wait)));
+        let settings = state.as_ref().and_then(|it| it.stored.as_ref()?.settings());
+        self.task.previous_answer.forbid(settings.is_some_and(ClusterSettings::is_opt_out));
+        let warnings = self.warnings(&facts, state.as_ref());
         let (version, warnings) = (&*facts.version, &*warnings);
         if state.is_some() && self.reported.as_deref() != Some(warnings) {
             // Observers must know of the wait first, or they would count the node for a moment.
@@ -132,6 +127,28 @@ impl Session<'_> {
         }
     }
 
+    /// The problems that an operator should know of.
+    fn warnings(&self, facts: &ServerFacts, state: Option<&Marked>) -> Vec<String> {
+        let (environment, lineage) = (&self.task.context.environment, &self.task.lineage);
+        let stored = state.and_then(|state| state.stored.as_ref());
+        let has_reclaims = stored.is_some_and(StoredMarker::has_reclaims);
+        let settings = stored.and_then(StoredMarker::settings);
+        let texts = [
+            facts.aof_warning().filter(|_| lineage.statements.trusts_aof),
+            self.task.previous_answer.warning(),
+            state.and_then(Marked::eviction_problem),
+            lineage.reclaim_refusal(environment).filter(|_| has_reclaims),
+        ];
+        let others = [
+            self.discovery.warning(),
+            environment.settings.init.zip(stored).and_then(|(it, of)| it.mismatch(of)),
+            settings.filter(|_| !environment.settings.allows_no_pause).and_then(unprotected),
+            settings.and_then(|it| self.task.data.sentinel_warning(it.is_opt_out())),
+        ];
+        let texts = texts.into_iter().flatten().map(str::to_owned);
+        facts.warnings().into_iter().chain(texts).chain(others.into_iter().flatten()).collect()
+    }
+
     pub(super) fn terms_of(&self, stored: &StoredMarker) -> Terms {
         let age = if self.connection.is_slot { LOOK_UP_AGE } else { Duration::ZERO };
         Terms::of(stored, self.task.context.environment.settings.drift, age)
@@ -144,6 +161,7 @@ impl Session<'_> {
         }
         let takes_lock = request.op.needs_own_cluster();
         let is_undo = matches!(request.op, Op::Undo { .. } | Op::UndoShare { .. });
+        let reclaim_refusal = self.reclaim_refusal(&request.op);
         match &self.task.status.read().admission {
             // The move would copy the value. A release must fail, since the lock may be copied already.
             Some(Admission::Refused(problem)) if is_undo && is_retired(problem) => None,
@@ -154,7 +172,7 @@ impl Session<'_> {
                 let why = "it answers, but too few other nodes do";
                 Some(Fault::unsent(FaultKind::UnknownCluster, why))
             }
-            _ if self.is_forbidden(&request.op) => Some(unfenced()),
+            _ if reclaim_refusal.is_some() => reclaim_refusal,
             _ if self.discovery.covers(&request.op, self.last_sent_at) => None,
             _ if request.op.can_grant() => self.discovery.refusal(self.last_sent_at),
             // Nobody reads the vote of a heartbeat.
@@ -171,9 +189,11 @@ impl Session<'_> {
         }
     }
 
-    /// Whether this is a reclaim that must not count.
-    pub(super) fn is_forbidden(&self, op: &Op) -> bool {
-        matches!(op, Op::Reclaim { .. }) && self.task.context.forbids_reclaims()
+    /// The fault if this is a reclaim that must not count.
+    pub(super) fn reclaim_refusal(&self, op: &Op) -> Option<Fault> {
+        let Op::Reclaim { .. } = op else { return None };
+        let problem = self.task.lineage.reclaim_refusal(&self.task.context.environment)?;
+        Some(Fault::unsent(FaultKind::FailedOver, problem))
     }
 
     /// Whether the server belongs to the client's cluster, as far as that is known. If not, the problem may be
@@ -184,10 +204,6 @@ impl Session<'_> {
         let own = self.task.context.cluster();
         named.is_some_and(|named| own.is_none_or(|own| own.cluster == *named))
     }
-}
-
-pub(super) fn unfenced() -> Fault {
-    Fault::unsent(FaultKind::FailedOver, UNFENCED)
 }
 
 fn refused(problem: &str) -> Fault {

@@ -168,6 +168,14 @@ impl Discovery {
         }
     }
 
+    /// Begins a look-up if the last one began longer ago than this time. While DNS is slow, that keeps its previous
+    /// answer young enough for the next request of an idle client.
+    pub(crate) fn refresh_within(&mut self, time: Option<Duration>, now: Moment) {
+        if time.is_some_and(|time| self.started + time.max(RETRY_AFTER) <= now) {
+            self.begin(now);
+        }
+    }
+
     /// Begins a look-up if one is due. After a failure, it waits for the `back_off`, too. Returns the time until the next
     /// look-up, if that must begin on time.
     pub(crate) fn tick(

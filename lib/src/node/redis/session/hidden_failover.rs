@@ -1,4 +1,4 @@
-//! Warns once if a server has a replica, and reports nothing by which a failover is certain to show.
+//! Warns once if `replica=unchecked` has admitted a server that reports nothing by which a failover is certain to show.
 
 use std::sync::atomic::Ordering;
 

@@ -15,7 +15,7 @@ use super::status::StatusWriter;
 use super::task::{NodeTask, QueuedOp};
 use super::{End, Session};
 use crate::clock::Moment;
-use crate::core::members::look_up_faults::slow_dns;
+use crate::core::members::look_up_faults::{is_slow_dns, slow_dns};
 use crate::core::vote::Fault;
 use crate::node::Admission;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
@@ -73,6 +73,9 @@ impl NodeTask {
                 Err(fault) => fault,
             };
             self.context.disconnected(self.index);
+            if !is_slow_dns(&fault) {
+                self.previous_answer.forget();
+            }
             self.context.environment.event(&Event::NodeDown { node: &self.id, fault: &fault });
             fail(&self.status, &mut self.waiting, &fault);
             last_fault = Some(fault);

@@ -20,7 +20,9 @@ use crate::node::ReplySender;
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connector::Connector;
+use crate::node::redis::connect::previous_answer::PreviousAnswer;
 use crate::node::redis::data::DataNode;
+use crate::node::redis::lineage::Lineage;
 use crate::node::redis::locate::moves::Moves;
 use crate::node::subscribers::Subscribers;
 
@@ -42,8 +44,8 @@ pub(crate) struct NodeTask {
     pub(crate) data: DataNode,
     pub(crate) longest_back_off: Duration,
     pub(crate) back_off: BackOff,
-    /// Whether the URL rules out that clients write to an old primary.
-    pub(crate) is_fenced: bool,
+    pub(crate) lineage: Arc<Lineage>,
+    pub(crate) previous_answer: PreviousAnswer,
     pub(crate) waking: Arc<Waking>,
     pub(crate) hints: Arc<Mutex<Hints>>,
     pub(crate) context: Arc<ClientContext>,

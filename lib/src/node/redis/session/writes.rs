@@ -13,14 +13,13 @@ use futures_util::future::FutureExt;
 use redis::{Pipeline, RedisResult, Value};
 
 use super::batch::{Batch, Sharing};
-use super::checks::unfenced;
 use super::idle::asks_for_vote;
 use super::late::LateReply;
 use super::task::QueuedOp;
 use super::{Session, retirement};
 use crate::clock::Moment;
 use crate::core::members::marker::MAX_MAX_LEASE;
-use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::node_state::Reading;
 use crate::core::op::Op;
 use crate::core::quorum::replies::Details;
@@ -139,7 +138,6 @@ impl Session<'_> {
             let answered = Answered { barrier, ..Answered::without_requests(Ok(Vec::new())) };
             return self.writes.begin(std::future::ready(answered).boxed());
         }
-        self.warn_of_old_primary(&requests);
         let needs_marker = requests.iter().any(|request| request.op.needs_marker());
         let sections = if needs_marker { self.sections(&requests) } else { Sections::NONE };
         let known = self.marker.marker.as_ref();
@@ -225,14 +223,16 @@ impl Session<'_> {
         if let Some(&Reading { marker: Some(stored), run, time, .. }) = reading
             && (self.voting.is_none() || requests.iter().any(reclaims))
         {
-            self.task.context.succession.lock().note(stored, run, time);
+            let marked = Marked { time, run: run.clone(), stored: Some(stored.clone()) };
+            self.task.lineage.see(&self.connection, &marked);
+            self.task.lineage.succession().note_generation(stored, run);
         }
     }
 
     /// Restricts a vote to what is safe beside another primary. Returns whether it must wait for a look-up.
     fn restrict(&self, op: &Op, vote: &mut Vote, is_late: bool, now: Moment) -> bool {
-        if self.is_forbidden(op) {
-            *vote = Vote::Failed(Fault { maybe_done: true, ..unfenced() });
+        if let Some(fault) = self.reclaim_refusal(op) {
+            *vote = Vote::Failed(Fault { maybe_done: true, ..fault });
         }
         if is_late && self.discovery.covers(op, now) {
             self.discovery.limit(vote, now);

@@ -14,7 +14,7 @@ use crate::core::members::marker::MIN_MAX_LEASE;
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 
 pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that is not known: it takes \
-     ?prefix=, identity=, init=, pause=, failover=, protocol=, db=, username= and password=; for Sentinel also \
+     ?prefix=, identity=, init=, pause=, failover=, stale=, aof=, replica=, protocol=, db=, username= and password=; for Sentinel also \
      sentinel_username=, sentinel_password= and sentinel_tls=; with TLS, which is rediss://, also \
      ssl_ca_certs=, ssl_certfile=, ssl_keyfile= and #insecure; a #, ? or & \
      of a password is percent-encoded, as %23, %3F or %26";
@@ -27,12 +27,15 @@ const PAUSE: &str = "the URL's pause can't be used: it takes a time of at least 
 const PAUSE_ALONE: &str = "the URL's pause needs init with the maximum lease, as in ?init=30s&pause=5s, \
      and a single server";
 const PAUSE_TWICE: &str = "the URL has pause with two values: remove one, as in ?init=30s&pause=5s";
+const STALE_TWICE: &str = "the URL has stale with two values: remove one";
 
 pub(super) const CONFLICT: &str = "the URL has two databases, users or passwords: remove one";
 const DATABASE: &str = "the URL's db is no number: write it as in redis://host/2";
 
-const COMMON: [&str; 9] =
-    ["protocol", "prefix", "identity", "failover", "init", "pause", "db", "username", "password"];
+const COMMON: [&str; 12] = [
+    "protocol", "prefix", "identity", "failover", "stale", "aof", "replica", "init", "pause", "db",
+    "username", "password",
+];
 pub(super) const OF_SENTINEL: [&str; 3] =
     ["sentinel_username", "sentinel_password", "sentinel_tls"];
 /// The parameters of other clients that choose neither the server nor the database, the login or the encryption. They
@@ -72,6 +75,7 @@ pub(super) fn read(
                     "init" => return Err(INIT_TWICE.to_owned()),
                     "identity" => return Err(IDENTITY_TWICE.to_owned()),
                     "pause" => return Err(PAUSE_TWICE.to_owned()),
+                    "stale" => return Err(STALE_TWICE.to_owned()),
                     // In the URL of a socket, the last one counts.
                     "db" if !extra.contains(&name) => return Err(CONFLICT.to_owned()),
                     _ => {}
@@ -144,6 +148,12 @@ pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, String
         })?)),
     };
     let Some(value) = all.get("pause") else { return Ok(init) };
+    if is_zero(value) {
+        return Ok(match init {
+            Some(Init::MaxLease(max_lease)) => Init::with_pause(max_lease, Duration::ZERO),
+            other => other,
+        });
+    }
     let Some(Init::MaxLease(max_lease)) = init else { return Err(PAUSE_ALONE.to_owned()) };
     let with_pause = |pause| Init::with_pause(max_lease, pause);
     time(value).and_then(with_pause).map(Some).ok_or_else(|| {
@@ -151,6 +161,10 @@ pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, String
         without_unit("pause", value, fits, ", as in ?init=30s&pause=5s")
             .unwrap_or_else(|| PAUSE.to_owned())
     })
+}
+
+pub(super) fn is_zero(time: &str) -> bool {
+    humantime::parse_duration(time).is_ok_and(|it| it.is_zero())
 }
 
 /// The problem of an invalid time that lacks only its unit. It offers the units with which the time `fits`.

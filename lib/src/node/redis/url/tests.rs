@@ -157,7 +157,13 @@ fn each_mistake_has_its_own_error() {
         ("redis://a?prefix=ä", PREFIX),
         (&format!("redis://a?prefix={}", "x".repeat(65)), PREFIX),
         ("redis://a?protocol=4", PROTOCOL),
-        ("redis://a?failover=yes", FAILOVER),
+        ("redis://a?failover=yes", statements::FAILOVER),
+        ("redis://a?stale=45", statements::STALE),
+        ("redis://a?stale=25h", statements::STALE),
+        ("redis://a?aof=yes", statements::AOF),
+        ("redis://a?replica=", statements::REPLICA),
+        ("redis+cluster://a?stale=5s", statements::IN_A_CLUSTER),
+        ("redis+cluster://a?aof=trusted", statements::IN_A_CLUSTER),
     ] {
         assert_eq!(address(url), Err(problem.to_owned()), "{url}");
     }

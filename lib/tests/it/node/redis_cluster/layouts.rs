@@ -21,7 +21,7 @@ async fn one_shard_and_a_server_that_hides_its_shards_are_one_node() {
         locks.map(|key| key.split_once('}').unwrap().0).collect();
     assert_eq!(tags.len(), 1, "{keys:?}");
 
-    let three = InitOptions::new().group_size(3);
+    let three = new_servers().group_size(3);
     let mut other = redis.url();
     other.push_str("?prefix=other:");
     let error = operator([other]).init_with(three).await.unwrap_err().to_string();
@@ -40,7 +40,7 @@ async fn urls_that_are_no_redis_cluster_get_the_remedy() {
     );
     let error = refusal([&both, &servers.urls()[0]]).await.to_string();
     assert!(error.contains("must be the only node"), "{error}");
-    let groups = operator(servers.urls()).init_with(InitOptions::new().groups(4)).await;
+    let groups = operator(servers.urls()).init_with(new_servers().groups(4)).await;
     assert!(groups.unwrap_err().to_string().contains("only with redis+cluster://"));
     servers.kill(0);
     servers.kill(1);
@@ -51,7 +51,7 @@ async fn urls_that_are_no_redis_cluster_get_the_remedy() {
 async fn a_client_restores_its_layout_and_stops_if_another_one_is_stored() {
     let redis = ClusterMode::start(3, 0);
     // The discovery time is a quarter of the recovery wait, and at least 5 s.
-    let options = InitOptions::new().limits(Limits::new().max_lease(2 * SECOND)).groups(2);
+    let options = new_servers().limits(Limits::new().max_lease(2 * SECOND)).groups(2);
     let old = at(&redis.url()).patience(Duration::ZERO).initialise_with(options).connect().await;
     let old = old.unwrap();
     redis.server(0).command(&["FLUSHALL"]);
@@ -74,7 +74,7 @@ async fn a_client_restores_its_layout_and_stops_if_another_one_is_stored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_group_beside_others_is_not_taken_for_a_new_one() {
     let redis = ClusterMode::start(2, 0);
-    let options = InitOptions::new();
+    let options = new_servers();
     assert!(operator([redis.url()]).init_with(options).await.unwrap().guarded.is_empty());
     redis.server(1).command(&["FLUSHALL"]);
     let again = operator([redis.url()]).init_with(options).await.unwrap();

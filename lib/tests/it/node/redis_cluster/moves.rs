@@ -43,7 +43,7 @@ async fn a_group_waits_if_two_of_its_slots_move_while_no_client_runs() {
         RedisServer::builder().config("appendonly", "yes").config("appendfsync", "always");
     let redis = ClusterMode::builder().server(durable).start();
     let cluster = operator([redis.url()]);
-    cluster.init_with(InitOptions::new().groups(2)).await.unwrap();
+    cluster.init_with(new_servers().groups(2)).await.unwrap();
     drop(cluster);
     let group = placement(&redis.url()).await.groups.remove(1);
     redis.move_slot(group[0].slot, 1);
@@ -63,7 +63,7 @@ async fn a_group_waits_if_two_of_its_slots_move_while_no_client_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slot_is_rebuilt_after_a_move_that_was_aborted() {
     let redis = ClusterMode::start(3, 0);
-    let client = at(&redis.url()).initialise_with(InitOptions::new().groups(1)).connect().await;
+    let client = at(&redis.url()).initialise_with(new_servers().groups(1)).connect().await;
     let client = client.unwrap();
     let grants = hold_many(&client).await;
     let slot = placement(&redis.url()).await.groups[0][0].slot;

@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_survives_a_rebuild_beside_the_lock_that_was_released_before() {
     let redis = ClusterMode::start(3, 0);
-    let client = at(&redis.url()).initialise_with(InitOptions::new().groups(1)).connect().await;
+    let client = at(&redis.url()).initialise_with(new_servers().groups(1)).connect().await;
     let (client, servers) = (client.unwrap(), redis.servers());
     let key_on = |server: &RedisServer| server.keys().into_iter().find(|key| key.ends_with("job"));
     let renewed = async || {

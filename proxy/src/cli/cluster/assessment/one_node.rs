@@ -7,17 +7,8 @@ use everlock::internal::mistakes::url_with;
 use super::{Assessment, Deployment, SHORT_DISCOVERY, Server};
 use crate::config::shown;
 
-/// DNS caches and load balancers may lead clients to an old primary for this long.
-const STALE_ADDRESS: Duration = Duration::from_mins(2);
-
-/// What a failover of a single node with reclaims does to its holders, by its URL if that has no fence.
-pub(in crate::cli::cluster) fn failover_note(unfenced_url: Option<&str>) -> String {
-    let Some(url) = unfenced_url else {
-        let fenced = "holders keep their locks through a restart and through a failover, if all clients have this URL \
-                      and their lease covers the outage: the libraries' default of 10s covers only 2s, and 30s \
-                      covers 14s (docs/concepts/failures.md#how-long-an-outage-may-last)";
-        return fenced.to_owned();
-    };
+/// What a failover of a single node with reclaims does to its holders, if its URL has no fence.
+fn failover_note(url: &str) -> String {
     let separator = if url.contains('?') { '&' } else { '?' };
     format!(
         "holders lose their locks in a failover: use a Sentinel URL, or add {separator}failover=fenced if no \
@@ -26,18 +17,17 @@ pub(in crate::cli::cluster) fn failover_note(unfenced_url: Option<&str>) -> Stri
     )
 }
 
-/// For how long clients may reach an old primary that has shown its replica.
-pub(in crate::cli::cluster) fn old_primary_note(recovery_wait: Duration) -> String {
-    let (half, whole) = (shown(recovery_wait / 2), shown(recovery_wait));
+/// For how long clients may reach an old server.
+pub(super) fn old_server_note(stale_time: Duration) -> String {
     format!(
-        "after a failover, clients must leave the old primary within {half}, and within {whole} minus their \
-         lease, or a lock can get a second holder; the minimum hold of a permit, a reader or an exclusive \
-         writer counts as its lease"
+        "DNS and load balancers must stop leading clients to an old server within {}; if they need longer, \
+         give the URL that time, as in stale=10m",
+        shown(stale_time)
     )
 }
 
 /// What a single node with reclaims gives up if its recovery wait is shorter than its maximum lease.
-pub(in crate::cli::cluster) fn short_pause_note(recovery_wait: Duration) -> String {
+fn short_pause_note(recovery_wait: Duration) -> String {
     format!(
         "each holder with a lease above {} must renew its lock within the pause of {}: if the holder is cut \
          off or never renews, the lock can get a second holder",
@@ -72,7 +62,7 @@ impl Deployment {
             let more = if server.evicts {
                 "for locks without a pause, use three other servers: this one evicts keys, so it can't be one of them"
             } else {
-                "for locks without a pause, use three nodes or a Redis Cluster of three primaries"
+                "for locks without a pause, keep this server and add two tiny ones, or use a Redis Cluster of three primaries"
             };
             said.change.push(more.to_owned());
         }
@@ -85,14 +75,16 @@ impl Deployment {
         } else if server.keeps_data {
             "it has lost its data"
         } else {
-            "a restart, a failover or a loss of data"
+            "a restart, a failover, an eviction or a loss of data"
         };
         said.pauses.push(format!("for {} after {after}", shown(self.pause())));
-        if !server.has_sentinels && !server.keeps_data && server.replicas == Some(0) {
-            let sync = "for restarts without this pause, set `appendonly yes`, `appendfsync always` and \
-                        `maxmemory-policy noeviction`, and allow CONFIG GET; with `user default off`, see \
-                        docs/reference/redis.md#permissions";
-            said.change.push(sync.to_owned());
+        if let Some(stale_time) = server.outwaited().filter(|_| !self.has_short_wait()) {
+            let condition = if server.replicates || server.has_sentinels {
+                "it has failed over or restarted, since an old primary may still grant locks"
+            } else {
+                "its name may have moved: the name has another address, or only new clients notice the loss"
+            };
+            said.pauses.push(self.longer_pause(stale_time, condition));
         }
     }
 
@@ -124,13 +116,7 @@ impl Deployment {
              before; `appendonly yes` avoids that"
         };
         said.ends.push(ends.to_owned());
-        said.change.push(failover_note(Some(url)));
-    }
-
-    /// Whether leases can outlast the recovery wait. An empty server has no maximum lease yet.
-    fn has_short_wait(&self) -> bool {
-        self.is_initialised && self.recovery_wait < self.max_lease
-            || self.servers.iter().any(|server| server.has_pause)
+        said.change.push(failover_note(url));
     }
 
     fn long_leases(&self, server: &Server, said: &mut Assessment) {
@@ -157,20 +143,20 @@ impl Deployment {
 
     fn old_primary(&self, server: &Server, said: &mut Assessment) {
         if server.has_sentinels {
-            return;
+            let list = "the URL lists too few Sentinels to ask a majority, so the pause must outlast an old primary: \
+                        list each Sentinel by its own address";
+            let is_short_list = server.outwaited().is_some() && !self.has_short_wait();
+            return said.change.extend(is_short_list.then(|| list.to_owned()));
         }
         if server.unfenced_url.is_none() {
             let fence = "no client may write to an old primary once its successor takes writes, as the URL states";
             said.needs.push(fence.to_owned());
         } else if server.has_pause {
             let risk = "if an old primary still takes writes after a failover, as behind DNS, a lock can get a \
-                        second holder, however long the pause is: use a Sentinel URL, or init=300s without pause";
+                        second holder, however long the pause is: use a Sentinel URL, or remove pause";
             said.warnings.push(risk.to_owned());
-        } else if server.replicates {
-            said.needs.push(old_primary_note(self.recovery_wait));
-            let longer = "if a DNS cache may keep the old primary for longer, run `everlock cluster set --max-lease \
-                          5m --recovery-wait 5m`, and write init=300s into URLs that have init: others don't start after that";
-            said.change.extend((self.recovery_wait / 2 < STALE_ADDRESS).then(|| longer.to_owned()));
+        } else if !self.has_short_wait() {
+            said.needs.extend(server.outwaited().map(old_server_note));
         }
     }
 }

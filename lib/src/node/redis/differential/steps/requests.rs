@@ -7,6 +7,7 @@ use strum::VariantArray as _;
 
 use super::{MAX_LEASE, Steps, TestStep, main_lock};
 use crate::core::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
+use crate::core::members::marker::old_server::OldServer;
 use crate::core::members::marker::stored::{Claim, Phase};
 use crate::core::members::marker::{DataLoss, MarkerCommand};
 use crate::core::names::Resource;
@@ -168,6 +169,12 @@ impl Steps {
             C::Abandon => Change::Abandon { id },
             C::Finish => Change::Finish { id, known, floor_base },
             C::Resume => Change::Resume { generation },
+            C::Outwaiting => Change::Returned { generation: 0 }.outwaiting(Some(OldServer {
+                since: crate::clock::WallTime::default(),
+                stale_time: MAX_LEASE,
+                is_seen: true,
+                reclaims_after: None,
+            })),
         }
     }
 }

@@ -62,9 +62,13 @@ impl Checker {
             let cluster = ClusterInfo { id: id.clone(), nodes: 1, max_lease: init.limits().0 };
             (cluster, init.settings(address_hash(&self.id), now))
         });
-        let found = self.connection.change(found, &init.change(cluster, settings)).await?;
+        self.lineage.see(&self.connection, &found.marked);
+        let change = self.lineage.outwaiting(init.change(cluster, settings));
+        let found = self.connection.change(found, &change).await?;
         if found.marked.marker().is_some_and(|marker| marker.cluster.id == id) {
-            environment.event(&Event::Initialised { node: &self.id, notice: &init.notice() });
+            let wait = found.marked.recovery().map(|it| it.wait_left(found.marked.time));
+            let notice = &init.notice(wait.unwrap_or_default());
+            environment.event(&Event::Initialised { node: &self.id, notice });
         }
         Ok(found)
     }

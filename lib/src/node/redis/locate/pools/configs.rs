@@ -3,6 +3,8 @@
 use deadpool_redis::ConnectionInfo;
 use redis::IntoConnectionInfo;
 
+#[cfg(any(feature = "sentinel", feature = "cluster"))]
+use crate::core::members::statements::Statements;
 use crate::node::redis::url::{Access, Address, Servers, Target};
 
 const BOTH: &str = "the configuration has both a URL and a connection: it takes one of them";
@@ -31,7 +33,7 @@ impl Target {
         if matches!(config.server_type, SentinelServerType::Replica) {
             return Err("the configuration asks for a replica: locks need the primary".to_owned());
         }
-        let (sentinels, identity) =
+        let (sentinels, identity, _) =
             Self::each(config.urls.as_deref(), config.connections.as_deref())?;
         let prefix = sentinels[0].2.clone();
         let sentinels = sentinels.into_iter().map(|(address, access, _)| (address, access));
@@ -53,10 +55,13 @@ impl Target {
     pub(crate) fn of_cluster_config(
         config: &deadpool_redis::cluster::Config,
     ) -> Result<Self, String> {
-        let (seeds, identity) = Self::each(config.urls.as_deref(), config.connections.as_deref())?;
+        let (seeds, identity, statements) =
+            Self::each(config.urls.as_deref(), config.connections.as_deref())?;
         let (_, access, prefix) = seeds[0].clone();
         let servers = Servers::Cluster(seeds.into_iter().map(|(address, ..)| address).collect());
-        Ok(Self::new(servers, access, prefix).with_identity(identity).for_cluster()?)
+        let mut target = Self::new(servers, access, prefix).with_identity(identity);
+        target.statements.allows_unchecked_replica = statements.allows_unchecked_replica;
+        Ok(target.for_cluster()?)
     }
 
     #[cfg(any(feature = "sentinel", feature = "cluster"))]
@@ -65,12 +70,12 @@ impl Target {
         self
     }
 
-    /// The servers of a list, of which there is at least one, and the identity that their URLs name.
+    /// The servers of a list, of which there is at least one, the identity that their URLs name, and what the first one states.
     #[cfg(any(feature = "sentinel", feature = "cluster"))]
     fn each(
         urls: Option<&[String]>,
         connections: Option<&[ConnectionInfo]>,
-    ) -> Result<(Vec<Listed>, Option<String>), String> {
+    ) -> Result<(Vec<Listed>, Option<String>, Statements), String> {
         let targets: Vec<_> = match (urls, connections) {
             (Some(_), Some(_)) => return Err(BOTH.to_owned()),
             (Some(urls), None) => urls.iter().map(|url| Self::parse(url)).collect(),
@@ -83,13 +88,14 @@ impl Target {
         let named = targets.iter().flatten().filter_map(|target| target.identity.as_ref());
         let scope = crate::config::scope::Scope::default().with_identities(named);
         let identity = scope.map_err(|problem| problem.to_string())?.identity;
+        let statements = targets[0].as_ref().map(|first| first.statements).unwrap_or_default();
         let one = |target: Result<Self, String>| match target? {
             Self { servers: Servers::One(address), access, prefix, .. } => {
                 Ok((address, access, prefix))
             }
             _ => Err("each URL of the configuration must be that of one server".to_owned()),
         };
-        Ok((targets.into_iter().map(one).collect::<Result<_, _>>()?, identity))
+        Ok((targets.into_iter().map(one).collect::<Result<_, _>>()?, identity, statements))
     }
 
     /// Its protocol is ignored, since RESP2 is only the default there.

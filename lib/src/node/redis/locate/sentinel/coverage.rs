@@ -1,11 +1,7 @@
 //! Whether the URL of a node lists enough Sentinels that a client can ask a majority of them.
 
-use std::time::Duration;
-
 use crate::core::vote::majority;
 
-/// The recovery wait that the manual asks for if clients may believe a single Sentinel.
-const LONG_WAIT: Duration = Duration::from_mins(5);
 /// A shorter list that lacks Sentinels may consist of service names.
 const SHORTEST_LIST: usize = 3;
 
@@ -23,27 +19,26 @@ impl Coverage {
         self.addresses >= self.all.min(majority(self.all).max(SHORTEST_LIST))
     }
 
-    /// The risk of too few Sentinels, or of those that the URL lacks, with the remedy.
-    pub(super) fn warning(self, recovery_wait: Duration) -> Option<String> {
+    /// The risk of too few Sentinels, or of those that the URL lacks, with the remedy. A short list is only a risk
+    /// for a cluster that `has_short_wait`, since others outwait the stale time.
+    pub(super) fn warning(self, has_short_wait: bool) -> Option<String> {
         let Self { addresses, all } = self;
         if all == 2 && self.needs_majority() {
             let two = "there are only two Sentinels, and clients need both: if one fails, new locks stop and \
                        holders end; run a third on another machine, and add it to the URL";
             return Some(two.to_owned());
         }
-        let (risk, other_remedy) = if self.needs_majority() {
+        let risk = if self.needs_majority() {
             (addresses < all && addresses == majority(all))
-                .then_some(("locks stop if one of these fails", ""))
+                .then_some("locks stop if one of these fails")?
         } else {
-            (recovery_wait < LONG_WAIT).then_some((
-                "clients may believe one that has missed a failover, and a lock can get a second holder",
-                "; if you can't, run `everlock cluster set --max-lease 5m --recovery-wait 5m`, and write \
-                 init=300s, without pause, into URLs that have init: others don't start after that",
-            ))
-        }?;
+            has_short_wait.then_some(
+                "clients may believe one that has missed a failover, and with this short pause, a lock can get a second holder",
+            )?
+        };
         Some(format!(
             "the URL lists {addresses} of {all} Sentinels, so {risk}: list each Sentinel by its own \
-             address, and run SENTINEL RESET if some are gone for good{other_remedy}"
+             address, and run SENTINEL RESET if some are gone for good"
         ))
     }
 }
@@ -64,12 +59,12 @@ mod tests {
 
     #[test]
     fn only_a_url_with_a_risk_has_a_warning() {
-        let warning =
-            |addresses, all, wait| Coverage { addresses, all }.warning(Duration::from_secs(wait));
-        assert!(warning(2, 3, 299).unwrap().contains("second holder"));
-        assert!(warning(3, 5, 300).unwrap().contains("locks stop"));
-        for (addresses, all, wait) in [(2, 3, 300), (1, 1, 30), (3, 3, 30), (4, 5, 30)] {
-            assert_eq!(warning(addresses, all, wait), None, "{addresses} of {all}");
+        let warning = |addresses, all, is_short| Coverage { addresses, all }.warning(is_short);
+        assert!(warning(2, 3, true).unwrap().contains("second holder"));
+        assert!(warning(3, 5, false).unwrap().contains("locks stop"));
+        for (addresses, all, is_short) in [(2, 3, false), (1, 1, true), (3, 3, true), (4, 5, true)]
+        {
+            assert_eq!(warning(addresses, all, is_short), None, "{addresses} of {all}");
         }
     }
 }

@@ -10,13 +10,14 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use redis::{RedisResult, Value, from_redis_value};
 
+use crate::core::members::succession::SENTINEL_SILENCE;
 use crate::core::vote::majority;
 use crate::node::redis::url::Address;
 
 /// The address is read last, so that it is at least as new as the rest. During a failover, `MASTER` has the old one.
 const SUBCOMMANDS: [&str; 3] = ["SENTINELS", "MASTER", "GET-MASTER-ADDR-BY-NAME"];
 /// Sentinels tell each other the primary's address every two seconds.
-const MAX_SILENCE_MILLIS: u64 = 5_000;
+const MAX_SILENCE_MILLIS: u64 = SENTINEL_SILENCE.as_secs() * 1_000;
 
 type Fields = HashMap<String, String>;
 

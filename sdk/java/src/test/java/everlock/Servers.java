@@ -43,7 +43,7 @@ final class Servers implements AutoCloseable {
             flags.add("--node=redis://" + nodes.get(i).address());
         }
         if (count > 0) {
-            run(PROGRAM, "cluster", "init", "--wait=1m", flags, List.of(options));
+            run(PROGRAM, "cluster", "init", "--new", "--wait=1m", flags, List.of(options));
         }
     }
 
