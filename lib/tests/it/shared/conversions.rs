@@ -37,8 +37,8 @@ async fn convert(one: &Redlock, other: &Redlock) {
 
 #[tokio::test]
 async fn a_lock_is_converted_with_two_dead_nodes() {
-    let (cluster, one) = real(5).await;
-    let other = client(&cluster, MAX_LEASE).await;
+    let (cluster, one) = real_for_a_crowd(5).await;
+    let other = client_in_a_crowd(&cluster).await;
     cluster.kill(0);
     cluster.kill(1);
     convert(&one, &other).await;

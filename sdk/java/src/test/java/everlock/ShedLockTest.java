@@ -104,13 +104,13 @@ class ShedLockTest {
         }
     }
 
-    /** Without the limit, a job renews its lock every 2 s. */
+    /** Without the limit, a job with a lease of 10 s renews its lock every 2 s. */
     @ParameterizedTest
     @CsvSource({"200, 8, 40", "1, 8, 80", "0, 1, 4", "-5, 1, 4", "soon, 1, 4"})
     void aJobFollowsRenewWithin(String value, int least, int most) throws Exception {
         var relay = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         var renewals = new AtomicInteger();
-        try (var servers = new Servers(1)) {
+        try (var servers = new Servers(1, "--max-lease=10s")) {
             var proxy = servers.proxy();
             relay.createContext("/", exchange -> Servers.inThread(() -> {
                 String operation = exchange.getRequestURI().getPath().split("/")[2];
