@@ -24,20 +24,19 @@
 //! of tokio, the methods fail with [`ConfigError::CannotBlock`], and a guard releases its lock in the background. Use
 //! [`Redlock::as_async`] there. They do work in `spawn_blocking` and `block_in_place`.
 
-mod executor;
 mod guard;
 mod handles;
 
 use std::time::Duration;
 
-use self::executor::block_on;
 pub use self::guard::{
     MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard, SemaphorePermit,
 };
 pub use self::handles::{Mutex, RwLock, Semaphore};
-use crate::core::names::Resource;
 use crate::error::{ConfigError, Error};
+use crate::protocol::names::Resource;
 use crate::redlock::{self, LockStatus, RedlockBuilder};
+use crate::runtime::executor::block_on;
 use crate::sync::handle::Handle;
 
 /// # Connecting without an async runtime

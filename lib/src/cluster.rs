@@ -35,14 +35,14 @@ pub(crate) use status::NodeStatus;
 pub use upgrade::{NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
-use crate::core::members::init::{Init, PrefixMistake};
-use crate::core::members::marker::stored::Marked;
-use crate::core::vote::{Fault, FaultKind};
 use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::Node;
 use crate::observer::Observer;
+use crate::protocol::members::init::{Init, PrefixMistake};
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The time for each answer of a node.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);

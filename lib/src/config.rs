@@ -29,13 +29,13 @@ pub use self::tls::NodeTls;
 pub(crate) use self::tls::files as tls_files;
 pub(crate) use self::tls::provider::crypto_provider;
 pub(crate) use self::tls::system::SystemAuthorities;
-pub use crate::core::holding::default_lease::DEFAULT_LEASE;
-use crate::core::members::init::{Init, PrefixMistake};
-use crate::core::names::OwnerId;
-use crate::core::shared::MOST_PERMITS;
-pub use crate::core::stored::minimum::MAX_MIN_HOLD;
-use crate::core::validity::Drift;
-use crate::core::waiting::outage_retry::Outlasts;
+pub use crate::protocol::hold::default_lease::DEFAULT_LEASE;
+use crate::protocol::members::init::{Init, PrefixMistake};
+use crate::protocol::names::OwnerId;
+use crate::protocol::shared::MOST_PERMITS;
+pub use crate::protocol::stored::minimum::MAX_MIN_HOLD;
+use crate::protocol::validity::Drift;
+use crate::protocol::wait::outage_retry::Outlasts;
 
 /// The shortest lease. Clock drift and a round trip would use up a shorter one.
 pub const MIN_LEASE: Duration = Duration::from_millis(10);

@@ -8,7 +8,7 @@ use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng};
 
 use crate::clock::{Clock as _, SystemClock, WallTime};
-use crate::core::names::OwnerId;
+use crate::protocol::names::OwnerId;
 
 /// A source of random numbers.
 pub trait Entropy: Send + Sync + fmt::Debug {

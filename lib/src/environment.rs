@@ -7,19 +7,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::background::Background;
 use crate::clock::Clock;
 use crate::config::Settings;
 use crate::config::process_note::ProcessNote;
 use crate::config::scope::Sign;
-use crate::core::members::settings::ClusterSettings;
-use crate::core::members::short_pause::short_wait;
-use crate::core::names::OwnerId;
-use crate::core::time::micros;
-use crate::core::waiting::backlog::Backlog;
-use crate::core::waiting::outage_retry::Freezes;
 use crate::entropy::{self, Entropy};
 use crate::observer::{Event, Observer, Trace};
+use crate::protocol::members::settings::ClusterSettings;
+use crate::protocol::members::short_pause::short_wait;
+use crate::protocol::names::OwnerId;
+use crate::protocol::time::micros;
+use crate::protocol::wait::backlog::Backlog;
+use crate::protocol::wait::outage_retry::Freezes;
+use crate::runtime::Background;
 
 #[derive(Clone)]
 pub(crate) struct Environment {

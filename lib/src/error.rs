@@ -9,11 +9,12 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::background::misuse::advice_for_loss;
-use crate::core::holding::step::Step;
-use crate::core::names::{InvalidName, NodeId};
-use crate::core::stored::codes::Blocker;
-use crate::core::vote::{Fault, FaultKind, Report, Vote, majority};
+use crate::protocol::names::{InvalidName, NodeId};
+use crate::protocol::step::Step;
+use crate::protocol::stored::codes::Blocker;
+use crate::protocol::vote::{Fault, FaultKind, Report, Vote, majority};
+use crate::runtime::executor::CannotBlock;
+use crate::runtime::misuse::advice_for_loss;
 
 /// Why an operation failed.
 ///
@@ -413,5 +414,17 @@ impl ConfigError {
     ) -> Self {
         let (value, bounds) = (value.to_string(), bounds.into());
         Self::OutOfBounds { field, value, bounds }
+    }
+}
+
+impl From<CannotBlock> for ConfigError {
+    fn from(CannotBlock(problem): CannotBlock) -> Self {
+        Self::CannotBlock { problem }
+    }
+}
+
+impl From<CannotBlock> for Error {
+    fn from(refusal: CannotBlock) -> Self {
+        Self::Config(refusal.into())
     }
 }

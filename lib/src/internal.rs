@@ -13,18 +13,18 @@ pub use crate::config::{
     MAX_NODE_TIMEOUT, MAX_PERMITS, MAX_RETRIES, MAX_TOGETHER, MIN_LEASE, MIN_NODE_TIMEOUT,
     QueuePlace, mistakes, scope, text,
 };
-pub use crate::core::members::admission::ServerFacts;
-pub use crate::core::members::marker::{
-    DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE, NotVoting,
-};
-pub use crate::core::members::settings::LONGEST_MAX_LEASE;
-pub use crate::core::names::MAX_OWNER_BYTES;
-pub use crate::core::op::NewLease;
-pub use crate::core::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_DRIFT_FACTOR};
-pub use crate::core::vote::majority;
-pub use crate::core::waiting::schedule::SHORTEST_DELAY;
 pub use crate::entropy::{Entropy, SystemEntropy};
 pub use crate::node::redis::{DataNode, not_initialised};
 pub use crate::observer::health::{ClusterMonitor, NodeHealth};
+pub use crate::protocol::members::admission::ServerFacts;
+pub use crate::protocol::members::marker::{
+    DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE, NotVoting,
+};
+pub use crate::protocol::members::settings::LONGEST_MAX_LEASE;
+pub use crate::protocol::names::MAX_OWNER_BYTES;
+pub use crate::protocol::op::NewLease;
+pub use crate::protocol::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_DRIFT_FACTOR};
+pub use crate::protocol::vote::majority;
+pub use crate::protocol::wait::schedule::SHORTEST_DELAY;
 pub use crate::redlock::{Pause, Presence, Tentative};
-pub use crate::renewing::{Renewal, Renewed};
+pub use crate::runtime::renewal::{Renewal, Renewed};

@@ -50,7 +50,7 @@ pub use token::LeaseToken;
 
 pub use crate::subscription::Subscription;
 
-use crate::core::validity::LossReason;
+use crate::protocol::validity::LossReason;
 
 /// The future of an operation; it may be sent between threads.
 pub type LeaseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LeaseError>> + Send + 'a>>;

@@ -11,11 +11,9 @@
 // A signature for users has only types that they can name.
 #![cfg_attr(not(feature = "internal"), warn(unnameable_types))]
 
-mod background;
 pub mod clock;
 pub mod cluster;
 mod config;
-mod core;
 mod entropy;
 mod environment;
 mod error;
@@ -23,20 +21,17 @@ mod error;
 #[doc(hidden)]
 pub mod internal;
 pub mod lease;
-#[cfg(feature = "metrics")]
-pub mod metrics;
 mod node;
-pub mod observer;
+mod observe;
 mod parsing;
+pub mod protocol;
 mod redlock;
-mod renewing;
+mod runtime;
 mod subscription;
 pub mod sync;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod testing;
-#[cfg(feature = "tracing")]
-pub mod tracing;
 
 // This module comes last, so that the documentation of the builder begins with the nodes.
 pub mod blocking;
@@ -47,11 +42,16 @@ pub use deadpool_redis;
 pub use redis;
 
 pub use crate::config::{AcquireOptions, Credentials, NodeTls};
-pub use crate::core::holding::receipt::Receipt;
-pub use crate::core::names::{InvalidName, NodeId, OwnerId, Resource};
-pub use crate::core::token::FencingToken;
-pub use crate::core::validity::LossReason;
 pub use crate::error::{ConfigError, Error};
+#[cfg(feature = "metrics")]
+pub use crate::observe::metrics;
+pub use crate::observe::observer;
+#[cfg(feature = "tracing")]
+pub use crate::observe::tracing;
+pub use crate::protocol::hold::receipt::Receipt;
+pub use crate::protocol::names::{InvalidName, NodeId, OwnerId, Resource};
+pub use crate::protocol::token::FencingToken;
+pub use crate::protocol::validity::LossReason;
 pub use crate::redlock::{
     Extension, Grant, Guard, Held, LockRef, Outcome, Redlock, RedlockBuilder, Released,
     UpgradeError,
@@ -64,22 +64,12 @@ pub use crate::sync::{Mutex, RwLock, Semaphore};
 /// These are the results of methods such as [`Redlock::status`], [`Redlock::list`], [`Redlock::revoke`] and
 /// [`Redlock::readiness`]. The module [`cluster`] has the commands that change the nodes.
 pub mod operator {
-    pub use crate::core::members::marker::Cause;
-    pub use crate::core::operator::survey::{Acquisition, ListedKind};
+    pub use crate::protocol::inspect::survey::{Acquisition, ListedKind};
+    pub use crate::protocol::members::marker::Cause;
     pub use crate::redlock::{
         Holder, Leftover, ListedHolder, ListedLock, LockPage, LockStatus, Occupants, Readiness,
         Revocation,
     };
-}
-
-/// What the nodes have answered, as errors and events report it.
-///
-/// The [`Report`](protocol::Report) of an error has the vote of each node.
-pub mod protocol {
-    pub use crate::core::holding::step::Step;
-    pub use crate::core::members::marker::ClusterInfo;
-    pub use crate::core::quorum::hold_outcome::HoldOutcome;
-    pub use crate::core::vote::{Fault, FaultKind, Report, Vote};
 }
 
 /// Compiles the example of the repository's README.

@@ -11,7 +11,7 @@ pub(crate) mod redis;
 mod subscribers;
 mod unanswered;
 
-pub use crate::core::members::admission::Admission;
+pub use crate::protocol::members::admission::Admission;
 pub(crate) use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
 pub(crate) use receiver::Purpose;
@@ -26,12 +26,12 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::core::members::admission::ServerFacts;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::marker::{MarkerCommand, MarkerState};
-use crate::core::names::{NodeId, Resource};
-use crate::core::op::Op;
-use crate::core::vote::Fault;
+use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::marker::{MarkerCommand, MarkerState};
+use crate::protocol::names::{NodeId, Resource};
+use crate::protocol::op::Op;
+use crate::protocol::vote::Fault;
 
 /// The future of a node's less frequent operations.
 pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;

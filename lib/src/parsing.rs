@@ -1,12 +1,12 @@
-//! Reads the texts of values that one process passes to another. `core/` has their types, but not the public errors.
+//! Reads the texts of values that one process passes to another. `protocol/` has their types, but not the public errors.
 //!
 //! Errors don't show the text, since it may be an owner id.
 
 use std::str::FromStr;
 
-use crate::core::holding::receipt::Receipt;
-use crate::core::token::FencingToken;
 use crate::error::ConfigError;
+use crate::protocol::hold::receipt::Receipt;
+use crate::protocol::token::FencingToken;
 
 impl FromStr for Receipt {
     type Err = ConfigError;

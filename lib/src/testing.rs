@@ -7,23 +7,6 @@ pub mod prelude;
 
 pub use crate::cluster::placement::SlotMove;
 pub use crate::config::{DEFAULT_GLOBAL_PREFIX, DEFAULT_PATIENCE};
-pub use crate::core::clocks::{
-    Agreement, Baseline, ClockRecord, ClockStep, ClockUpdate, NodeClock,
-};
-pub use crate::core::members::admission::admit;
-pub use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
-pub use crate::core::members::marker::{DataLoss, HEADROOM, Marker, MarkerCommand, MarkerState};
-pub use crate::core::names::MAX_RESOURCE_BYTES;
-pub use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
-pub use crate::core::node_state::{NodeState, explored};
-pub use crate::core::op::{ANY_TIME, AcquireMode, Op, Turn};
-pub use crate::core::quorum::hold_outcome::Counts;
-pub use crate::core::quorum::vote_count::{Failure, Terms, VoteCount};
-pub use crate::core::stored::entry::{Call, Entry};
-pub use crate::core::time::median;
-pub use crate::core::validity::Drift;
-pub use crate::core::vote::Reply;
-pub use crate::core::waiting::schedule::{Plan, Schedule};
 pub use crate::lease::options::MAX_ATTEMPTS;
 #[cfg(feature = "metrics")]
 pub use crate::metrics::names::NAMES;
@@ -33,3 +16,22 @@ pub use crate::node::{
     Admission, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplyReceiver,
     ReplySender,
 };
+pub use crate::protocol::clocks::{
+    Agreement, Baseline, ClockRecord, ClockStep, ClockUpdate, NodeClock,
+};
+pub use crate::protocol::members::admission::admit;
+pub use crate::protocol::members::clock_monitor::{ClockMonitor, ClockSample};
+pub use crate::protocol::members::marker::{
+    DataLoss, HEADROOM, Marker, MarkerCommand, MarkerState,
+};
+pub use crate::protocol::names::MAX_RESOURCE_BYTES;
+pub use crate::protocol::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
+pub use crate::protocol::node_state::{NodeState, explored};
+pub use crate::protocol::op::{ANY_TIME, AcquireMode, Op, Turn};
+pub use crate::protocol::quorum::hold_outcome::Counts;
+pub use crate::protocol::quorum::vote_count::{Failure, Terms, VoteCount};
+pub use crate::protocol::stored::entry::{Call, Entry};
+pub use crate::protocol::time::median;
+pub use crate::protocol::validity::Drift;
+pub use crate::protocol::vote::Reply;
+pub use crate::protocol::wait::schedule::{Plan, Schedule};

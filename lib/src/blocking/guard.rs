@@ -5,9 +5,9 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use super::executor::block_on;
 use crate::error::Error;
 use crate::redlock::{Guard, Held, UpgradeError};
+use crate::runtime::executor::block_on;
 use crate::sync::handle;
 
 /// A guard that blocks when it is dropped.

@@ -1,13 +1,13 @@
 //! The blocking mutex, read-write lock and semaphore.
 
-use super::executor::block_on;
 use super::guard::{
     BlockingGuard, MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard,
     SemaphorePermit,
 };
-use crate::core::want::Want;
 use crate::error::Error;
+use crate::protocol::want::Want;
 use crate::redlock::Held;
+use crate::runtime::executor::block_on;
 use crate::sync::handle::{Handle, setters};
 
 fn lock(handle: &Handle, want: Want) -> Result<BlockingGuard, Error> {

@@ -13,16 +13,16 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::clock::Clock;
 use crate::config::scope::Sign;
-use crate::core::members::admission::{IS_REPLICA, mismatch};
-use crate::core::members::look_up_faults::is_slow_dns;
-use crate::core::members::marker::ClusterInfo;
-use crate::core::members::moving::AWAITS_MOVE;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
 use crate::error::messages::FOR_LOCKS;
 use crate::node::redis::LONGEST_DNS_DELAY;
 use crate::node::{Admission, Node};
+use crate::protocol::members::admission::{IS_REPLICA, mismatch};
+use crate::protocol::members::look_up_faults::is_slow_dns;
+use crate::protocol::members::marker::ClusterInfo;
+use crate::protocol::members::moving::AWAITS_MOVE;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// A node whose first connection still waits for DNS is checked again after this time.
 const DNS_INTERVAL: Duration = Duration::from_millis(50);

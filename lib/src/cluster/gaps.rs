@@ -9,15 +9,15 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 
 use super::{Cluster, Overview};
-use crate::core::members::marker::change::Change;
-use crate::core::members::recovery::Markers;
-use crate::core::names::Resource;
-use crate::core::rebuild::gaps::{Gap, gaps};
-use crate::core::vote::Fault;
 use crate::error::ConfigError;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::names::Resource;
+use crate::protocol::rebuild::gaps::{Gap, gaps};
+use crate::protocol::vote::Fault;
 
 /// A request reaches the nodes at different times, so a gap counts only if it is still there after this time.
-const SETTLE_TIME: Duration = crate::core::rebuild::SETTLE_TIME;
+const SETTLE_TIME: Duration = crate::protocol::rebuild::SETTLE_TIME;
 /// The number of locks in one request.
 const PAGE: usize = 500;
 /// The most locks with gaps that are remembered for one node.

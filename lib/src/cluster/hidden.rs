@@ -5,9 +5,9 @@ use futures_util::future::join_all;
 use super::status::extension_problem;
 use super::{Cluster, STEP_TIMEOUT, within};
 use crate::config::mistakes::evicted;
-use crate::core::members::marker::change::Change;
 use crate::error::ConfigError;
 use crate::node::redis::DataNode;
+use crate::protocol::members::marker::change::Change;
 
 impl Cluster {
     /// The nodes that the proxy keeps its own data on.

@@ -12,17 +12,17 @@
 use std::time::Duration;
 
 use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT};
-use crate::core::members::init::Init;
-use crate::core::members::init::PrefixMistake;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::marker::{ClusterInfo, DEFAULT_MAX_LEASE, MarkerCommand, NotVoting};
-use crate::core::members::recovery::Markers;
-use crate::core::members::settings::ClusterSettings;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind, majority};
 use crate::entropy::uuid_v7;
 use crate::error::ConfigError;
+use crate::protocol::members::init::Init;
+use crate::protocol::members::init::PrefixMistake;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::marker::{ClusterInfo, DEFAULT_MAX_LEASE, MarkerCommand, NotVoting};
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::members::settings::ClusterSettings;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// Another client has this long to finish. After that, nodes that are not active count as lost.
 const TIMEOUT: Duration = Duration::from_secs(3);

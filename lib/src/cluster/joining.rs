@@ -5,13 +5,13 @@
 //! Invariant: without a quorum of members, a server joins only at an address that the cluster has recorded.
 
 use super::{Admissions, Cluster};
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::marker::{ClusterInfo, DataLoss, NotVoting};
-use crate::core::members::recovery::Markers;
-use crate::core::members::settings::ClusterSettings;
-use crate::core::time::median;
 use crate::error::ConfigError;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::marker::{ClusterInfo, DataLoss, NotVoting};
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::members::settings::ClusterSettings;
+use crate::protocol::time::median;
 
 impl Cluster {
     /// Guards the empty nodes that may join the cluster of the others. Returns whether there were any.

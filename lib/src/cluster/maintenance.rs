@@ -1,6 +1,6 @@
 //! One round of care for the nodes, which every client makes every few seconds.
 //!
-//! It reads all markers and clocks, lets `core/members/clock_monitor.rs` and `core/members/recovery.rs` decide, and writes their
+//! It reads all markers and clocks, lets `protocol/members/clock_monitor.rs` and `protocol/members/recovery.rs` decide, and writes their
 //! changes. Failures of a step are ignored: they show in the next round.
 //!
 //! Invariant: a round may be dropped at any await point, and several clients may make one at once.
@@ -14,21 +14,21 @@ use parking_lot::Mutex;
 
 use super::{Admissions, STEP_TIMEOUT};
 use crate::clock::{Clock, Moment};
-use crate::core::clocks::{ClockStep, ClockUpdate};
-use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::marker::{MarkerCommand, NotVoting};
-use crate::core::members::recovery::Markers;
-use crate::core::members::servers::Servers;
-use crate::core::members::settings::{ClusterSettings, address_hash};
-use crate::core::names::NodeId;
-use crate::core::time::{median, micros};
-use crate::core::vote::{Fault, Vote, majority};
 use crate::entropy::Entropy;
 use crate::node::redis::{LONGEST_DNS_DELAY, timeout_beside_dns};
 use crate::node::{Checked, Node, RecoveryClient};
 use crate::observer::{Event, Observer};
+use crate::protocol::clocks::{ClockStep, ClockUpdate};
+use crate::protocol::members::clock_monitor::{ClockMonitor, ClockSample};
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::marker::{MarkerCommand, NotVoting};
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::members::servers::Servers;
+use crate::protocol::members::settings::{ClusterSettings, address_hash};
+use crate::protocol::names::NodeId;
+use crate::protocol::time::{median, micros};
+use crate::protocol::vote::{Fault, Vote, majority};
 
 /// The interval between two looks at a rebuild that another task is at.
 const REBUILD_INTERVAL: Duration = Duration::from_millis(50);

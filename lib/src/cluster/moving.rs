@@ -1,7 +1,7 @@
 //! Moves a deployment to other nodes: prepares them, retires the old ones, copies the locks, records the decision
 //! on the old nodes, and activates the new ones.
 //!
-//! `core/members/moving.rs` has the markers, and `testing/model/src/moving.rs` checks the order of the steps.
+//! `protocol/members/moving.rs` has the markers, and `testing/model/src/moving.rs` checks the order of the steps.
 //!
 //! Invariant: a move may be dropped at any await point. The next one continues it, or copies all locks again.
 
@@ -17,12 +17,12 @@ use futures_util::future::{join_all, try_join_all};
 use self::checks::Survey;
 use self::side::Side;
 use super::{Cluster, InitOptions, Overview};
-use crate::core::members::marker::ClusterInfo;
-use crate::core::members::moving::{LAST_RELEASES, Next, Stage, Staged, lacks_quorum};
-use crate::core::members::settings::ClusterSettings;
-use crate::core::token::FencingToken;
 use crate::entropy::uuid_v7;
 use crate::error::ConfigError;
+use crate::protocol::members::marker::ClusterInfo;
+use crate::protocol::members::moving::{LAST_RELEASES, Next, Stage, Staged, lacks_quorum};
+use crate::protocol::members::settings::ClusterSettings;
+use crate::protocol::token::FencingToken;
 
 const NOT_PREPARED: &str = "the old nodes are unchanged, since the new ones can't be prepared";
 const INTERRUPTED: &str =

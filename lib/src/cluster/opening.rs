@@ -6,14 +6,14 @@ use parking_lot::Mutex;
 
 use super::Cluster;
 use super::admissions::connect_time;
-use crate::core::names::NodeId;
-use crate::core::token::TokenClock;
-use crate::core::vote::majority;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::redis::ClientContext;
 use crate::node::{ClientNode, Node};
 use crate::observer::{Event, Observer};
+use crate::protocol::names::NodeId;
+use crate::protocol::token::TokenClock;
+use crate::protocol::vote::majority;
 
 /// The nodes of one quorum.
 pub(crate) struct Group {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, Limits, Overview, Recovery, STEP_TIMEOUT};
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::moving::is_retired;
-use crate::core::members::recovery::Markers;
-use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
-use crate::core::vote::FaultKind;
 use crate::error::ConfigError;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::moving::is_retired;
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::protocol::vote::FaultKind;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// `repair` waits for nodes that vote within this time.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use derive_setters::Setters;
 
-use crate::core::members::init::Init;
-use crate::core::members::layout::Shape;
-use crate::core::members::marker::{DEFAULT_MAX_LEASE, MIN_MAX_LEASE};
-use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::error::ConfigError;
+use crate::protocol::members::init::Init;
+use crate::protocol::members::layout::Shape;
+use crate::protocol::members::marker::{DEFAULT_MAX_LEASE, MIN_MAX_LEASE};
+use crate::protocol::members::settings::LONGEST_MAX_LEASE;
 
 /// The limits of a cluster. Those that are not set keep their values, or get their defaults in a new cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Setters)]

@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster};
-use crate::core::members::marker::stored::{Marked, Phase};
-use crate::core::members::marker::{Cause, NotVoting};
-use crate::core::members::recovery::Markers;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
+use crate::protocol::members::marker::stored::{Marked, Phase};
+use crate::protocol::members::marker::{Cause, NotVoting};
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// The limits of a cluster, and the recovery of its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! Where the nodes are in a Redis Cluster, and which slots should move.
 
 use super::Cluster;
-use crate::core::members::admission::ServerFacts;
-use crate::core::members::layout::{Move, Shape, Tag};
-use crate::core::vote::Fault;
 use crate::error::ConfigError;
+use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::layout::{Move, Shape, Tag};
+use crate::protocol::vote::Fault;
 
 /// The primaries of a Redis Cluster, and the slots that are everlock's nodes.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! Rebuilds a node that has lost data: copies the held locks from its peers, and lets it vote.
 //!
-//! `core/rebuild.rs` decides the value of each lock, and `docs/internals/protocol.md` has the argument. The
+//! `protocol/rebuild.rs` decides the value of each lock, and `docs/internals/protocol.md` has the argument. The
 //! node does not vote
 //! before the last step, and each write checks the claim. So a rebuild may stall or be dropped at any await point.
 //!
@@ -20,20 +20,20 @@ use super::STEP_TIMEOUT;
 use super::maintenance::Maintenance;
 use crate::clock::Moment;
 use crate::config::DEFAULT_NODE_TIMEOUT;
-use crate::core::clocks::Agreement;
-use crate::core::members::clock_monitor::ClockSample;
-use crate::core::members::marker::change::{CLAIM_LIFE, Change};
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::recovery::Markers;
-use crate::core::names::Resource;
-use crate::core::op::Op;
-use crate::core::rebuild::conversions::has_converted;
-use crate::core::rebuild::witness::Witness;
-use crate::core::rebuild::{Candidate, SETTLE_TIME, StoredLock, copy, remaining, shares};
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::RecoveryClient;
 use crate::observer::Event;
+use crate::protocol::clocks::Agreement;
+use crate::protocol::members::clock_monitor::ClockSample;
+use crate::protocol::members::marker::change::{CLAIM_LIFE, Change};
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::names::Resource;
+use crate::protocol::op::Op;
+use crate::protocol::rebuild::conversions::has_converted;
+use crate::protocol::rebuild::witness::Witness;
+use crate::protocol::rebuild::{Candidate, SETTLE_TIME, StoredLock, copy, remaining, shares};
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 // Attempts that fail by a timeout must be undone before the second pass.
 const _: () = assert!(DEFAULT_NODE_TIMEOUT.as_millis() < SETTLE_TIME.as_millis());

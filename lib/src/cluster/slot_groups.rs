@@ -13,12 +13,12 @@ use tokio::sync::OnceCell;
 use super::opening::{Group, Opener};
 use super::{Admissions, Cluster, InitOptions, Initialised, NodeUpgrade, Upgrade};
 use crate::clock::Clock;
-use crate::core::members::admission::unfit;
-use crate::core::members::layout::{Layout, MOST_GROUPS, Shape};
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
 use crate::node::redis::{Endpoint, HashSlots, RedisNode};
+use crate::protocol::members::admission::unfit;
+use crate::protocol::members::layout::{Layout, MOST_GROUPS, Shape};
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// How long a Redis Cluster may refuse commands at the start, and another client may take to initialise it.
 const PATIENCE: Duration = Duration::from_secs(3);

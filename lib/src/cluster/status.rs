@@ -5,17 +5,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, STEP_TIMEOUT, within};
-use crate::core::clocks::Span;
-use crate::core::members::admission::ServerFacts;
-use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
-use crate::core::members::marker::MarkerCommand;
-use crate::core::members::recovery::Markers;
-use crate::core::names::NodeId;
-use crate::core::op::Op;
-use crate::core::time::Moment;
-use crate::core::vote::{Fault, Vote, majority};
 use crate::error::ConfigError;
 use crate::node::{Node, ReplyReceiver};
+use crate::protocol::clocks::Span;
+use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::clock_monitor::{ClockMonitor, ClockSample};
+use crate::protocol::members::marker::MarkerCommand;
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::names::NodeId;
+use crate::protocol::op::Op;
+use crate::protocol::time::Moment;
+use crate::protocol::vote::{Fault, Vote, majority};
 
 /// The status of one node.
 #[derive(Clone, Debug)]

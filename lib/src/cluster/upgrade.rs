@@ -21,16 +21,16 @@ use futures_util::future::join_all;
 use self::raw::Converted;
 use self::stored::Stored;
 use super::{Cluster, STEP_TIMEOUT, within};
-use crate::core::members::admission::unfit;
-use crate::core::members::marker::ClusterInfo;
-use crate::core::members::marker::change::Change;
-use crate::core::names::NodeId;
-use crate::core::time::WallTime;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
 use crate::node::redis::format::{self, Server};
 use crate::node::{Node, RecoveryClient};
+use crate::protocol::members::admission::unfit;
+use crate::protocol::members::marker::ClusterInfo;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::names::NodeId;
+use crate::protocol::time::WallTime;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The newest format that any number of nodes can have. It rises with later versions. A single node can also have
 /// format 4.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::process_note::MAX_NOTE_BYTES;
 use super::{AcquireOptions, AttemptCounter, Caller, QueuePlace};
-use crate::core::holding::step::Step;
-use crate::core::names::bounded;
 use crate::error::Error;
+use crate::protocol::names::bounded;
+use crate::protocol::step::Step;
 
 impl AcquireOptions {
     /// Counts the attempts while they are made, for callers that may drop the future.

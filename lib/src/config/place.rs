@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::core::op::Turn;
-use crate::core::token::FencingToken;
+use crate::protocol::op::Turn;
+use crate::protocol::token::FencingToken;
 
 /// The ticket or the priority of a waiter, from one request to the next. Clones share it.
 #[derive(Clone, Debug, Default)]

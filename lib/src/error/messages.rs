@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use crate::core::members::look_up_faults::is_slow_dns;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind, Report, Vote, majority};
+use crate::protocol::members::look_up_faults::is_slow_dns;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind, Report, Vote, majority};
 
 /// The `need` of nodes that a client needs for its locks. It goes without saying.
 pub(crate) const FOR_LOCKS: &str = "no quorum of the nodes can be used";

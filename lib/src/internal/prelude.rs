@@ -9,15 +9,15 @@ use crate::clock::{Moment, WallTime};
 use crate::cluster::{Cluster, NodeStatus, Placement};
 use crate::config::scope::Spelling;
 use crate::config::{AcquireOptions, AttemptCounter, NodeTls, QueuePlace};
-use crate::core::holding::receipt::Receipt;
-use crate::core::holding::step::Step;
-use crate::core::names::{NodeId, OwnerId, Resource};
-use crate::core::operator::survey::Acquisition;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind, Report, Vote};
 use crate::error::{ConfigError, Error};
 use crate::node::Node;
 use crate::node::redis::DataNode;
+use crate::protocol::hold::receipt::Receipt;
+use crate::protocol::inspect::survey::Acquisition;
+use crate::protocol::names::{NodeId, OwnerId, Resource};
+use crate::protocol::step::Step;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
 use crate::redlock::{
     Extension, Grant, Guard, Held, LockRef, Pause, Presence, Readiness, Redlock, RedlockBuilder,
     Released, Revocation, Tentative,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::LeaseError;
 use super::token::LeaseToken;
 use crate::clock::{Clock, Moment};
-use crate::core::validity::LossReason;
+use crate::protocol::validity::LossReason;
 
 /// Requests for one lease and one owner.
 ///

@@ -21,8 +21,8 @@ use super::backend::{AcquireResult, Backend, Defaults, Won};
 use super::managed::ManagedLease;
 use super::options::LeaseOptions;
 use crate::clock::{Clock, Moment, SystemClock, WallTime};
-use crate::core::validity::Drift;
 use crate::error::ConfigError;
+use crate::protocol::validity::Drift;
 
 /// A lease at an API server.
 pub type KubernetesLease = ManagedLease<KubernetesBackend>;

@@ -15,13 +15,13 @@ use super::options::{DEFAULT_TTL, LeaseOptions};
 use super::token::LeaseToken;
 use crate::clock::{Clock, Moment};
 use crate::config::{AcquireOptions, MIN_LEASE};
-use crate::core::members::settings::LONGEST_MAX_LEASE;
-use crate::core::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
-use crate::core::operator::lock_state::LockState;
-use crate::core::validity::LossReason;
-use crate::core::vote::Vote;
 use crate::entropy;
 use crate::error::{ConfigError, Error};
+use crate::protocol::inspect::lock_state::LockState;
+use crate::protocol::members::settings::LONGEST_MAX_LEASE;
+use crate::protocol::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
+use crate::protocol::validity::LossReason;
+use crate::protocol::vote::Vote;
 use crate::redlock::{Grant, LockRef, Redlock};
 
 /// A lease over a quorum of nodes.

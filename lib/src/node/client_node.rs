@@ -23,13 +23,13 @@ use super::{
     Subscription, serves,
 };
 use crate::clock::Moment;
-use crate::core::members::admission::{Admission, ServerFacts};
-use crate::core::members::marker::{MarkerCommand, MarkerState, NotVoting};
-use crate::core::names::{NodeId, Resource};
-use crate::core::op::Op;
-use crate::core::vote::{Fault, Reply, Vote};
 use crate::environment::Environment;
 use crate::observer::Event;
+use crate::protocol::members::admission::{Admission, ServerFacts};
+use crate::protocol::members::marker::{MarkerCommand, MarkerState, NotVoting};
+use crate::protocol::names::{NodeId, Resource};
+use crate::protocol::op::Op;
+use crate::protocol::vote::{Fault, Reply, Vote};
 
 /// Attempts are deferred for at least this time.
 const DELAY: Duration = Duration::from_millis(5);

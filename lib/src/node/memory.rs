@@ -22,16 +22,16 @@ use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
 };
 use crate::clock::{Clock, Moment, WallTime};
-use crate::core::members::admission::{Admission, ServerFacts, admit_marked};
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::{Marked, ServerRun};
-use crate::core::members::marker::{MarkerCommand, MarkerState};
-use crate::core::names::{NodeId, Resource};
-use crate::core::node_state::NodeState;
-use crate::core::op::Op;
-use crate::core::operator::survey::Seen;
-use crate::core::quorum::replies::Details;
-use crate::core::vote::{Reply, Vote};
+use crate::protocol::inspect::survey::Seen;
+use crate::protocol::members::admission::{Admission, ServerFacts, admit_marked};
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::{Marked, ServerRun};
+use crate::protocol::members::marker::{MarkerCommand, MarkerState};
+use crate::protocol::names::{NodeId, Resource};
+use crate::protocol::node_state::NodeState;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::Details;
+use crate::protocol::vote::{Reply, Vote};
 
 /// An in-memory node.
 #[derive(derive_more::Debug)]

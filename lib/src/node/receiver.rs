@@ -10,9 +10,9 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
 use super::unanswered::Unanswered;
-use crate::core::quorum::replies::Details;
-use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::observer::Trace;
+use crate::protocol::quorum::replies::Details;
+use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 
 /// A reply with the number of its node, and its details.
 type Arrived = (usize, Reply, Details);

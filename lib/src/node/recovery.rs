@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use super::Node;
 use crate::clock::Moment;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::names::Resource;
-use crate::core::operator::survey::Seen;
-use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::shares::Ended;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind};
+use crate::protocol::inspect::survey::Seen;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::names::Resource;
+use crate::protocol::rebuild::StoredLock;
+use crate::protocol::rebuild::shares::Ended;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// A request for [`Node::recover`].
 #[derive(Clone, Debug)]

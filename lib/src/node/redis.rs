@@ -61,12 +61,12 @@ use super::{
     Subscription,
 };
 use crate::clock::Moment;
-use crate::core::members::admission::ServerFacts;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::{MarkerCommand, MarkerState};
-use crate::core::names::{NodeId, Resource};
-use crate::core::op::Op;
-use crate::core::vote::{Fault, FaultKind};
+use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::{MarkerCommand, MarkerState};
+use crate::protocol::names::{NodeId, Resource};
+use crate::protocol::op::Op;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The most commands that wait for one node. Further ones fail with [`FaultKind::Backlog`].
 const MAX_WAITING: usize = 8_192;

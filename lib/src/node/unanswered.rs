@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::clock::Moment;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::environment::Environment;
 use crate::observer::{CommandTrace, Event};
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind, Vote};
 
 /// The node whose answers are reported, and the environment with the observer.
 pub(super) struct Reporter {

@@ -13,8 +13,8 @@ mod health;
 
 mod hidden;
 
-use crate::core::names::Resource;
 use crate::error::Error;
+use crate::protocol::names::Resource;
 
 fn name_of<R>(resource: R) -> Result<Resource, Error>
 where

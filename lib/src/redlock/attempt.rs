@@ -16,12 +16,12 @@ use self::rounds::{Next, Rounds};
 use self::ticket::Ticket;
 use super::gate::Pass;
 use super::request::Request;
-use crate::core::holding::missed::Missed;
-use crate::core::quorum::vote_count::{Failure, Won};
-use crate::core::stored::revocation;
-use crate::core::waiting::progress::FailedAttempt;
 use crate::entropy::roll;
 use crate::error::Error;
+use crate::protocol::heal::missed::Missed;
+use crate::protocol::quorum::vote_count::{Failure, Won};
+use crate::protocol::stored::revocation;
+use crate::protocol::wait::progress::FailedAttempt;
 
 /// The first round of an attempt.
 pub(super) enum First<'a> {

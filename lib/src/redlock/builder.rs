@@ -23,9 +23,9 @@ use crate::clock::{Clock, SystemClock};
 use crate::cluster::InitOptions;
 use crate::config::scope::Scope;
 use crate::config::{DEFAULT_NODE_TIMEOUT, NodeTls, Provider};
-use crate::core::validity::DEFAULT_DRIFT_FACTOR;
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::observer::Observer;
+use crate::protocol::validity::DEFAULT_DRIFT_FACTOR;
 
 /// Configures a [`Redlock`](crate::Redlock). Most programs need only [`node_urls`](Self::node_urls) and
 /// [`connect`](Self::connect).

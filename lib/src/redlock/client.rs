@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use super::Inner;
 use crate::clock::{Clock, Moment};
-use crate::core::holding::default_lease::SetUp;
-use crate::core::members::groups::group_of;
-use crate::core::members::init::Init;
-use crate::core::members::short_pause;
-use crate::core::names::{InvalidName, Resource};
 use crate::entropy::Entropy;
+use crate::protocol::hold::default_lease::SetUp;
+use crate::protocol::members::groups::group_of;
+use crate::protocol::members::init::Init;
+use crate::protocol::members::short_pause;
+use crate::protocol::names::{InvalidName, Resource};
 
 /// All groups of nodes. A Redis Cluster has several, and each other deployment has one. Clones share all state.
 #[derive(Clone)]

@@ -1,6 +1,6 @@
 //! Bounds the requests that a client has on a group of nodes. The others wait here, in a [`Line`].
 //!
-//! Each kind of request has its own gate, and finds at most one [window](crate::core::waiting::window) of each other kind
+//! Each kind of request has its own gate, and finds at most one [window](crate::protocol::wait::window) of each other kind
 //! before it. Undos pass none, and neither do the extensions of grants. No submitted command is reordered.
 //!
 //! Invariants:
@@ -16,13 +16,13 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::clock::Moment;
-use crate::core::names::Resource;
-use crate::core::vote::Vote;
-pub(crate) use crate::core::waiting::line::Rank;
-use crate::core::waiting::line::{Line, Position};
-use crate::core::waiting::progress::FailedAttempt;
-use crate::core::waiting::window::Window;
 use crate::environment::Environment;
+use crate::protocol::names::Resource;
+use crate::protocol::vote::Vote;
+pub(crate) use crate::protocol::wait::line::Rank;
+use crate::protocol::wait::line::{Line, Position};
+use crate::protocol::wait::progress::FailedAttempt;
+use crate::protocol::wait::window::Window;
 
 const PERIOD: Duration = Duration::from_millis(400);
 /// So many requests can [bypass](Gate::bypass) a gate at once.

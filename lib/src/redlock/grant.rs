@@ -10,11 +10,11 @@ use self::lock_ref::{LockRef, Part, Scope, Source, Stated};
 use self::shared_validity::Validity;
 use super::request::Request;
 use crate::clock::{Clock, Moment};
-use crate::core::names::{OwnerId, Resource, note};
-use crate::core::op::Hold;
-use crate::core::shared::PermitNumbers;
-use crate::core::token::FencingToken;
-use crate::core::waiting::token_range::TokenRange;
+use crate::protocol::names::{OwnerId, Resource, note};
+use crate::protocol::op::Hold;
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::token::FencingToken;
+use crate::protocol::wait::token_range::TokenRange;
 
 /// An acquired lock: its name, owner id, fencing token and validity.
 ///

@@ -1,6 +1,6 @@
 //! The quorum driver: sends one command to the nodes, and collects their replies until a verdict is reached.
 //!
-//! An operation gives it a command and a verdict from `core`. Replies that arrive after the verdict go to the
+//! An operation gives it a command and a verdict from `protocol`. Replies that arrive after the verdict go to the
 //! operation's handler of late replies, which undoes, repeats or copies (`cleanup.rs`, `copies.rs`).
 //!
 //! Invariant: each reply is either counted or passed to that handler, also if the future is dropped.
@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use self::first_quorum::NodeSet;
 use crate::clock::{Clock, Moment};
-use crate::core::op::Op;
-use crate::core::quorum::replies::{Details, Replies};
-use crate::core::quorum::vote_count::VoteCount;
-use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote};
 use crate::node::{Admission, Node, Purpose, ReplyReceiver, ReplySender};
 use crate::observer::Trace;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::{Details, Replies};
+use crate::protocol::quorum::vote_count::VoteCount;
+use crate::protocol::vote::{Fault, FaultKind, Reply, Report, Vote};
 
 /// Keeps the replies to one command.
 pub(super) trait Count {

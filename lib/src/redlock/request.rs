@@ -18,14 +18,14 @@ use tokio::sync::Notify;
 use super::spec::{Minimum, Role, Spec};
 use super::{Inner, quorum};
 use crate::clock::Moment;
-use crate::core::names::{OwnerId, Resource};
-use crate::core::quorum::vote_count::{Failure, VoteCount};
-use crate::core::stored::minimum::whole_millis;
-use crate::core::vote::{Fault, FaultKind, Vote};
-use crate::core::waiting::progress::{FailedAttempt, Progress};
-use crate::core::waiting::schedule::Schedule;
 use crate::error::Error;
 use crate::observer::{Event, Trace};
+use crate::protocol::names::{OwnerId, Resource};
+use crate::protocol::quorum::vote_count::{Failure, VoteCount};
+use crate::protocol::stored::minimum::whole_millis;
+use crate::protocol::vote::{Fault, FaultKind, Vote};
+use crate::protocol::wait::progress::{FailedAttempt, Progress};
+use crate::protocol::wait::schedule::Schedule;
 
 /// The most rounds of one attempt, besides one that was undone too soon.
 pub(super) const MAX_ROUNDS: u32 = 4;

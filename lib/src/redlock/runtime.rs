@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Client, Inner, quorum};
-use crate::background::Background;
 use crate::clock::Moment;
-use crate::core::vote::{Fault, FaultKind, Vote};
-use crate::core::waiting::outage_retry::Obstacle;
 use crate::error::Error;
+use crate::protocol::vote::{Fault, FaultKind, Vote};
+use crate::protocol::wait::outage_retry::Obstacle;
+use crate::runtime::Background;
 
 /// Together, these give the shared thread a second.
 const MAX_REPETITIONS: u32 = 40;
@@ -58,7 +58,7 @@ impl Inner {
     }
 
     /// Repeats a request that began at `started` and has got no answer, for as long as the client's own
-    /// [backlog](crate::core::waiting::backlog) may have used up its timeout. Returns whether it has succeeded.
+    /// [backlog](crate::protocol::wait::backlog) may have used up its timeout. Returns whether it has succeeded.
     pub(super) async fn repeat_in_backlog<F>(
         &self,
         mut started: Moment,

@@ -1,6 +1,6 @@
 //! Readers and permits, upgrades and downgrades, and writers that wait for all of them.
 //!
-//! Each holder has an entry on the nodes (`core/shared.rs`), and a writer is a plain lock.
+//! Each holder has an entry on the nodes (`protocol/shared.rs`), and a writer is a plain lock.
 
 pub(crate) mod freed_permits;
 pub(crate) mod pace;
@@ -12,10 +12,10 @@ use super::background::cleanup::RETRY_FOR;
 use super::request::Names;
 use super::spec::Spec;
 use super::{Client, Grant, Inner, LockRef, Tentative};
-use crate::core::op::{ANY_TIME, NewLease};
-use crate::core::shared::Access;
-use crate::core::want::Want;
 use crate::error::Error;
+use crate::protocol::op::{ANY_TIME, NewLease};
+use crate::protocol::shared::Access;
+use crate::protocol::want::Want;
 
 impl Client {
     /// Acquires the entry of a reader, of permits or of a conversion.

@@ -18,20 +18,20 @@ use crate::clock::Moment;
 use crate::config::{
     AttemptCounter, Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MAX_PERMITS, MIN_LEASE, QueuePlace,
 };
-use crate::core::holding::time_limit::{Leases, TimeLimit};
-use crate::core::names::{OwnerId, Resource};
-use crate::core::quorum::adoption::Adoption;
-use crate::core::validity::Drift;
-use crate::core::want::Want;
 use crate::environment::Environment;
 use crate::error::ConfigError;
+use crate::protocol::hold::time_limit::{Leases, TimeLimit};
+use crate::protocol::names::{OwnerId, Resource};
+use crate::protocol::quorum::adoption::Adoption;
+use crate::protocol::validity::Drift;
+use crate::protocol::want::Want;
 
 /// What a request asks for, and how it waits.
 #[derive(Clone)]
 pub(crate) struct Spec {
     pub(crate) want: Want,
     /// Whether the caller has asked for the whole lock as a writer, so that the name may have readers or permits. Its rounds
-    /// use the script, which also finds [unconverted](crate::core::stored::unconverted) ones.
+    /// use the script, which also finds [unconverted](crate::protocol::stored::unconverted) ones.
     pub(crate) is_writer: bool,
     /// The owner id that the caller has chosen. Without one, each request gets a new one.
     pub(crate) owner: Option<OwnerId>,

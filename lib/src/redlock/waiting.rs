@@ -3,12 +3,12 @@
 //! Here, a *process* is one client: two clients in one process share a lock like two processes.
 //!
 //! A request joins the lock's queue if its first attempt failed, or if others wait already. From then on,
-//! `core/waiting/wait_queue.rs` decides when it tries, and one background task for each queue waits for the replies.
+//! `protocol/wait/wait_queue.rs` decides when it tries, and one background task for each queue waits for the replies.
 //!
 //! Invariant: a waiter's future always uses a timeout when it waits for the task.
 //!
-//! An uncontended lock has no queue. Between processes, each Redis node keeps a waiting list (`core/waiting/list.rs`).
-//! With FIFO, each node also has a queue of tickets (`core/node_state/ticket_queue.rs`),
+//! An uncontended lock has no queue. Between processes, each Redis node keeps a waiting list (`protocol/wait/list.rs`).
+//! With FIFO, each node also has a queue of tickets (`protocol/node_state/ticket_queue.rs`),
 //! whose order it enforces. The queue here has the same order, and only decides which request of
 //! this process tries next.
 
@@ -34,9 +34,9 @@ use super::Inner;
 use super::attempt::Acquired;
 use super::attempt::ticket::Ticket;
 use super::request::{MAX_ROUNDS, Request};
-use crate::core::names::Resource;
-use crate::core::waiting::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position, RENEW_EVERY};
 use crate::error::Error;
+use crate::protocol::names::Resource;
+use crate::protocol::wait::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position, RENEW_EVERY};
 
 /// All queues of one client.
 #[derive(Default)]

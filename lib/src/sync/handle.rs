@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::config::Caller;
 use crate::config::process_note::MAX_NOTE_BYTES;
-use crate::core::names::{Resource, bounded};
-use crate::core::want::Want;
 use crate::error::Error;
+use crate::protocol::names::{Resource, bounded};
+use crate::protocol::want::Want;
 use crate::redlock::spec::{Locks, Minimum, Spec, Wait, checked_lease, checked_want};
 use crate::redlock::{Client, Guard, Held};
 
@@ -224,7 +224,7 @@ macro_rules! setters {
         /// and only one with [`fifo`](Self::fifo).
         pub fn also<R>(mut self, name: R) -> Self
         where
-            R: TryInto<$crate::core::names::Resource, Error: Into<$crate::error::Error>>,
+            R: TryInto<$crate::protocol::names::Resource, Error: Into<$crate::error::Error>>,
         {
             self.handle.add_name(name);
             self

@@ -2,8 +2,8 @@
 
 use super::guard::MutexGuard;
 use super::handle::{Handle, setters};
-use crate::core::want::Want;
 use crate::error::Error;
+use crate::protocol::want::Want;
 use crate::redlock::Held;
 
 /// A lock with one holder at a time, from [`Redlock::mutex`](crate::Redlock::mutex). The [module](super) describes waiting and errors.

@@ -2,8 +2,8 @@
 
 use super::guard::{RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use super::handle::{Handle, setters};
-use crate::core::want::Want;
 use crate::error::Error;
+use crate::protocol::want::Want;
 use crate::redlock::Held;
 
 /// A lock for many readers or one writer, from [`Redlock::rw_lock`](crate::Redlock::rw_lock). The [module](super) describes waiting and errors.

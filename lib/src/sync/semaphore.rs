@@ -2,8 +2,8 @@
 
 use super::guard::SemaphorePermit;
 use super::handle::{Handle, setters};
-use crate::core::want::Want;
 use crate::error::Error;
+use crate::protocol::want::Want;
 use crate::redlock::Held;
 
 /// A lock with a number of permits, from [`Redlock::semaphore`](crate::Redlock::semaphore). The [module](super) describes waiting and errors.

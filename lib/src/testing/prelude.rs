@@ -8,13 +8,13 @@ use tokio::io::DuplexStream;
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::config::{AcquireOptions, QueuePlace};
-use crate::core::names::NodeId;
-use crate::core::token::FencingToken;
-use crate::core::vote::Vote;
 use crate::entropy::Entropy;
 use crate::internal::methods::methods;
 pub use crate::internal::prelude::*;
 use crate::node::Node;
+use crate::protocol::names::NodeId;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::Vote;
 use crate::redlock::{Redlock, RedlockBuilder};
 
 methods! {

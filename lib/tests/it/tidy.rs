@@ -66,14 +66,14 @@ fn absent(folder: &str, words: &str, excepted: &str) {
 }
 
 #[test]
-fn the_core_has_no_dependencies() {
+fn the_protocol_has_no_dependencies() {
     let crates = "tokio redis:: deadpool rustix rand:: futures uuid";
-    absent("src/core", crates, "");
+    absent("src/protocol", crates, "");
     let layers = "crate::node crate::redlock crate::clock crate::entropy crate::config crate::error \
         crate::cluster crate::observer";
-    absent("src/core", layers, "");
+    absent("src/protocol", layers, "");
     let system = "Instant SystemTime .await std::env std::net std::fs std::thread";
-    absent("src/core", system, "");
+    absent("src/protocol", system, "");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn all_requests_go_through_one_entrance() {
 /// All other code asks the `Runner` that the builder or the lease has chosen.
 #[test]
 fn one_enum_says_how_a_client_runs() {
-    let choosing = "src/background src/redlock/builder/thread.rs src/lease/managed.rs";
+    let choosing = "src/runtime src/redlock/builder/thread.rs src/lease/managed.rs";
     absent("src", "Runner:: MovableTasks::new( Application::current(", choosing);
     absent("src/redlock", "Placement", "src/redlock/builder");
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use futures_util::future::{join_all, try_join_all};
 
 use crate::cluster::{Cluster, STEP_TIMEOUT, within};
-use crate::core::members::moving::{Source, Staged};
-use crate::core::names::{NodeId, Resource};
-use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
 use crate::node::redis::format::Server;
 use crate::node::{Node, RecoveryClient};
+use crate::protocol::members::moving::{Source, Staged};
+use crate::protocol::names::{NodeId, Resource};
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// Running clients change a marker every few seconds.
 const MAX_TRIES: usize = 8;

@@ -1,4 +1,4 @@
-//! Reads locks from the peers of a rebuild, without those that were released (`core/rebuild/tombstone.rs`).
+//! Reads locks from the peers of a rebuild, without those that were released (`protocol/rebuild/tombstone.rs`).
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use futures_util::future::{join, try_join_all};
 
 use super::{Rebuild, Stop};
 use crate::cluster::STEP_TIMEOUT;
-use crate::core::names::Resource;
-use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::tombstone::{HolderId, Tombstone, doubted};
-use crate::core::rebuild::witness::Witness;
-use crate::core::vote::Fault;
 use crate::node::{RecoveryClient, ReplyReceiver};
+use crate::protocol::names::Resource;
+use crate::protocol::rebuild::StoredLock;
+use crate::protocol::rebuild::tombstone::{HolderId, Tombstone, doubted};
+use crate::protocol::rebuild::witness::Witness;
+use crate::protocol::vote::Fault;
 
 /// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
 const MAX_TOMBSTONES: usize = 1_000;

@@ -22,11 +22,11 @@ use std::sync::LazyLock;
 use redis::{Pipeline, Value};
 
 use super::raw::{Converted, PAGE, call, decode, last_answer};
-use crate::core::members::marker::{Marker, text};
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::keys::{MARKER_KEY, TOKENS_KEY};
 use crate::node::redis::format::{Connection, UPGRADING, damaged, unreadable};
+use crate::protocol::members::marker::{Marker, text};
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// A copy of the marker that clients of format 1 use for a second.
 const GATE_KEY: &str = "everlock~gate";

@@ -12,18 +12,18 @@
 use std::time::Duration;
 
 use super::raw::{PAGE, call};
-use crate::core::members::generation::FIRST_GENERATION;
-use crate::core::members::marker::stored::{
-    Marked, NO_POSITION, Recovery, ServerRun, StoredMarker,
-};
-use crate::core::members::marker::{Cause, Marker, text};
-use crate::core::members::recovery::Markers;
-use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
-use crate::core::time::WallTime;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::recovery::Response;
 use crate::node::redis::format::{Server, refusal};
+use crate::protocol::members::generation::FIRST_GENERATION;
+use crate::protocol::members::marker::stored::{
+    Marked, NO_POSITION, Recovery, ServerRun, StoredMarker,
+};
+use crate::protocol::members::marker::{Cause, Marker, text};
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::protocol::time::WallTime;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind};
 
 const INDEX: &str = include_str!("format2/index.lua");
 /// The index of the marker's word that is 0 until the step is finished, and then 1.
@@ -210,7 +210,7 @@ pub(super) async fn finish(server: &mut Server, run: &ServerRun) -> Result<(), F
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::members::marker::stored::Phase;
+    use crate::protocol::members::marker::stored::Phase;
 
     #[test]
     fn only_a_node_that_has_voted_keeps_its_votes_and_then_it_is_unfinished() {

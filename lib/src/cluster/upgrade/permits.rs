@@ -2,7 +2,7 @@
 //!
 //! Each of them is a lock of its own, with the suffix `~permit` and its number. Its holder also renews the *sign*: a lock
 //! whose owner is the number of permits. Nodes refuse writers and new entries while they have the sign, until this step has
-//! [marked it](crate::core::stored::unconverted).
+//! [marked it](crate::protocol::stored::unconverted).
 //!
 //! The old keys stay, since a guard of 0.9.0 may still renew them. That removes the mark, so the name then waits for it.
 //!
@@ -16,11 +16,11 @@ use futures_util::future::join_all;
 use redis::Pipeline;
 
 use super::raw::{PAGE, call, decode, last_answer};
-use crate::core::names::Resource;
-use crate::core::stored::entry::Entry;
-use crate::core::stored::unconverted::{CONVERTED, SUFFIX};
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::format::{Connection, Server};
+use crate::protocol::names::Resource;
+use crate::protocol::stored::entry::Entry;
+use crate::protocol::stored::unconverted::{CONVERTED, SUFFIX};
+use crate::protocol::vote::{Fault, FaultKind};
 
 const CONVERT: &str = include_str!("permits/convert.lua");
 /// The highest number of permits, which is also that of readers.

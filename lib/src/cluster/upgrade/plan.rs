@@ -4,12 +4,12 @@
 //! Otherwise it would take nodes from the old clients without giving the new ones a quorum.
 
 use super::stored::Stored;
-use crate::core::members::admission::mismatch;
-use crate::core::members::marker::ClusterInfo;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
 use crate::node::redis::format::newer;
+use crate::protocol::members::admission::mismatch;
+use crate::protocol::members::marker::ClusterInfo;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// A node with the run id and the content of its server, or with the reason why these are not known.
 pub(super) type Seen<'a> = (&'a NodeId, Result<(&'a str, &'a Stored), &'a Fault>);

@@ -2,11 +2,11 @@
 
 use redis::{FromRedisValue, Pipeline, Script, Value};
 
-use crate::core::time::WallTime;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::values;
 use crate::node::redis::format::{Connection, unreadable};
 use crate::node::redis::scripts::assemble_text;
+use crate::protocol::time::WallTime;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// About this many keys are read at once, so that neither the client nor the server needs much memory or time.
 pub(super) const PAGE: usize = 1_000;

@@ -9,11 +9,11 @@ use super::permits::{self, Member};
 use super::stored::Stored;
 use super::{Found, format1};
 use crate::cluster::Cluster;
-use crate::core::members::marker::ClusterInfo;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::recovery::Markers;
-use crate::core::members::settings::ClusterSettings;
-use crate::core::vote::{Fault, FaultKind, majority};
+use crate::protocol::members::marker::ClusterInfo;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::members::settings::ClusterSettings;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 type Nodes = [Result<Found, Fault>];
 

@@ -3,11 +3,11 @@
 use redis::{Pipeline, Value};
 
 use super::{format1, format2};
-use crate::core::members::marker::Marker;
-use crate::core::members::marker::stored::StoredMarker;
-use crate::core::vote::Fault;
 use crate::node::redis::codec::values;
 use crate::node::redis::format::{Connection, FORMAT, damaged, format_of, refusal, unreadable};
+use crate::protocol::members::marker::Marker;
+use crate::protocol::members::marker::stored::StoredMarker;
+use crate::protocol::vote::Fault;
 
 /// The content of a node, by its marker.
 #[derive(Clone, Debug, PartialEq, Eq)]

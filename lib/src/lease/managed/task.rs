@@ -6,12 +6,12 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{MAX_CALL, Request, Shared, Term};
-use crate::background::application::Application;
-use crate::background::{Background, LONGEST_WAIT};
-use crate::core::validity::LossReason;
 use crate::lease::LeaseError;
 use crate::lease::backend::{AcquireResult, Backend};
-use crate::renewing::{Renewal, Renewed};
+use crate::protocol::validity::LossReason;
+use crate::runtime::application::Application;
+use crate::runtime::renewal::{Renewal, Renewed};
+use crate::runtime::{Background, LONGEST_WAIT};
 
 /// Runs the task on the library's thread. The application's shutdown ends it, and waits for the release of its term.
 pub(super) fn spawn_for(

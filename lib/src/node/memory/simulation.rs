@@ -5,14 +5,14 @@
 use std::sync::Arc;
 
 use super::MemoryNode;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::StoredMarker;
-use crate::core::members::marker::{DataLoss, MarkerCommand};
-use crate::core::members::recovery::Markers;
-use crate::core::names::Resource;
-use crate::core::node_state::NodeState;
 use crate::node::RecoveryRequest;
 use crate::node::recovery::Request;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::StoredMarker;
+use crate::protocol::members::marker::{DataLoss, MarkerCommand};
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::names::Resource;
+use crate::protocol::node_state::NodeState;
 
 impl MemoryNode {
     /// Replaces the data of the running server. With a `promotion`, the server was a replica until now.

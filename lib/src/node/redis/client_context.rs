@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 
 use crate::clock::WallTime;
 use crate::config::scope::Sign;
-use crate::core::members::generation::SeenGenerations;
-use crate::core::members::marker::ClusterInfo;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::StoredMarker;
-use crate::core::members::moving::Retirement;
-use crate::core::members::settings::ClusterSettings;
-use crate::core::token::TokenClock;
-use crate::core::vote::majority;
 use crate::environment::Environment;
+use crate::protocol::members::generation::SeenGenerations;
+use crate::protocol::members::marker::ClusterInfo;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::StoredMarker;
+use crate::protocol::members::moving::Retirement;
+use crate::protocol::members::settings::ClusterSettings;
+use crate::protocol::token::TokenClock;
+use crate::protocol::vote::majority;
 
 /// Shared by all nodes of one client.
 pub(crate) struct ClientContext {

@@ -12,7 +12,7 @@ use super::codec::keys::Keys;
 use super::connect::dns_delay::timeout_beside_dns;
 use super::connect::link::Connect;
 use super::locate::sentinel::Sentinels;
-use crate::core::members::marker::Marker;
+use crate::protocol::members::marker::Marker;
 
 /// A node, for data of its user.
 #[derive(Clone, derive_more::Debug)]

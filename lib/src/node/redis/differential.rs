@@ -1,4 +1,4 @@
-//! Hazard: the scripts and [`NodeState`](crate::core::node_state::NodeState), which the simulation trusts, have different
+//! Hazard: the scripts and [`NodeState`](crate::protocol::node_state::NodeState), which the simulation trusts, have different
 //! rules.
 //!
 //! Each seed is a short sequence of random steps (`steps.rs`). A real server and a node in memory execute them, and must
@@ -32,8 +32,8 @@ use self::pair::{Difference, Pair};
 use self::server::Server;
 use self::steps::Steps;
 use super::scripts::{self, File};
-use crate::core::names::Resource;
-use crate::core::op::OpDiscriminants;
+use crate::protocol::names::Resource;
+use crate::protocol::op::OpDiscriminants;
 
 const SEEDS: u64 = 440;
 

@@ -4,9 +4,9 @@
 //! other knowledge of earlier formats.
 
 pub(crate) use super::connect::connection::Connection;
-use crate::core::members::marker::text;
-use crate::core::members::moving::Stage;
-use crate::core::vote::{Fault, FaultKind};
+use crate::protocol::members::marker::text;
+use crate::protocol::members::moving::Stage;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The oldest format that clients use.
 pub(crate) const OLDEST: u32 = 3;

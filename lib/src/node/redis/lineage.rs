@@ -6,13 +6,13 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::connect::connection::Connection;
 use super::locate::sentinel::Sentinels;
-use crate::core::members::init::Init;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::statements::Statements;
-use crate::core::members::succession::{Fence, Place, Succession, Way};
-use crate::core::vote::Fault;
 use crate::environment::Environment;
+use crate::protocol::members::init::Init;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::statements::Statements;
+use crate::protocol::members::succession::{Fence, Place, Succession, Way};
+use crate::protocol::vote::Fault;
 
 /// The servers that one node has had.
 pub(crate) struct Lineage {

@@ -7,15 +7,15 @@ use std::sync::LazyLock;
 use redis::{Cmd, Pipeline, Script};
 
 use super::codec::keys::CHANNEL;
-use crate::core::members::settings::TOKEN_LEAD;
-use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
-use crate::core::rebuild::shared_value;
-use crate::core::rebuild::tombstone;
-use crate::core::shared::UPGRADABLE_PERMIT;
-use crate::core::stored::codes::{Blocker, StoredOwner};
-use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
-use crate::core::stored::{entry, heir, revocation, unconverted};
-use crate::core::waiting::list;
+use crate::protocol::members::settings::TOKEN_LEAD;
+use crate::protocol::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
+use crate::protocol::rebuild::shared_value;
+use crate::protocol::rebuild::tombstone;
+use crate::protocol::shared::UPGRADABLE_PERMIT;
+use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
+use crate::protocol::stored::{entry, heir, revocation, unconverted};
+use crate::protocol::wait::list;
 
 /// The prefix of the members of `everlock~tokens` that are no locks. Scripts and clients skip
 /// all members that begin with it.

@@ -40,11 +40,11 @@ use super::connect::listener::Channels;
 use super::inspect::check::Check;
 use super::inspect::marker::CachedMarker;
 use crate::clock::{Moment, WallTime};
-use crate::core::members::marker::stored::{Marked, StoredMarker};
-use crate::core::names::Resource;
-use crate::core::op::Op;
-use crate::core::vote::Fault;
 use crate::node::ReplyReceiver;
+use crate::protocol::members::marker::stored::{Marked, StoredMarker};
+use crate::protocol::names::Resource;
+use crate::protocol::op::Op;
+use crate::protocol::vote::Fault;
 
 /// The most writes that are not answered. The redis crate queues 50. If it had to wait, a later write could overtake.
 const MAX_WRITES: usize = 40;

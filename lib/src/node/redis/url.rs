@@ -23,9 +23,9 @@ use self::parameters::{PARAMETERS, decoded};
 use self::tls::TlsFiles;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
 use crate::config::{self, Credentials};
-use crate::core::members::init::{Init, PrefixMistake};
-use crate::core::members::statements::Statements;
-use crate::core::names::NodeId;
+use crate::protocol::members::init::{Init, PrefixMistake};
+use crate::protocol::members::statements::Statements;
+use crate::protocol::names::NodeId;
 
 const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;

@@ -5,9 +5,9 @@
 
 use super::reported::Reported;
 use crate::config::MAX_TOGETHER;
-use crate::core::names::Resource;
-use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
+use crate::protocol::names::Resource;
+use crate::protocol::want::Want;
 use crate::redlock::attempt::Acquired;
 use crate::redlock::request::{Names, Request};
 use crate::redlock::spec::{Locks, Spec};

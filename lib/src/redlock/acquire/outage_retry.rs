@@ -1,12 +1,12 @@
-//! Continues a request that has got no decision, for as long as `core/waiting/outage_retry.rs` says.
+//! Continues a request that has got no decision, for as long as `protocol/wait/outage_retry.rs` says.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::clock::Moment;
-use crate::core::waiting::outage_retry::{Obstacle, OutageRetry, Outlasts};
 use crate::entropy::roll;
 use crate::error::Error;
+use crate::protocol::wait::outage_retry::{Obstacle, OutageRetry, Outlasts};
 use crate::redlock::attempt::Acquired;
 use crate::redlock::request::Request;
 use crate::redlock::waiting::EarlierReservation;

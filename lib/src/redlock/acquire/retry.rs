@@ -1,5 +1,5 @@
 //! The retries of a request: another [attempt](Request::attempt) after the delay and a random part of the jitter, as
-//! `core/waiting/schedule.rs` plans them.
+//! `protocol/wait/schedule.rs` plans them.
 //!
 //! The first attempt is made in the caller's future, unless other requests or processes are known to wait for the
 //! lock. If it fails, the request joins the lock's queue, which makes the attempts from then on (see

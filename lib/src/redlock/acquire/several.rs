@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::clock::Moment;
-use crate::core::quorum::adoption::Adoption;
 use crate::entropy;
 use crate::error::Error;
+use crate::protocol::quorum::adoption::Adoption;
 use crate::redlock::attempt::Acquired;
 use crate::redlock::request::Names;
 use crate::redlock::spec::{Role, Spec};

@@ -1,9 +1,9 @@
 //! The methods that most programs need: those that give a handle of a lock or a lease, and the builder.
 
-use crate::core::names::Resource;
 use crate::error::{ConfigError, Error};
 use crate::lease::LeaseOptions;
 use crate::lease::redlock::{RedlockBackend, RedlockLease};
+use crate::protocol::names::Resource;
 use crate::redlock::{Redlock, RedlockBuilder};
 use crate::sync::handle::Handle;
 use crate::sync::{Mutex, RwLock, Semaphore};

@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 
 use crate::cluster::{Admissions, Cluster, NodeStatus};
 use crate::config::MAX_PERMITS;
-use crate::core::members::init::{PrefixMistake, unprotected};
-use crate::core::members::settings::ClusterSettings;
-use crate::core::names::NodeId;
+use crate::protocol::members::init::{PrefixMistake, unprotected};
+use crate::protocol::members::settings::ClusterSettings;
+use crate::protocol::names::NodeId;
 use crate::redlock::{Readiness, Redlock};
 
 /// # The health and the limits of the nodes

@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::names_of;
 use crate::clock::{Moment, WallTime};
 use crate::config::AcquireOptions;
-use crate::core::holding::step::Step;
-use crate::core::names::Resource;
-use crate::core::operator::survey::Acquisition;
 use crate::error::Error;
 use crate::node::redis::DataNode;
+use crate::protocol::inspect::survey::Acquisition;
+use crate::protocol::names::Resource;
+use crate::protocol::step::Step;
 use crate::redlock::spec::{Locks, Spec};
 use crate::redlock::{LockRef, Pause, Presence, Redlock, Released, Revocation, Tentative};
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::{name_of, names_of};
 use crate::config::AcquireOptions;
-use crate::core::names::Resource;
-use crate::core::op::NewLease;
 use crate::error::Error;
+use crate::protocol::names::Resource;
+use crate::protocol::op::NewLease;
 use crate::redlock::spec::{Locks, Spec};
 use crate::redlock::{
     Extension, Grant, Guard, Held, LockRef, Outcome, Redlock, Released, Tentative,

@@ -1,11 +1,11 @@
 //! The methods that show who holds a lock, and that end a stuck one.
 
 use super::name_of;
-use crate::core::names::{NodeId, Resource};
-use crate::core::op::Op;
-use crate::core::operator::survey::Acquisition;
-use crate::core::vote::Vote;
 use crate::error::Error;
+use crate::protocol::inspect::survey::Acquisition;
+use crate::protocol::names::{NodeId, Resource};
+use crate::protocol::op::Op;
+use crate::protocol::vote::Vote;
 use crate::redlock::{LockPage, LockStatus, Occupants, Redlock, Revocation};
 
 /// # Inspecting and freeing locks

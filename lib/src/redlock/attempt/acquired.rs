@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::round::Round;
 use super::undo::Undo;
-use crate::core::quorum::vote_count::Won;
-use crate::core::token::FencingToken;
-use crate::core::waiting::token_range::TokenRange;
+use crate::protocol::quorum::vote_count::Won;
+use crate::protocol::token::FencingToken;
+use crate::protocol::wait::token_range::TokenRange;
 use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::request::Request;
 use crate::redlock::{Grant, Inner, LockRef};

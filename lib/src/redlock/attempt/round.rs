@@ -21,19 +21,19 @@ use tokio::time::timeout;
 use super::ticket::Ticket;
 use super::undo::Undo;
 use crate::clock::Moment;
-use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
-use crate::core::members::settings::TOKEN_LEAD;
-use crate::core::op::{AcquireMode, Op};
-use crate::core::quorum::adoption::Adoption;
-use crate::core::quorum::replies::{Confirmed, Replies};
-use crate::core::quorum::stragglers::Keep;
-use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
-use crate::core::shared::PermitNumbers;
-use crate::core::stored::entry::Call;
-use crate::core::token::{FencingToken, TokenClock};
-use crate::core::vote::Vote;
 use crate::node::{LONGEST_DELAY, Purpose};
 use crate::observer::{AttemptOutcome, Event};
+use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
+use crate::protocol::members::settings::TOKEN_LEAD;
+use crate::protocol::op::{AcquireMode, Op};
+use crate::protocol::quorum::adoption::Adoption;
+use crate::protocol::quorum::replies::{Confirmed, Replies};
+use crate::protocol::quorum::stragglers::Keep;
+use crate::protocol::quorum::vote_count::{Failure, Terms, VoteCount, Won};
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::stored::entry::Call;
+use crate::protocol::token::{FencingToken, TokenClock};
+use crate::protocol::vote::Vote;
 use crate::redlock::gate::{DetachedPass, Pass};
 use crate::redlock::quorum::Driver;
 use crate::redlock::quorum::first_quorum::NodeSet;
@@ -111,7 +111,7 @@ pub(crate) struct Round {
     driver: Driver,
     /// The nodes that were asked at once; `None` if all were.
     first: Option<NodeSet>,
-    /// Whether it [adopts](crate::core::quorum::adoption) the values of other requests of the owner.
+    /// Whether it [adopts](crate::protocol::quorum::adoption) the values of other requests of the owner.
     pub(crate) adopts: bool,
     pub(crate) is_undone: bool,
     /// Whether the next round has asked for its permits, and has replaced its value.

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use super::round::{Kind, Round};
 use crate::clock::Moment;
-use crate::core::quorum::adoption::{self, Adoption, Wanted};
-use crate::core::quorum::stragglers::Keep;
-use crate::core::quorum::vote_count::Failure;
+use crate::protocol::quorum::adoption;
+use crate::protocol::quorum::adoption::{Adoption, Wanted};
+use crate::protocol::quorum::stragglers::Keep;
+use crate::protocol::quorum::vote_count::Failure;
 use crate::redlock::request::{MAX_ROUNDS, Request};
 
 /// The rounds of one attempt so far.

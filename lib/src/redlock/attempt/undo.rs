@@ -4,12 +4,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::core::holding::leftover::{Undone, may_be_copied};
-use crate::core::op::Hold;
-use crate::core::quorum::replies::Confirmed;
-use crate::core::shared::PermitNumbers;
-use crate::core::stored::entry::Call;
-use crate::core::vote::Vote;
+use crate::protocol::heal::leftover::{Undone, may_be_copied};
+use crate::protocol::op::Hold;
+use crate::protocol::quorum::replies::Confirmed;
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::stored::entry::Call;
+use crate::protocol::vote::Vote;
 use crate::redlock::Grant;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::background::copies::{Gap, HeldLock, Lacking};

@@ -9,11 +9,11 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::background::callbacks::let_go;
-use crate::background::watchdog::{GRACE, OVERDUE_AFTER, PERIOD};
 use crate::clock::Moment;
 use crate::redlock::Inner;
-use crate::renewing::READ_CLOCK_EVERY;
+use crate::runtime::callbacks::let_go;
+use crate::runtime::renewal::READ_CLOCK_EVERY;
+use crate::runtime::watchdog::{GRACE, OVERDUE_AFTER, PERIOD};
 
 /// Is told that its time has come. It must not block.
 pub(crate) trait Sleeper: Send + Sync {

@@ -15,16 +15,16 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::clock::Moment;
-use crate::core::holding::leftover::{
-    SuspectedLeftover, Suspicion, Undone, for_all_nodes, is_doubtful, may_be_copied,
-};
-use crate::core::op::Op;
-use crate::core::rebuild::tombstone::tombstone_for;
-use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::entropy::roll;
 use crate::environment::Environment;
 use crate::node::{Node, serves};
 use crate::observer::{Event, Trace};
+use crate::protocol::heal::leftover::{
+    SuspectedLeftover, Suspicion, Undone, for_all_nodes, is_doubtful, may_be_copied,
+};
+use crate::protocol::op::Op;
+use crate::protocol::rebuild::tombstone::tombstone_for;
+use crate::protocol::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::redlock::Inner;
 use crate::redlock::gate::DetachedPass;
 use crate::redlock::quorum::Driver;

@@ -1,7 +1,7 @@
 //! Stores held locks on the nodes that did not grant or extend them.
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
-//! and one task copies them: it inspects the lock on all nodes (`core/holding/copies.rs`), and sends a copy to those
+//! and one task copies them: it inspects the lock on all nodes (`protocol/heal/copies.rs`), and sends a copy to those
 //! that lack it. It tries again after back-offs that grow, and when a node is back or has another server. Another process may release
 //! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies. If another owner's
 //! value stays in the way, the task deletes it (`copies/stale.rs`).
@@ -25,18 +25,18 @@ use tokio::sync::Notify;
 use self::table::{CopyAction, Sent, Table};
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
-use crate::core::holding::copies::{
+use crate::node::serves;
+use crate::protocol::heal::copies::{
     FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
 };
-use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
-use crate::core::members::servers::Servers;
-use crate::core::names::{OwnerId, Resource};
-use crate::core::op::{Hold, Op};
-use crate::core::quorum::replies::Replies;
-use crate::core::shared::PermitNumbers;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind, Vote};
-use crate::node::serves;
+use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
+use crate::protocol::members::servers::Servers;
+use crate::protocol::names::{OwnerId, Resource};
+use crate::protocol::op::{Hold, Op};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind, Vote};
 use crate::redlock::Inner;
 use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::quorum::Driver;

@@ -1,4 +1,4 @@
-//! Deletes [leftovers](crate::core::holding::leftover), like a holder deletes [stale](crate::core::stored::stale) keys.
+//! Deletes [leftovers](crate::protocol::heal::leftover), like a holder deletes [stale](crate::protocol::stored::stale) keys.
 //!
 //! Invariant: values are deleted only up to a cutoff that a quorum of nodes without their owner has confirmed.
 
@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::cleanup::RETRY_FOR;
-use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
-use crate::core::holding::release::{slow_after, wait_for_release};
-use crate::core::op::Hold;
-use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
-use crate::core::quorum::replies::Replies;
-use crate::core::stored::stale::{MOST_AHEAD, cutoff_at};
-use crate::core::vote::Vote;
 use crate::node::serves;
+use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
+use crate::protocol::hold::release::{slow_after, wait_for_release};
+use crate::protocol::op::Hold;
+use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::stored::stale::{MOST_AHEAD, cutoff_at};
+use crate::protocol::vote::Vote;
 use crate::redlock::Inner;
 
 /// The most leftovers that a client looks for at once. Further ones stay until the next holder deletes them.

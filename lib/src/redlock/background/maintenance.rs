@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 
-use crate::core::clocks::SHIFT_ALLOWANCE;
-use crate::core::members::recovery::Markers;
-use crate::core::time::median;
+use crate::protocol::clocks::SHIFT_ALLOWANCE;
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::time::median;
 use crate::redlock::Inner;
 
 /// The shortest time between two rounds.

@@ -1,4 +1,4 @@
-//! Passes [missed releases](crate::core::holding::missed) on, as a rebuild does.
+//! Passes [missed releases](crate::protocol::heal::missed) on, as a rebuild does.
 //!
 //! Invariant: a node gets only a release that a tombstone covers. To the node, that release is only late.
 
@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
 use crate::cluster::Peers;
-use crate::core::holding::missed::Missed;
-use crate::core::names::Resource;
-use crate::core::op::Hold;
-use crate::core::quorum::replies::Replies;
-use crate::core::rebuild::tombstone::{HolderId, Tombstone};
-use crate::core::stored::entry::Entry;
-use crate::core::vote::Vote;
+use crate::protocol::heal::missed::Missed;
+use crate::protocol::names::Resource;
+use crate::protocol::op::Hold;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
+use crate::protocol::stored::entry::Entry;
+use crate::protocol::vote::Vote;
 use crate::redlock::Inner;
 
 /// Attempts that collide beside a failed node look like missed releases. So refused acquires search one lock only once

@@ -1,4 +1,4 @@
-//! One timer for all releases that a node has not answered. They store a [tombstone](crate::core::rebuild::tombstone)
+//! One timer for all releases that a node has not answered. They store a [tombstone](crate::protocol::rebuild::tombstone)
 //! when it is due.
 
 use std::collections::VecDeque;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
-use crate::core::vote::Fault;
+use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
+use crate::protocol::vote::Fault;
 use crate::redlock::{Client, Inner};
 
 /// A page needs all nodes. The sweep is given up after so many failures, with this back-off after each.

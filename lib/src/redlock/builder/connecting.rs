@@ -7,10 +7,6 @@ use futures_util::future::join_all;
 
 use super::RedlockBuilder;
 use super::sources::{Source, not_alone};
-use crate::background::Background;
-use crate::background::application::Application;
-use crate::background::observing::contained;
-use crate::background::scope::Scope;
 use crate::clock::RuntimeClock;
 use crate::cluster::{
     Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
@@ -20,15 +16,16 @@ use crate::config::{
     DEFAULT_NODE_TIMEOUT, DEFAULT_PATIENCE, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT,
     Namespace, Provider, Settings,
 };
-use crate::core::members::init::Init;
-use crate::core::members::recovery::Markers;
-use crate::core::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
-use crate::core::waiting::outage_retry::Rests;
 use crate::entropy::check_process;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
 use crate::node::redis::{ClientCertificates, HashSlots, Located, RedisNode};
+use crate::observe::contained::contained;
+use crate::protocol::members::init::Init;
+use crate::protocol::members::recovery::Markers;
+use crate::protocol::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
+use crate::protocol::wait::outage_retry::Rests;
 use crate::redlock::background::alarms::Alarms;
 use crate::redlock::background::cleanup::Cleanup;
 use crate::redlock::background::copies::Copies;
@@ -43,6 +40,9 @@ use crate::redlock::shared::freed_permits::FreedPermits;
 use crate::redlock::shared::pace::Pace;
 use crate::redlock::waiting::Waiting;
 use crate::redlock::{Client, Inner, Redlock};
+use crate::runtime::Background;
+use crate::runtime::application::Application;
+use crate::runtime::scope::Scope;
 
 /// `connect` waits for the nodes beyond a quorum for as long as the quorum took, plus this time.
 const EXTRA_TIME: Duration = Duration::from_millis(100);

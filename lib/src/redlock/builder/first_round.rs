@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::core::members::marker::stored::Marked;
-use crate::core::op::Op;
-use crate::core::time::{WallTime, median};
-use crate::core::vote::{Reply, Vote};
 use crate::error::Error;
 use crate::node::Checked;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::op::Op;
+use crate::protocol::time::{WallTime, median};
+use crate::protocol::vote::{Reply, Vote};
 use crate::redlock::{Inner, quorum};
 
 impl Inner {

@@ -4,9 +4,9 @@ use super::RedlockBuilder;
 use super::sources::Source;
 use super::thread::Placement;
 use crate::config::scope::Spelling;
-use crate::core::members::init::{Init, PrefixMistake};
 use crate::error::ConfigError;
 use crate::node::redis::Target;
+use crate::protocol::members::init::{Init, PrefixMistake};
 
 const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: remove it. Holders keep their \
     locks through a failover only if the Redis Cluster was initialised with at least three primaries";

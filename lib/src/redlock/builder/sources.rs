@@ -10,14 +10,14 @@ use redis::aio::MultiplexedConnection;
 use super::RedlockBuilder;
 use crate::config::scope::Scope;
 use crate::config::{Credentials, NodeTls, Provider};
-use crate::core::members::init::{Init, PrefixMistake};
-use crate::core::names::NodeId;
-use crate::core::vote::majority;
 use crate::error::ConfigError;
 use crate::node::Node;
 use crate::node::redis::{
     Asker, ClientCertificates, Connect, Endpoint, Located, Target, from_function,
 };
+use crate::protocol::members::init::{Init, PrefixMistake};
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::majority;
 
 #[cfg(feature = "sentinel")]
 const IGNORED_BY_SENTINELS: &str = "failover=fenced, stale, aof, replica, init and pause have no effect in the URL of a Sentinel: \
@@ -174,7 +174,8 @@ impl RedlockBuilder {
         let mut servers = urls.into_iter().flatten().filter_map(|url| Target::parse(url).ok());
         let is_ignored = |Target { mut statements, init, .. }| {
             statements.allows_unchecked_replica &= !reads_replica;
-            init.is_some() || statements != crate::core::members::statements::Statements::default()
+            init.is_some()
+                || statements != crate::protocol::members::statements::Statements::default()
         };
         if servers.any(is_ignored) {
             self.ignored_parameters = Some(warning);

@@ -8,15 +8,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::RedlockBuilder;
 use super::sources::Source;
-use crate::background::application::Application;
-use crate::background::callbacks::call_provider;
-use crate::background::movable::MovableTasks;
-use crate::background::runner::Runner;
-use crate::background::scope::Scope;
-use crate::background::thread::shared_runtime;
 use crate::config::Provider;
 use crate::error::ConfigError;
 use crate::redlock::Redlock;
+use crate::runtime::application::Application;
+use crate::runtime::callbacks::call_provider;
+use crate::runtime::movable::MovableTasks;
+use crate::runtime::runner::Runner;
+use crate::runtime::scope::Scope;
+use crate::runtime::thread::shared_runtime;
 
 /// What the builder was told about the runtime. With the nodes and the clock, it decides on the [`Runner`].
 #[derive(Clone, Copy, PartialEq, Eq)]

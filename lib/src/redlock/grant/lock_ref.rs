@@ -9,14 +9,14 @@ use std::time::Duration;
 use super::shared_validity::Validity;
 use crate::clock::Moment;
 use crate::config::Namespace;
-use crate::core::holding::receipt::ReceiptPart;
-use crate::core::holding::release::Bounds;
-use crate::core::names::{InvalidName, OwnerId, Resource};
-use crate::core::op::Hold;
-use crate::core::shared::{Access, PermitNumbers};
-use crate::core::stored::minimum::whole_millis;
-use crate::core::token::FencingToken;
-use crate::core::want::Want;
+use crate::protocol::hold::receipt::ReceiptPart;
+use crate::protocol::hold::release::Bounds;
+use crate::protocol::names::{InvalidName, OwnerId, Resource};
+use crate::protocol::op::Hold;
+use crate::protocol::shared::{Access, PermitNumbers};
+use crate::protocol::stored::minimum::whole_millis;
+use crate::protocol::token::FencingToken;
+use crate::protocol::want::Want;
 
 /// The lock that an extension or a release is for: a grant, or the name of a lock and its owner id.
 #[derive(Clone, derive_more::Debug)]

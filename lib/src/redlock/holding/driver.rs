@@ -1,4 +1,4 @@
-//! Runs the [state machine](crate::core::holding::machine) of an extension or a release on the nodes.
+//! Runs the [state machine](crate::protocol::hold::machine) of an extension or a release on the nodes.
 //!
 //! Invariant: the machine is not locked while a command is sent, since a node may reply within that call.
 
@@ -8,11 +8,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::clock::Moment;
-use crate::core::holding::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
-use crate::core::holding::receipt::ReceiptPart;
-use crate::core::op::Hold;
-use crate::core::quorum::replies::Replies;
-use crate::core::shared::Access;
+use crate::protocol::hold::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
+use crate::protocol::hold::receipt::ReceiptPart;
+use crate::protocol::op::Hold;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::Access;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::background::copies::{Gap, HeldLock};
 use crate::redlock::background::overdue::Unanswered;

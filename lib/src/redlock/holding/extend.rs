@@ -1,4 +1,4 @@
-//! Extends locks, and joins the outcomes of several. `core/holding/extend.rs` decides for each.
+//! Extends locks, and joins the outcomes of several. `protocol/hold/extend.rs` decides for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use super::driver::Operation;
 use super::resolve::Purpose;
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
-use crate::core::holding::extend::{Extend, Outcome};
-use crate::core::holding::step::Step;
-use crate::core::op::NewLease;
-use crate::core::quorum::hold_outcome::HoldOutcome;
-use crate::core::token::FencingToken;
 use crate::error::{ConfigError, Error};
 use crate::observer::Event;
+use crate::protocol::hold::extend::{Extend, Outcome};
+use crate::protocol::op::NewLease;
+use crate::protocol::quorum::hold_outcome::HoldOutcome;
+use crate::protocol::step::Step;
+use crate::protocol::token::FencingToken;
 use crate::redlock::gate::{Pass, Rank};
 use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::{Client, Inner, LockRef};

@@ -1,4 +1,4 @@
-//! Minimum holds in the client. `core/stored/minimum.rs` has the rules of the nodes.
+//! Minimum holds in the client. `protocol/stored/minimum.rs` has the rules of the nodes.
 //!
 //! A grant has the minimum of its request. A [`LockRef`] has one only if it is given one.
 //!
@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 pub(super) use self::revocation::RevocationCheck;
-use crate::core::holding::step::RELEASED;
 use crate::error::ConfigError;
+use crate::protocol::step::RELEASED;
 use crate::redlock::spec::{Minimum, Spec};
 use crate::redlock::{Client, Grant, LockRef};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::core::holding::receipt::{Receipt, ReceiptPart};
-use crate::core::token::{FencingToken, TOKENS_PER_GRANT};
+use crate::protocol::hold::receipt::{Receipt, ReceiptPart};
+use crate::protocol::token::{FencingToken, TOKENS_PER_GRANT};
 use crate::redlock::{Grant, LockRef};
 
 impl Grant {

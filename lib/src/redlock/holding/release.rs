@@ -1,4 +1,4 @@
-//! Releases locks, and joins the outcomes of several. `core/holding/release.rs` decides for each.
+//! Releases locks, and joins the outcomes of several. `protocol/hold/release.rs` decides for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use futures_util::future::join_all;
 use super::driver::{Caller, Operation};
 use super::resolve::{Purpose, second_if_held};
 use crate::clock::Moment;
-use crate::core::holding::release::{Bounds, Outcome, Release};
-use crate::core::holding::step::{RELEASED, Step};
-use crate::core::quorum::hold_outcome::HoldOutcome;
-use crate::core::quorum::replies::Replies;
-use crate::core::shared::Access;
-use crate::core::stored::revocation::is_holder_refused;
-use crate::core::vote::{Report, Vote};
-use crate::core::waiting::progress::FailedAttempt;
 use crate::error::Error;
 use crate::observer::Event;
+use crate::protocol::hold::release::{Bounds, Outcome, Release};
+use crate::protocol::quorum::hold_outcome::HoldOutcome;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::Access;
+use crate::protocol::step::{RELEASED, Step};
+use crate::protocol::stored::revocation::is_holder_refused;
+use crate::protocol::vote::{Report, Vote};
+use crate::protocol::wait::progress::FailedAttempt;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::waiting::AfterRelease;
 use crate::redlock::{Client, Grant, Inner, LockRef, quorum};

@@ -9,11 +9,11 @@
 //! | a permit or a read lock | the owner's entry | |
 //! | a read lock, to extend it | the reader's entry | the entry of an upgrade, if the owner has one |
 
-use crate::core::holding::step::{Sighting, UNKNOWN};
-use crate::core::shared::Access;
-use crate::core::vote::Vote;
-use crate::core::want::Want;
 use crate::error::Error;
+use crate::protocol::shared::Access;
+use crate::protocol::step::{Sighting, UNKNOWN};
+use crate::protocol::vote::Vote;
+use crate::protocol::want::Want;
 use crate::redlock::grant::lock_ref::Stated;
 use crate::redlock::spec::checked_want;
 use crate::redlock::{Client, Inner, LockRef};

@@ -1,12 +1,12 @@
-//! Finds out what has become of the acquisition that a request [names](crate::core::holding::step).
+//! Finds out what has become of the acquisition that a request [names](crate::protocol::step).
 
-use crate::core::holding::step::{Sighting, Step, is_recorded};
-use crate::core::names::Resource;
-use crate::core::op::{Hold, Op};
-use crate::core::quorum::replies::Replies;
-use crate::core::shared::Access;
-use crate::core::vote::Vote;
 use crate::error::Error;
+use crate::protocol::names::Resource;
+use crate::protocol::op::{Hold, Op};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::Access;
+use crate::protocol::step::{Sighting, Step, is_recorded};
+use crate::protocol::vote::Vote;
 use crate::redlock::{Grant, Inner, LockRef, quorum};
 
 impl Grant {

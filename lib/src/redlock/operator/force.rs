@@ -1,7 +1,7 @@
 //! Releases a lock by force: reads what the nodes have of it, sends the release of each owner, and reads them again.
 //!
 //! These are ordinary releases. So they leave the records that keep copies and rebuilds from restoring the values, and
-//! the next token is higher. `core/operator/force.rs` chooses them.
+//! the next token is higher. `protocol/inspect/force.rs` chooses them.
 //!
 //! Invariant: it succeeds only if a quorum of nodes votes, and none that answers has any of these values left.
 
@@ -11,15 +11,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::survey::{Leftover, ListedHolder, of_lock};
-use crate::core::names::{NodeId, OwnerId, Resource};
-use crate::core::operator::force::{Ending, Target};
-use crate::core::operator::survey::{Acquisition, ListedKind, Owner, Seen, leftovers, owners};
-use crate::core::shared::Access;
-use crate::core::stored::codes::StoredOwner;
-use crate::core::stored::revocation;
-use crate::core::vote::{Fault, FaultKind, Report, Vote};
 use crate::error::Error;
 use crate::observer::Event;
+use crate::protocol::inspect::force::{Ending, Target};
+use crate::protocol::inspect::survey::{Acquisition, ListedKind, Owner, Seen, leftovers, owners};
+use crate::protocol::names::{NodeId, OwnerId, Resource};
+use crate::protocol::shared::Access;
+use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::stored::revocation;
+use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
 use crate::redlock::{Client, Inner, LockRef};
 
 /// The releases are repeated at most this often, since holders may extend their locks meanwhile.

@@ -15,13 +15,13 @@ use futures_util::future::join_all;
 
 use self::cursor::{Cursor, hash, unknown};
 use super::survey::{Leftover, ListedHolder, of_lock};
-use crate::core::members::marker::stored::Marked;
-use crate::core::names::Resource;
-use crate::core::operator::survey::{
+use crate::error::{ConfigError, Error};
+use crate::protocol::inspect::survey::{
     ListedKind, is_blocked, is_unanimous, limit, owners, placeholders,
 };
-use crate::core::vote::Vote;
-use crate::error::{ConfigError, Error};
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::names::Resource;
+use crate::protocol::vote::Vote;
 use crate::redlock::{Client, Inner};
 
 /// A page ends when it has this many locks, or after this many steps of about 500 names each.

@@ -11,13 +11,13 @@ use futures_util::future::join_all;
 use super::list::{ListedLock, LockPage};
 use super::survey::{ListedHolder, SETTLE};
 use crate::cluster::Cluster;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::marker::{Cause, NotVoting};
-use crate::core::names::Resource;
-use crate::core::operator::survey::{Seen, limit, owners};
-use crate::core::vote::{Fault, majority};
 use crate::node::{Node, RecoveryClient, serves};
+use crate::protocol::inspect::survey::{Seen, limit, owners};
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::marker::{Cause, NotVoting};
+use crate::protocol::names::Resource;
+use crate::protocol::vote::{Fault, majority};
 
 /// The time for each answer of a node.
 const TIMEOUT: Duration = Duration::from_secs(2);

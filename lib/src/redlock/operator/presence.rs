@@ -4,12 +4,12 @@
 
 use futures_util::future::{join_all, select_ok};
 
-use crate::core::holding::step::RELEASED;
-use crate::core::op::Op;
-use crate::core::quorum::replies::Replies;
-use crate::core::shared::Access;
-use crate::core::stored::codes::StoredOwner;
-use crate::core::vote::Vote;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::Access;
+use crate::protocol::step::RELEASED;
+use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::vote::Vote;
 use crate::redlock::{Client, Inner, LockRef};
 
 /// What the nodes have of a lock. This is for the proxy.

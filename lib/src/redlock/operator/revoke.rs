@@ -1,6 +1,6 @@
 //! Revokes the holders of a lock: reads them, stores a revocation for each, and reads them again.
 //!
-//! `core/stored/revocation.rs` has the rule of the nodes.
+//! `protocol/stored/revocation.rs` has the rule of the nodes.
 //!
 //! Invariant: a revocation is confirmed only if a quorum of nodes refuses the holder until its lease ends there, or has
 //! no lock of that acquisition any more.
@@ -14,14 +14,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::survey::{ListedHolder, of_lock};
-use crate::core::names::Resource;
-use crate::core::op::Op;
-use crate::core::operator::survey::{Acquisition, ListedKind, Owner, Seen, owners};
-use crate::core::stored::revocation;
-use crate::core::stored::revocation::life;
-use crate::core::vote::{Report, Vote};
 use crate::error::{ConfigError, Error};
 use crate::observer::Event;
+use crate::protocol::inspect::survey::{Acquisition, ListedKind, Owner, Seen, owners};
+use crate::protocol::names::Resource;
+use crate::protocol::op::Op;
+use crate::protocol::stored::revocation;
+use crate::protocol::stored::revocation::life;
+use crate::protocol::vote::{Report, Vote};
 use crate::redlock::{Client, Inner, quorum};
 
 /// A revocation is stored again if the holder has extended its lease meanwhile, at most this often.

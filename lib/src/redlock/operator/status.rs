@@ -8,17 +8,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::survey::{Leftover, ListedHolder, of_lock};
-use crate::core::members::marker::change::Change;
-use crate::core::names::{NodeId, Resource, note};
-use crate::core::op::Op;
-use crate::core::operator::lock_state::LockState;
-use crate::core::operator::share_state;
-use crate::core::operator::share_state::ShareHolder;
-use crate::core::operator::survey::{ListedKind, Seen, is_blocked, owners, placeholders};
-use crate::core::stored::codes::{Blocker, StoredOwner};
-use crate::core::vote::{Reply, Vote};
 use crate::error::Error;
 use crate::node::RecoveryClient;
+use crate::protocol::inspect::lock_state::LockState;
+use crate::protocol::inspect::share_state;
+use crate::protocol::inspect::share_state::ShareHolder;
+use crate::protocol::inspect::survey::{ListedKind, Seen, is_blocked, owners, placeholders};
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::names::{NodeId, Resource, note};
+use crate::protocol::op::Op;
+use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::vote::{Reply, Vote};
 use crate::redlock::{Client, Inner, quorum};
 
 /// The state of a lock at one moment.

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::core::members::marker::NotVoting;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::names::{Resource, note};
-use crate::core::operator::survey::{Acquisition, Owner, Seen, leftovers, owners};
-use crate::core::quorum::replies::Replies;
-use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::error::{ConfigError, Error};
 use crate::node::{RecoveryClient, serves};
+use crate::protocol::inspect::survey::{Acquisition, Owner, Seen, leftovers, owners};
+use crate::protocol::members::marker::NotVoting;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::names::{Resource, note};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 use crate::redlock::{Inner, quorum};
 
 /// A value counts as a leftover if it is still there after this time. Attempts and releases that are under way take less.

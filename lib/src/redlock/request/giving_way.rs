@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Request;
-use crate::core::op::Hold;
-use crate::core::quorum::replies::Replies;
-use crate::core::shared::PermitNumbers;
-use crate::core::vote::Vote;
-use crate::core::waiting::progress::FailedAttempt;
 use crate::entropy::roll;
+use crate::protocol::op::Hold;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::vote::Vote;
+use crate::protocol::wait::progress::FailedAttempt;
 use crate::redlock::gate::Pass;
 
 impl Request {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::{MAX_ROUNDS, Request};
-use crate::core::op::Op;
+use crate::protocol::op::Op;
 use crate::redlock::gate::{InLine, Pass, Rank};
 use crate::redlock::quorum::Driver;
 

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use super::Request;
 use crate::clock::Moment;
-use crate::core::holding::step::UNKNOWN;
-use crate::core::op::Turn;
-use crate::core::quorum::replies::Replies;
-use crate::core::quorum::vote_count::Failure;
-use crate::core::shared::{Access, Take};
-use crate::core::stored::codes::Blocker;
-use crate::core::token::{FencingToken, TokenClock};
-use crate::core::vote::Vote;
-use crate::core::waiting::progress::FailedAttempt;
-use crate::core::waiting::schedule::collision_back_off;
-use crate::core::want::Want;
+use crate::protocol::op::Turn;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::quorum::vote_count::Failure;
+use crate::protocol::shared::{Access, Take};
+use crate::protocol::step::UNKNOWN;
+use crate::protocol::stored::codes::Blocker;
+use crate::protocol::token::{FencingToken, TokenClock};
+use crate::protocol::vote::Vote;
+use crate::protocol::wait::progress::FailedAttempt;
+use crate::protocol::wait::schedule::collision_back_off;
+use crate::protocol::want::Want;
 use crate::redlock::spec::Minimum;
 
 /// How often a request without retries tries again after it has collided with other attempts. Readers and permits

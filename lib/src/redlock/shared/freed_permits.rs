@@ -6,8 +6,8 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use crate::core::names::Resource;
-use crate::core::op::Hold;
+use crate::protocol::names::Resource;
+use crate::protocol::op::Hold;
 
 #[derive(Default)]
 pub(crate) struct FreedPermits([AtomicU16; 32]);

@@ -12,10 +12,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Moment;
-use crate::core::op::Op;
-use crate::core::quorum::replies::Replies;
-use crate::core::shared::{Access, MOST_PERMITS};
 use crate::node::Purpose;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::{Access, MOST_PERMITS};
 use crate::redlock::Inner;
 use crate::redlock::quorum::Driver;
 

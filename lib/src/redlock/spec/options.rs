@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::{Minimum, Role, Spec, Wait, check_count, check_total, checked_lease};
 use crate::config::{AcquireOptions, Conversion};
-use crate::core::want::Want;
 use crate::error::ConfigError;
+use crate::protocol::want::Want;
 
 impl Spec {
     /// The request that these options describe, for a client with this maximum lease. The error names the first option

@@ -1,11 +1,11 @@
-//! How long a request waits, and how often it tries. `core/waiting/schedule.rs` turns that into the times of attempts.
+//! How long a request waits, and how often it tries. `protocol/wait/schedule.rs` turns that into the times of attempts.
 
 use std::time::Duration;
 
 use crate::clock::Moment;
 use crate::config::{DEFAULT_DELAY, DEFAULT_JITTER, DEFAULT_RETRIES, MAX_DELAY, MAX_RETRIES};
-use crate::core::waiting::schedule::{Plan, SHORTEST_DELAY};
 use crate::error::ConfigError;
+use crate::protocol::wait::schedule::{Plan, SHORTEST_DELAY};
 
 /// A request ends at the earlier of its two limits. If it has neither, it has [`DEFAULT_RETRIES`].
 #[derive(Clone, Copy, Debug)]

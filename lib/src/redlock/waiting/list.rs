@@ -1,4 +1,4 @@
-//! Keeps this client's place on one lock's [waiting list](crate::core::waiting::list) up to date on each node.
+//! Keeps this client's place on one lock's [waiting list](crate::protocol::wait::list) up to date on each node.
 //!
 //! Invariant: each node has at most one request for the lock under way, and gets the latest update after it. So requests
 //! keep their order, and don't pile up at a hung node. One that is lost leaves a place that expires.
@@ -15,11 +15,11 @@ use tokio::sync::Semaphore;
 
 use super::queue::{Event, WaitQueue};
 use crate::clock::{Clock, Moment};
-use crate::core::names::Resource;
-use crate::core::time::micros;
-use crate::core::waiting::list::{Call, Change, Place, head_start};
-use crate::core::waiting::standing::{Order, Update};
 use crate::node::{Node, Subscription, serves};
+use crate::protocol::names::Resource;
+use crate::protocol::time::micros;
+use crate::protocol::wait::list::{Call, Change, Place, head_start};
+use crate::protocol::wait::standing::{Order, Update};
 use crate::redlock::Inner;
 
 /// The most requests for lists that one client has under way at one node. More could delay the renewals of its holders.

@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering;
 
 use crate::clock::Moment;
 use crate::config::QueuePlace;
-use crate::core::op::{Op, Turn};
-use crate::core::token::FencingToken;
-use crate::core::waiting::wait_queue::RENEW_EVERY;
+use crate::protocol::op::{Op, Turn};
+use crate::protocol::token::FencingToken;
+use crate::protocol::wait::wait_queue::RENEW_EVERY;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::request::Request;
 

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::list::List;
 use super::queue::{Action, Attempt, Event, WaitQueue};
-use crate::core::waiting::wait_queue::RENEW_EVERY;
+use crate::protocol::wait::wait_queue::RENEW_EVERY;
 use crate::redlock::Inner;
 
 pub(super) fn start(inner: &Arc<Inner>, queue: &Arc<WaitQueue>) {

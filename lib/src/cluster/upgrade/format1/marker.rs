@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use crate::core::clocks::{Baseline, ClockRecord};
-use crate::core::members::marker::{Cause, ClusterInfo, HEADROOM, Marker};
-use crate::core::time::WallTime;
-use crate::core::token::FencingToken;
+use crate::protocol::clocks::{Baseline, ClockRecord};
+use crate::protocol::members::marker::{Cause, ClusterInfo, HEADROOM, Marker};
+use crate::protocol::time::WallTime;
+use crate::protocol::token::FencingToken;
 
 /// The marker with these fields. `None` if one is missing or invalid.
 pub(super) fn translate(fields: &HashMap<&str, &str>) -> Option<Marker> {
@@ -63,7 +63,7 @@ fn cause(text: &str) -> Option<Cause> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::members::marker::{NotVoting, not_voting};
+    use crate::protocol::members::marker::{NotVoting, not_voting};
 
     const FIELDS: [(&str, &str); 14] = [
         ("cluster", "0197c2f4"),

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use redis::{RedisWrite, ToRedisArgs};
 
-use crate::core::op::NewLease;
-use crate::core::stored::entry::digits;
-use crate::core::time::millis_ceil;
+use crate::protocol::op::NewLease;
+use crate::protocol::stored::entry::digits;
+use crate::protocol::time::millis_ceil;
 
 /// Arguments up to this length need no allocation.
 const SHORT: usize = 128;

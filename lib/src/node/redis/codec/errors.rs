@@ -6,7 +6,7 @@
 use redis::{RedisError, ServerError, Value};
 
 use crate::config::mistakes::{NO_CLIENT_CERTIFICATE, UNKNOWN_AUTHORITY, certificate_remedy};
-use crate::core::vote::{Fault, FaultKind};
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// Longer details are cut.
 const MAX_DETAIL: usize = 200;
@@ -15,7 +15,7 @@ const MAX_DETAIL: usize = 200;
 /// before 7 returns the error of a script's command within the text. For a new [`FaultKind`], also check these
 /// matches:
 ///
-/// - `observer/health.rs`: whether the node is down.
+/// - `observe/observer/health.rs`: whether the node is down.
 /// - `redlock/background/cleanup.rs`: whether the node can't be reached, or has refused the command.
 /// - `cluster/admissions.rs`: whether the administrator must change a setting.
 const KINDS: [(&str, FaultKind); 22] = [

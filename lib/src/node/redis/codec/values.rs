@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use redis::Value;
 
-use crate::core::stored::entry::Entry;
-use crate::core::time::WallTime;
-use crate::core::vote::Vote;
+use crate::protocol::stored::entry::Entry;
+use crate::protocol::time::WallTime;
+use crate::protocol::vote::Vote;
 
 pub(crate) fn held(left: &Value, value: &Value) -> Option<Vote> {
     // Other Redlock clients may set no expiry, which is -1.

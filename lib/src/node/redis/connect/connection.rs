@@ -19,11 +19,11 @@ use super::link::{Connect, Link};
 use super::listener::Listener;
 use super::login::Renewal;
 use crate::clock::{Clock, Moment, SystemClock};
-use crate::core::vote::{Fault, FaultKind};
 use crate::environment::Environment;
 use crate::node::redis::codec::errors;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts;
+use crate::protocol::vote::{Fault, FaultKind};
 
 #[derive(Clone)]
 pub(crate) struct Connection {

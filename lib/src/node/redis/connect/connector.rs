@@ -12,8 +12,8 @@ use redis::Pipeline;
 use super::connection::{Connection, FirstAnswers, FirstQuestions};
 use super::dns_delay::timeout_beside_dns;
 use super::link::Connect;
-use crate::core::vote::Fault;
 use crate::node::redis::codec::values;
+use crate::protocol::vote::Fault;
 
 /// The shortest time for a connection, its TLS handshake and the first commands.
 pub(crate) const SHORTEST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

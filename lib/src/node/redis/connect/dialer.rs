@@ -27,9 +27,9 @@ use super::previous_answer::PreviousAnswer;
 use super::probe::Probe;
 use super::resolver::Resolver;
 use crate::config::Credentials;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors;
 use crate::node::redis::url::{Access, Address};
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The writes that a connection to a Redis Cluster can queue. It is enough for the sessions of all slots together, since
 /// a write that has to wait could be overtaken. The memory is only allocated when it is needed.

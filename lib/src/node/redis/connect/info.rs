@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use redis::{Pipeline, RedisResult, Value};
 
 use crate::clock::Moment;
-use crate::core::members::admission::ServerFacts;
+use crate::protocol::members::admission::ServerFacts;
 
 /// The fields whose changes make a check due.
 const CHECKED_FIELDS: [&str; 4] = ["role", "connected_slaves", "maxmemory_policy", "aof_enabled"];

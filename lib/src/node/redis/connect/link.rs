@@ -9,8 +9,8 @@ use redis::aio::MultiplexedConnection;
 
 use super::listener::Listener;
 use super::login::Renewal;
-use crate::core::vote::Fault;
 use crate::node::redis::codec::errors;
+use crate::protocol::vote::Fault;
 
 /// Opens a new connection to the server that a node's address leads to at present.
 pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Link, Fault>> + Send + Sync>;

@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 
 use super::dns_delay::timeout_beside_dns;
 use super::feed::{Feed, Heard};
-use crate::core::names::Resource;
 use crate::node::subscribers::{OnRelease, Subscribers};
+use crate::protocol::names::Resource;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The back-off before the second connection is opened again. It doubles until a subscription succeeds.

@@ -11,9 +11,9 @@ use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 
 use crate::config::{Credentials, Provider};
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::url::Access;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The provider is asked this often for the credentials of an open connection.
 const RENEW_EVERY: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };
 
-use crate::core::vote::{Fault, FaultKind};
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// With the attempt before it, this fits into the shortest time for a connection.
 const TIMEOUT: Duration = Duration::from_millis(500);

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::main_lock;
-use crate::core::names::OwnerId;
-use crate::core::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
-use crate::core::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::core::stored::entry::Call;
-use crate::core::stored::revocation;
-use crate::core::token::FencingToken;
+use crate::protocol::names::OwnerId;
+use crate::protocol::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
+use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
+use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::revocation;
+use crate::protocol::token::FencingToken;
 
 /// The nodes' time when a case begins, in microseconds.
 pub(super) const START: u64 = 1_800_000_000_000_000;

@@ -1,9 +1,9 @@
 //! Describes the data of a node in memory in the words that `dump.lua` has for those of a server.
 
-use crate::core::node_state::contents::{Contents, Record};
-use crate::core::shared::PermitNumbers;
-use crate::core::time::WallTime;
 use crate::node::redis::ops::shares::field;
+use crate::protocol::node_state::contents::{Contents, Record};
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::time::WallTime;
 
 pub(super) const fn millis(time: WallTime) -> u64 {
     time.as_micros() / 1_000

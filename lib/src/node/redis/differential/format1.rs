@@ -7,15 +7,15 @@ use super::same;
 use super::server::Server;
 use crate::cluster::upgrade::format1;
 use crate::cluster::upgrade::raw::Converted;
-use crate::core::members::marker::HEADROOM;
-use crate::core::members::marker::stored::{ServerRun, StoredMarker};
-use crate::core::names::{OwnerId, Resource};
-use crate::core::node_state::NodeState;
-use crate::core::op::{AcquireMode, Op};
-use crate::core::stored::entry::Call;
-use crate::core::time::{WallTime, millis_ceil};
-use crate::core::token::FencingToken;
 use crate::node::redis::scripts::File;
+use crate::protocol::members::marker::HEADROOM;
+use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
+use crate::protocol::names::{OwnerId, Resource};
+use crate::protocol::node_state::NodeState;
+use crate::protocol::op::{AcquireMode, Op};
+use crate::protocol::stored::entry::Call;
+use crate::protocol::time::{WallTime, millis_ceil};
+use crate::protocol::token::FencingToken;
 
 pub(super) const FILES: [File<'static>; 3] = [
     ("format1/stop.lua", include_str!("../../../cluster/upgrade/format1/stop.lua")),

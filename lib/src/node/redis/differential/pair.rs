@@ -17,24 +17,24 @@ use super::server::{Channels, Server};
 use super::steps::{FILLERS, Steps, TestStep};
 use super::{format1, main_lock, same};
 use crate::clock::{Clock, Moment, WallTime};
-use crate::core::members::marker::stored::StoredMarker;
-use crate::core::names::Resource;
-use crate::core::node_state::NodeState;
-use crate::core::node_state::contents::Contents;
-use crate::core::node_state::ticket_queue::TICKET_LIFE;
-use crate::core::op::Op;
-use crate::core::quorum::replies::Details;
-use crate::core::rebuild::shares::StoredShare;
-use crate::core::stored::codes::Blocker;
-use crate::core::time::millis_ceil;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Reply, Vote};
 use crate::node::memory::MemoryNode;
 use crate::node::recovery::{RecoveryClient, Request, Response};
 use crate::node::redis::codec::values;
 use crate::node::redis::inspect::marker::SHORTEST_ALLOWANCE;
 use crate::node::redis::ops::commands;
 use crate::node::{Node as _, Subscription};
+use crate::protocol::members::marker::stored::StoredMarker;
+use crate::protocol::names::Resource;
+use crate::protocol::node_state::NodeState;
+use crate::protocol::node_state::contents::Contents;
+use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::Details;
+use crate::protocol::rebuild::shares::StoredShare;
+use crate::protocol::stored::codes::Blocker;
+use crate::protocol::time::millis_ceil;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Reply, Vote};
 
 const REMOVE_EXPIRED_TICKETS: &str = "
     for _, request in ipairs(redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', ARGV[1])) do

@@ -17,20 +17,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use crate::core::members::marker::stored::{ServerRun, StoredMarker};
-use crate::core::names::Resource;
-use crate::core::node_state::Reading;
-use crate::core::op::Op;
-use crate::core::quorum::replies::Details;
-use crate::core::rebuild::shared_value;
-use crate::core::time::WallTime;
-use crate::core::vote::{Fault, Reply};
 use crate::node::recovery::{Request, Response};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::link::from_function;
 use crate::node::redis::ops::{KnownState, commands, replies, shares};
+use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
+use crate::protocol::names::Resource;
+use crate::protocol::node_state::Reading;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::Details;
+use crate::protocol::rebuild::shared_value;
+use crate::protocol::time::WallTime;
+use crate::protocol::vote::{Fault, Reply};
 
 const PATIENCE: Duration = Duration::from_mins(1);
 

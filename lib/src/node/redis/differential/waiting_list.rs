@@ -5,12 +5,12 @@ use std::time::Duration;
 use self::Step::{Hold, Join, Leave, Raw, RollCall, Survey, Wait};
 use super::main_lock;
 use super::server::{Channels, Server};
-use crate::core::rebuild::shared_value;
-use crate::core::time::WallTime;
-use crate::core::waiting::list::{Call, Change, Place};
 use crate::node::recovery::{Request, Response};
 use crate::node::redis::ops::waiting_list;
 use crate::node::redis::scripts::WAITING_LIST;
+use crate::protocol::rebuild::shared_value;
+use crate::protocol::time::WallTime;
+use crate::protocol::wait::list::{Call, Change, Place};
 
 /// A number is a process, and also the order of its place.
 #[derive(Clone, Copy, Debug)]

@@ -14,21 +14,21 @@ use futures_util::future::{OptionFuture, join3};
 use super::first::Findings;
 use super::marker::Found;
 use crate::clock::{Moment, WallTime};
-use crate::core::members::admission::{
-    ServerFacts, UNCHECKED_REPLICA, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,
-    untrusted_restart,
-};
-use crate::core::members::init::unfit_without_wait;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::{Marked, StoredMarker};
-use crate::core::members::marker::{DataLoss, MarkerCommand};
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::lineage::Lineage;
 use crate::node::{Admission, Checked};
+use crate::protocol::members::admission::{
+    ServerFacts, UNCHECKED_REPLICA, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,
+    untrusted_restart,
+};
+use crate::protocol::members::init::unfit_without_wait;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::{Marked, StoredMarker};
+use crate::protocol::members::marker::{DataLoss, MarkerCommand};
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// Commands wait for at most this long after a marker was restored.
 const LONGEST_RESTORE: Duration = Duration::from_millis(200);

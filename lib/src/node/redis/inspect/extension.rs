@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use redis::Pipeline;
 
-use crate::core::names::Resource;
-use crate::core::stored::entry::Entry;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::keys::PING_KEY;
 use crate::node::redis::format::Server;
+use crate::protocol::names::Resource;
+use crate::protocol::stored::entry::Entry;
+use crate::protocol::vote::{Fault, FaultKind};
 
 const OWNER: &str = "probe";
 const LIFE_MILLIS: u64 = 1_000;

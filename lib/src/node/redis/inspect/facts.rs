@@ -7,13 +7,13 @@ use std::collections::HashMap;
 use redis::{Pipeline, Value, from_redis_value};
 
 use crate::clock::{Moment, WallTime};
-use crate::core::members::admission::ServerFacts;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors::{REMEDY, is_unknown};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::info::{Facts, Info, Sections, text};
 use crate::node::redis::ops::commands;
+use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::vote::{Fault, FaultKind};
 
 impl Connection {
     /// Reads the server's description of itself, by INFO and CONFIG GET. Only INFO must be permitted.

@@ -7,10 +7,10 @@ use super::facts::{ask_for_settings, lacking_in, try_commands};
 use super::marker::{Found, ask_for_marker};
 use super::sign::{ask_for_sign, shows_sign};
 use crate::config::scope::Sign;
-use crate::core::vote::Fault;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::{Facts, Sections};
+use crate::protocol::vote::Fault;
 
 /// The problem if the server lacks a command, its marker, and whether it has the sign of API keys.
 pub(super) type Findings = (Option<String>, Result<Found, Fault>, bool);

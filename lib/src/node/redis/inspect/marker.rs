@@ -8,11 +8,6 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 
 use crate::clock::Moment;
-use crate::core::members::marker::MarkerCommand;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::{Marked, ServerRun, StoredMarker};
-use crate::core::time::WallTime;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::Checked;
 use crate::node::redis::codec::errors;
 use crate::node::redis::codec::keys::Keys;
@@ -22,6 +17,11 @@ use crate::node::redis::connect::info::Sections;
 use crate::node::redis::format;
 use crate::node::redis::format::unreadable;
 use crate::node::redis::ops::commands;
+use crate::protocol::members::marker::MarkerCommand;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::{Marked, ServerRun, StoredMarker};
+use crate::protocol::time::WallTime;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// A marker must be written within this time after it was read, or within two round trips. Each further try has four
 /// times as long.

@@ -5,16 +5,16 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 
 use super::marker::text;
-use crate::core::clocks::Span;
-use crate::core::members::clock_monitor::ClockSample;
-use crate::core::members::marker::stored::{Marked, StoredMarker};
-use crate::core::members::moving::{Stage, Staged};
-use crate::core::time::{Moment, WallTime};
-use crate::core::vote::Fault;
 use crate::node::redis::codec::{errors, values};
 use crate::node::redis::connect::info::Sections;
 use crate::node::redis::format::{Server, refusal, unreadable};
 use crate::node::redis::ops::commands;
+use crate::protocol::clocks::Span;
+use crate::protocol::members::clock_monitor::ClockSample;
+use crate::protocol::members::marker::stored::{Marked, StoredMarker};
+use crate::protocol::members::moving::{Stage, Staged};
+use crate::protocol::time::{Moment, WallTime};
+use crate::protocol::vote::Fault;
 
 /// A marker is replaced within this time after it was read, or read again.
 const ALLOWANCE: Duration = Duration::from_secs(10);

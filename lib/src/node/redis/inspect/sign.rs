@@ -3,9 +3,9 @@
 use redis::{Pipeline, Value};
 
 use crate::config::scope::Sign;
-use crate::core::vote::Fault;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connection::Connection;
+use crate::protocol::vote::Fault;
 
 pub(super) fn ask_for_sign(write: &mut Pipeline, keys: &Keys, sign: &Sign) {
     write.cmd("GET").arg(&*keys.of(&sign.key));

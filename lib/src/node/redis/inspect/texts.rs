@@ -5,9 +5,9 @@
 
 use redis::{Pipeline, Script, Value};
 
-use crate::core::members::admission::ServerFacts;
-use crate::core::vote::Fault;
 use crate::node::redis::connect::connection::Connection;
+use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::vote::Fault;
 
 const CODE: &str = "return 'text'";
 const PROBLEM: &str = "it lacks scripts that answer as those of Redis do, so no lock could be released: use \

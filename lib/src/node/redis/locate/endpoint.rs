@@ -7,8 +7,6 @@ use futures_util::future::FutureExt;
 use super::moves::Moves;
 use super::sentinel::{Asker, Sentinels};
 use crate::config::Provider;
-use crate::core::members::statements::Statements;
-use crate::core::names::NodeId;
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::Route;
 use crate::node::redis::connect::dialer::Dialer;
@@ -16,6 +14,8 @@ use crate::node::redis::connect::link::Connect;
 use crate::node::redis::connect::login::Login;
 use crate::node::redis::connect::previous_answer::PreviousAnswer;
 use crate::node::redis::url::{Access, Address, Encryption, Servers, Target};
+use crate::protocol::members::statements::Statements;
+use crate::protocol::names::NodeId;
 
 #[derive(Clone)]
 pub(crate) struct Endpoint {

@@ -17,15 +17,15 @@ use redis::{Cmd, Pipeline, RedisError};
 use tokio::runtime::Handle;
 
 use super::endpoint::Endpoint;
-use crate::background::callbacks::on_blocking_thread;
-use crate::background::scope::Scope;
-use crate::background::thread::is_library_thread;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::feed::Feed;
 use crate::node::redis::connect::link::Link;
 use crate::node::redis::connect::listener::Listener;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind};
+use crate::runtime::callbacks::on_blocking_thread;
+use crate::runtime::scope::Scope;
+use crate::runtime::thread::is_library_thread;
 
 /// This many messages can arrive at once on a connection of a pool. Further ones are lost.
 const OPEN_READS: usize = 128;

@@ -19,8 +19,6 @@ use self::coverage::Coverage;
 use self::view::{View, Views};
 use super::moves::Moves;
 use crate::config::Credentials;
-use crate::core::members::look_up_faults::of_sentinels;
-use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
@@ -29,6 +27,8 @@ use crate::node::redis::connect::dns_delay::{DnsDelay, timeout_beside_dns};
 use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
 use crate::node::redis::url::{Access, Address};
+use crate::protocol::members::look_up_faults::of_sentinels;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// After the first Sentinel has answered or failed, the others have this much time to make a majority.
 const GRACE: Duration = Duration::from_millis(100);

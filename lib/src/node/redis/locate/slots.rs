@@ -24,15 +24,15 @@ use self::recent::Recent;
 use self::topology::Topology;
 use super::endpoint::Endpoint;
 use crate::clock::Clock;
-use crate::core::members::admission::ServerFacts;
-use crate::core::members::layout::{Layout, Tag};
-use crate::core::members::statements::Statements;
-use crate::core::names::NodeId;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::{LOOK_UP_AGE, Route};
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::url::Address;
+use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::layout::{Layout, Tag};
+use crate::protocol::members::statements::Statements;
+use crate::protocol::names::NodeId;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// A client's access to one Redis Cluster.
 pub(crate) struct HashSlots {

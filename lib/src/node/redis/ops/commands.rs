@@ -9,23 +9,24 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline, Value};
 
 use super::{KnownState, shares};
-use crate::core::members::marker::KEEP_TOKENS;
-use crate::core::names::{OwnerId, Resource};
-use crate::core::op::{AcquireMode, Op, Turn};
-use crate::core::rebuild::tombstone::{self, Tombstone};
-use crate::core::stored::codes::StoredOwner;
-use crate::core::stored::entry::{Entry, digits};
-use crate::core::stored::minimum::rest;
-use crate::core::stored::revocation;
-use crate::core::stored::unconverted;
-use crate::core::time::{WallTime, micros, millis_ceil};
-use crate::core::token::FencingToken;
 use crate::node::redis::codec::arguments::{Extension, Joined, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
     ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, STORE_TOMBSTONE, TRIM, UNDO,
     begin, script, variant,
 };
+use crate::protocol::members::marker::KEEP_TOKENS;
+use crate::protocol::names::{OwnerId, Resource};
+use crate::protocol::op::{AcquireMode, Op, Turn};
+use crate::protocol::rebuild::tombstone;
+use crate::protocol::rebuild::tombstone::Tombstone;
+use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::stored::entry::{Entry, digits};
+use crate::protocol::stored::minimum::rest;
+use crate::protocol::stored::revocation;
+use crate::protocol::stored::unconverted;
+use crate::protocol::time::{WallTime, micros, millis_ceil};
+use crate::protocol::token::FencingToken;
 
 const PING_LIFE: Duration = Duration::from_secs(1);
 /// The most old tokens that one call deletes, so that other commands don't wait long.

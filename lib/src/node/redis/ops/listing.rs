@@ -9,15 +9,15 @@ use redis::{Pipeline, Value};
 
 use super::rebuilding::unreadable;
 use super::shares;
-use crate::core::names::Resource;
-use crate::core::operator::survey::{Seen, SeenHolder};
-use crate::core::time::millis_ceil;
-use crate::core::vote::Fault;
 use crate::node::recovery::Response;
 use crate::node::redis::codec::values;
 use crate::node::redis::codec::values::number;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts::{LACKING, SCAN, SHORTEN, SURVEY, script};
+use crate::protocol::inspect::survey::{Seen, SeenHolder};
+use crate::protocol::names::Resource;
+use crate::protocol::time::millis_ceil;
+use crate::protocol::vote::Fault;
 
 /// The most locks of one script call. Lua limits the arguments of a command.
 const MAX_KEYS: usize = 2_000;

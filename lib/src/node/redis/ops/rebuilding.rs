@@ -8,18 +8,18 @@ use std::time::Duration;
 use redis::{FromRedisValue, Pipeline, Script, Value};
 
 use super::{commands, shares};
-use crate::core::names::Resource;
-use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::shares::{Ended, StoredShare};
-use crate::core::shared::PermitNumbers;
-use crate::core::stored::entry::Entry;
-use crate::core::time::millis_ceil;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::recovery::Response;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts;
 use crate::node::redis::scripts::{COPY_SHARES, READ, SCAN, STORE};
+use crate::protocol::names::Resource;
+use crate::protocol::rebuild::StoredLock;
+use crate::protocol::rebuild::shares::{Ended, StoredShare};
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::stored::entry::Entry;
+use crate::protocol::time::millis_ceil;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The number of names that one script call looks at, so that other commands wait about a millisecond at most.
 const PAGE: u32 = 500;

@@ -7,17 +7,17 @@ use std::time::Duration;
 use redis::Value;
 
 use super::shares;
-#[cfg(feature = "test-util")]
-use crate::core::members::marker::stored::{ServerRun, StoredMarker};
-use crate::core::node_state::Reading;
-use crate::core::op::{AcquireMode, NewLease, Op};
-use crate::core::stored::entry::{Entry, HEAD_BYTES};
-#[cfg(feature = "test-util")]
-use crate::core::time::WallTime;
-use crate::core::time::millis_ceil;
-use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::node::redis::codec::values::{acquired_at, bytes, held, lock, number, queued, text};
+#[cfg(feature = "test-util")]
+use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
+use crate::protocol::node_state::Reading;
+use crate::protocol::op::{AcquireMode, NewLease, Op};
+use crate::protocol::stored::entry::{Entry, HEAD_BYTES};
+#[cfg(feature = "test-util")]
+use crate::protocol::time::WallTime;
+use crate::protocol::time::millis_ceil;
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 
 /// The reply to a command. `reading` is `None` if no answer of the write can count.
 pub(crate) fn reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Reply {

@@ -1,13 +1,13 @@
-//! Changes a lock's [waiting list](crate::core::waiting::list) on the server.
+//! Changes a lock's [waiting list](crate::protocol::wait::list) on the server.
 
 use redis::{Pipeline, Script};
 
-use crate::core::names::Resource;
-use crate::core::vote::Fault;
-use crate::core::waiting::list::{Change, HIGHEST_ORDER, Place};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::format::Server;
 use crate::node::redis::scripts::{WAITING_LIST, script, variant};
+use crate::protocol::names::Resource;
+use crate::protocol::vote::Fault;
+use crate::protocol::wait::list::{Change, HIGHEST_ORDER, Place};
 
 impl Server {
     pub(crate) async fn change_list(self, lock: &Resource, change: Change) -> Result<(), Fault> {

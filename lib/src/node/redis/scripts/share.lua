@@ -2,7 +2,7 @@
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   KEYS[6]  the reservations of waiters (see waiter.lua)
 -- KEYS[7]  see unconverted.lua   KEYS[8], KEYS[9]  the queue and the expiry of each ticket, if needed
 -- ARGV[1]  the field   ARGV[2]  the head of its entry   ARGV[3]  the lease in milliseconds   ARGV[4]  the token
--- ARGV[5…7]  the total, the first permit to try, and the priority (see `Take` in core/shared.rs)
+-- ARGV[5…7]  the total, the first permit to try, and the priority (see `Take` in protocol/shared.rs)
 -- ARGV[8]  unless join.lua may take the request: the number of permits, the lowest and the highest one, 1 for a
 --          downgrade, `!` to adopt the entry of another request of the owner,
 --          `@` with the step that a conversion follows, and `=` with the permits that the owner has on other nodes, if any

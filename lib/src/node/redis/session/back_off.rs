@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use crate::core::op::Op;
-use crate::core::vote::FaultKind;
+use crate::protocol::op::Op;
+use crate::protocol::vote::FaultKind;
 
 /// The longest back-off after the first timeouts in a row, in seconds.
 const STEPS: [u64; 3] = [1, 3, 7];
@@ -70,8 +70,8 @@ impl BackOff {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::names::{OwnerId, Resource};
-    use crate::core::op::NewLease;
+    use crate::protocol::names::{OwnerId, Resource};
+    use crate::protocol::op::NewLease;
 
     /// The back-off after another timeout, in milliseconds.
     fn time_out(back_off: &mut BackOff) -> u128 {

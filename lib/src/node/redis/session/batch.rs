@@ -15,10 +15,10 @@ use foldhash::fast::FixedState;
 use redis::{Pipeline, Value};
 
 use super::task::QueuedOp;
-use crate::core::op::{AcquireMode, Op};
 use crate::node::redis::codec::arguments::is_renewal;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::ops::{KnownState, commands, replies};
+use crate::protocol::op::{AcquireMode, Op};
 
 /// The parts of a write, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -181,11 +181,11 @@ impl Batch {
 mod tests {
     use super::*;
     use crate::clock::Moment;
-    use crate::core::names::{OwnerId, Resource};
-    use crate::core::op::NewLease;
-    use crate::core::stored::entry::Call;
-    use crate::core::token::FencingToken;
     use crate::node::ReplyReceiver;
+    use crate::protocol::names::{OwnerId, Resource};
+    use crate::protocol::op::NewLease;
+    use crate::protocol::stored::entry::Call;
+    use crate::protocol::token::FencingToken;
 
     fn request(word: &str) -> QueuedOp {
         let (lock, owner) = (Resource::new(&word[1..]).unwrap(), OwnerId::new("me").unwrap());

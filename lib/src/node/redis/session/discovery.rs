@@ -9,7 +9,7 @@
 //!
 //! So A makes *look-ups*: it opens a new connection to the address, and compares the run ids. S1 counts for the
 //! *discovery time* after the start of a look-up that has found it, such as 2 s. S2 waits for that time, and then for the
-//! recovery wait, in which the leases on S1 end. `core/confirmation.rs` has the rule, and this file decides when
+//! recovery wait, in which the leases on S1 end. `protocol/confirmation.rs` has the rule, and this file decides when
 //! to look up.
 //!
 //! With several nodes, S2 may be rebuilt instead of waiting. Its generation is first announced on the other nodes, whose
@@ -30,14 +30,15 @@ use super::hints::Hints;
 use super::idle::IDLE_INTERVAL;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
-use crate::core::confirmation::{Confirmation, Terms};
-use crate::core::members::look_up_faults::{self, is_slow_dns, slow_dns};
-use crate::core::members::settings::SHORT_DISCOVERY;
-use crate::core::op::Op;
-use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::redis::connect::connector::LookUp;
 use crate::node::redis::connect::dns_delay::DnsDelay;
 use crate::node::redis::locate::moves::Signals;
+use crate::protocol::confirmation::{Confirmation, Terms};
+use crate::protocol::members::look_up_faults;
+use crate::protocol::members::look_up_faults::{is_slow_dns, slow_dns};
+use crate::protocol::members::settings::SHORT_DISCOVERY;
+use crate::protocol::op::Op;
+use crate::protocol::vote::{Fault, FaultKind, Vote};
 
 /// A look-up that failed is repeated after this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

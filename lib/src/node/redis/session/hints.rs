@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 
 use super::idle;
 use crate::clock::Moment;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::vote::Fault;
 use crate::node::Checked;
 use crate::node::redis::connect::connection::Connection;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::vote::Fault;
 
 /// The facts that the node's other users have learnt about its server.
 #[derive(Default)]

@@ -8,12 +8,12 @@
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::core::clocks::{Baseline, ClockStep};
-use crate::core::members::marker::MarkerCommand;
-use crate::core::members::marker::change::Change;
-use crate::core::members::marker::stored::Marked;
-use crate::core::op::Op;
-use crate::core::vote::Vote;
+use crate::protocol::clocks::{Baseline, ClockStep};
+use crate::protocol::members::marker::MarkerCommand;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::op::Op;
+use crate::protocol::vote::Vote;
 
 /// A session is idle after this time without a request for a lock, unless its client holds one.
 const IDLE_AFTER: Duration = Duration::from_secs(3);

@@ -8,9 +8,9 @@
 
 use super::Session;
 use crate::clock::Moment;
-use crate::core::quorum::replies::Details;
-use crate::core::vote::{Fault, Reply};
 use crate::node::ReplySender;
+use crate::protocol::quorum::replies::Details;
+use crate::protocol::vote::{Fault, Reply};
 
 /// A reply that counts only if its server was the node's when it arrived.
 pub(super) struct LateReply {

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use super::Session;
-use crate::core::members::init::Init;
-use crate::core::members::succession::{Fence, PAUSE_BESIDE_OLD_PRIMARY};
 use crate::observer::Event;
+use crate::protocol::members::init::Init;
+use crate::protocol::members::succession::{Fence, PAUSE_BESIDE_OLD_PRIMARY};
 
 impl Session<'_> {
     pub(super) fn warn_of_old_primary(&self) {

@@ -15,8 +15,6 @@ use super::status::StatusWriter;
 use super::task::{NodeTask, QueuedOp};
 use super::{End, Session};
 use crate::clock::Moment;
-use crate::core::members::look_up_faults::{is_slow_dns, slow_dns};
-use crate::core::vote::Fault;
 use crate::node::Admission;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::dns_delay::DnsDelay;
@@ -24,6 +22,8 @@ use crate::node::redis::connect::login::Renewal;
 use crate::node::redis::inspect::first;
 use crate::node::redis::locate::moves::Signals;
 use crate::observer::Event;
+use crate::protocol::members::look_up_faults::{is_slow_dns, slow_dns};
+use crate::protocol::vote::Fault;
 
 /// The back-off between two attempts to connect. It is short, so that a node that is back is used soon.
 const SHORTEST_BACK_OFF: Duration = Duration::from_millis(25);

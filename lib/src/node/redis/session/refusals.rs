@@ -9,11 +9,11 @@ use redis::{Pipeline, Value};
 
 use super::task::QueuedOp;
 use crate::clock::Moment;
-use crate::core::op::{AcquireMode, Op};
-use crate::core::vote::Vote;
 use crate::node::Purpose;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::ops::{KnownState, commands, replies};
+use crate::protocol::op::{AcquireMode, Op};
+use crate::protocol::vote::Vote;
 
 /// The holder is not read after so many free locks, unless there is such an interval between two attempts.
 const FREE_IN_A_ROW: u32 = 16;

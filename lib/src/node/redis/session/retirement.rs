@@ -8,10 +8,10 @@ use redis::Value;
 
 use super::Session;
 use super::task::QueuedOp;
-use crate::core::members::moving::{Stage, TRUSTED_FOR, is_retired};
-use crate::core::op::Op;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::values::text;
+use crate::protocol::members::moving::{Stage, TRUSTED_FOR, is_retired};
+use crate::protocol::op::Op;
+use crate::protocol::vote::{Fault, FaultKind};
 
 pub(super) const fn is_release(op: &Op) -> bool {
     matches!(op, Op::Release { .. } | Op::Finish { .. } | Op::ReleaseShare { .. })

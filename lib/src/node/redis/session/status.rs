@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
-use crate::core::vote::Fault;
 use crate::node::Admission;
 use crate::node::redis::connect::connection::Connection;
+use crate::protocol::vote::Fault;
 
 #[derive(Default)]
 pub(crate) struct Status {

@@ -11,10 +11,6 @@ use super::hints::Hints;
 use super::status::StatusWriter;
 use super::waking::Waking;
 use crate::clock::Moment;
-use crate::core::members::look_up_faults::is_slow_dns;
-use crate::core::names::{NodeId, Resource};
-use crate::core::op::Op;
-use crate::core::vote::Fault;
 use crate::entropy::roll;
 use crate::node::ReplySender;
 use crate::node::redis::client_context::ClientContext;
@@ -25,6 +21,10 @@ use crate::node::redis::data::DataNode;
 use crate::node::redis::lineage::Lineage;
 use crate::node::redis::locate::moves::Moves;
 use crate::node::subscribers::Subscribers;
+use crate::protocol::members::look_up_faults::is_slow_dns;
+use crate::protocol::names::{NodeId, Resource};
+use crate::protocol::op::Op;
+use crate::protocol::vote::Fault;
 
 /// A submitted command.
 pub(crate) struct QueuedOp {

@@ -8,10 +8,10 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::clock::Moment;
-use crate::core::confirmation::Confirmation;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::connect_timeout;
+use crate::protocol::confirmation::Confirmation;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The last look-up must count for this much longer, so that the request's reply arrives in time, too.
 pub(super) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);

@@ -18,18 +18,18 @@ use super::late::LateReply;
 use super::task::QueuedOp;
 use super::{Session, retirement};
 use crate::clock::Moment;
-use crate::core::members::marker::MAX_MAX_LEASE;
-use crate::core::members::marker::stored::{Marked, StoredMarker};
-use crate::core::node_state::Reading;
-use crate::core::op::Op;
-use crate::core::quorum::replies::Details;
-use crate::core::time::WallTime;
-use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::info::Sections;
 use crate::node::redis::ops::{KnownState, commands, replies, shares};
 use crate::node::redis::scripts::begin;
 use crate::node::{Purpose, ReplySender};
+use crate::protocol::members::marker::MAX_MAX_LEASE;
+use crate::protocol::members::marker::stored::{Marked, StoredMarker};
+use crate::protocol::node_state::Reading;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::Details;
+use crate::protocol::time::WallTime;
+use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 
 /// A server is asked this often whether it has got a replica or another eviction policy. It can't fail over and back
 /// sooner.

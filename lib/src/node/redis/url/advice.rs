@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Target;
 use crate::config::mistakes::{NEEDS_CLUSTER_INIT, url_with};
-use crate::core::members::init::Init;
+use crate::protocol::members::init::Init;
 
 /// The error for empty nodes with these URLs. Each advice names the case in which it is safe.
 pub fn not_initialised(urls: &[String]) -> String {

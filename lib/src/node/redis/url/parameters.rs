@@ -9,9 +9,9 @@ use redis::ConnectionInfo;
 
 use super::tls;
 use crate::config::mistakes::with_units;
-use crate::core::members::init::{Init, PrefixMistake};
-use crate::core::members::marker::MIN_MAX_LEASE;
-use crate::core::members::settings::LONGEST_MAX_LEASE;
+use crate::protocol::members::init::{Init, PrefixMistake};
+use crate::protocol::members::marker::MIN_MAX_LEASE;
+use crate::protocol::members::settings::LONGEST_MAX_LEASE;
 
 pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that is not known: it takes \
      ?prefix=, identity=, init=, pause=, failover=, stale=, aof=, replica=, protocol=, db=, username= and password=; for Sentinel also \

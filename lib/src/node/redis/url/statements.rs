@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::parameters::is_zero;
-use crate::core::members::statements::{DEFAULT_STALE_TIME, LONGEST_STALE_TIME, Statements};
+use crate::protocol::members::statements::{DEFAULT_STALE_TIME, LONGEST_STALE_TIME, Statements};
 
 pub(super) const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
      the old primary after a failover";

@@ -4,11 +4,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::HeldLock;
-use crate::core::holding::release::wait_for_release;
-use crate::core::op::Op;
-use crate::core::rebuild::tombstone::{HolderId, Tombstone};
-use crate::core::stored::entry::Entry;
 use crate::node::RecoveryClient;
+use crate::protocol::hold::release::wait_for_release;
+use crate::protocol::op::Op;
+use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
+use crate::protocol::stored::entry::Entry;
 use crate::redlock::Inner;
 
 /// The release itself should come first, or it would answer that the lock was not held. Its tombstone keeps rebuilds from

@@ -1,4 +1,4 @@
-//! Deletes the stale values that keep a holder's copies from nodes (`core/stored/stale.rs`).
+//! Deletes the stale values that keep a holder's copies from nodes (`protocol/stored/stale.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use futures_util::stream::FuturesUnordered;
 
 use super::HeldLock;
 use crate::clock::{Moment, WallTime};
-use crate::core::holding::copies::FIRST_BACK_OFF;
-use crate::core::holding::release::slow_after;
-use crate::core::holding::stale_writer::Blocked;
-use crate::core::op::Op;
-use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
-use crate::core::quorum::replies::Replies;
-use crate::core::stored::stale::cutoff_at;
-use crate::core::vote::Vote;
 use crate::node::RecoveryClient;
+use crate::protocol::heal::copies::FIRST_BACK_OFF;
+use crate::protocol::heal::stale_writer::Blocked;
+use crate::protocol::hold::release::slow_after;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::stored::stale::cutoff_at;
+use crate::protocol::vote::Vote;
 use crate::redlock::Inner;
 
 /// Clients that are next to the nodes estimate their time less exactly than a round trip.

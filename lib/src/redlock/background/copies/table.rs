@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use super::{Gap, HeldLock};
 use crate::clock::Moment;
-use crate::core::holding::copies::{FIRST_BACK_OFF, next_back_off};
-use crate::core::names::Resource;
-use crate::core::op::Hold;
-use crate::core::rebuild::SETTLE_TIME;
-use crate::core::vote::Vote;
+use crate::protocol::heal::copies::{FIRST_BACK_OFF, next_back_off};
+use crate::protocol::names::Resource;
+use crate::protocol::op::Hold;
+use crate::protocol::rebuild::SETTLE_TIME;
+use crate::protocol::vote::Vote;
 
 /// The most locks that wait for nodes that are down. Others get their copies with their next extension.
 const MAX_LOCKS: usize = 65_536;

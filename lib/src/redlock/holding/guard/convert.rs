@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::Guard;
 use super::held::Loss;
 use crate::clock::Moment;
-use crate::core::want::Want;
 use crate::error::{ConfigError, Error};
+use crate::protocol::want::Want;
 use crate::redlock::Tentative;
 use crate::redlock::spec::{Locks, Spec, Wait, checked_lease};
-use crate::renewing::sleep_until;
+use crate::runtime::renewal::sleep_until;
 
 /// An upgrade that has failed, with the guard of its reader.
 ///

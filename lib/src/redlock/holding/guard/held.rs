@@ -11,8 +11,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::core::validity::LossReason;
 use crate::error::Error;
+use crate::protocol::validity::LossReason;
 use crate::redlock::Grant;
 
 /// A held lock, for the work that needs it: the token, the validity, and a signal if the lock is lost.

@@ -28,18 +28,18 @@ use super::held::{Held, Loss, Signal};
 use super::renewal::Renewals;
 use super::tenure::Tenure;
 use super::time_limit::SharedLimit;
-use crate::background::callbacks::{call_handlers, call_observer, let_go};
-use crate::background::scope::Scope;
-use crate::background::thread::is_own_thread;
 use crate::clock::Moment;
-use crate::core::quorum::hold_outcome::HoldOutcome;
-use crate::core::shared::Access;
-use crate::core::validity::LossReason;
 use crate::error::Error;
 use crate::observer::Event;
+use crate::protocol::quorum::hold_outcome::HoldOutcome;
+use crate::protocol::shared::Access;
+use crate::protocol::validity::LossReason;
 use crate::redlock::background::alarms::{Alarm, Sleeper};
 use crate::redlock::holding::minimum::RevocationCheck;
 use crate::redlock::{Client, Grant};
+use crate::runtime::callbacks::{call_handlers, call_observer, let_go};
+use crate::runtime::scope::Scope;
+use crate::runtime::thread::is_own_thread;
 
 /// One acquisition.
 pub(super) struct Hold {

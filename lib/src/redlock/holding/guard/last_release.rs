@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::background::callbacks::let_go;
 use crate::clock::Moment;
 use crate::redlock::background::alarms::{Alarm, Sleeper};
 use crate::redlock::{Client, Grant, LockRef};
+use crate::runtime::callbacks::let_go;
 
 struct LastRelease {
     client: Client,

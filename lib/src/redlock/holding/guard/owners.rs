@@ -16,8 +16,8 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
 use super::hold::Hold;
-use crate::core::names::{OwnerId, Resource};
-use crate::core::want::Want;
+use crate::protocol::names::{OwnerId, Resource};
+use crate::protocol::want::Want;
 use crate::redlock::Grant;
 use crate::redlock::spec::Spec;
 

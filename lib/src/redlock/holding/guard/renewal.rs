@@ -12,14 +12,14 @@ use super::tenure::Tenure;
 use super::time_limit::SharedLimit;
 use crate::clock::Moment;
 use crate::config::MIN_LEASE;
-use crate::core::holding::schedule::Pace;
-use crate::core::holding::time_limit::TimeLimit;
-use crate::core::op::NewLease;
-use crate::core::validity::LossReason;
 use crate::error::Error;
 use crate::observer::Event;
+use crate::protocol::hold::schedule::Pace;
+use crate::protocol::hold::time_limit::TimeLimit;
+use crate::protocol::op::NewLease;
+use crate::protocol::validity::LossReason;
 use crate::redlock::{Client, Extension, Grant};
-use crate::renewing::{Renewal, RenewalAction, Renewed};
+use crate::runtime::renewal::{Renewal, RenewalAction, Renewed};
 
 /// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
 const GRID: Duration = Duration::from_millis(100);

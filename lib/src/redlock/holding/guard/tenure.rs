@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::config::MIN_LEASE;
-use crate::core::holding::default_lease::within_max_hold;
-use crate::core::want::Want;
 use crate::error::ConfigError;
+use crate::protocol::hold::default_lease::within_max_hold;
+use crate::protocol::want::Want;
 use crate::redlock::Client;
 use crate::redlock::spec::{Minimum, Spec};
 

@@ -1,4 +1,4 @@
-//! The time limit of an acquisition. `core/holding/time_limit.rs` computes the leases, and `hold/moving.rs` moves the limit.
+//! The time limit of an acquisition. `protocol/hold/time_limit.rs` computes the leases, and `hold/moving.rs` moves the limit.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::tenure::Tenure;
 use crate::clock::Moment;
 use crate::config::MIN_LEASE;
-use crate::core::holding::time_limit::{Leases, TimeLimit};
+use crate::protocol::hold::time_limit::{Leases, TimeLimit};
 use crate::redlock::spec::LeaseCut;
 use crate::redlock::{Client, Grant};
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use crate::core::op::{ANY_TIME, NewLease};
-use crate::core::quorum::replies::Replies;
-use crate::core::stored::codes::Blocker;
-use crate::core::vote::{Reply, Vote};
+use crate::protocol::op::{ANY_TIME, NewLease};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::stored::codes::Blocker;
+use crate::protocol::vote::{Reply, Vote};
 use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::quorum::Driver;
 use crate::redlock::{Client, Grant, Inner, LockRef};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use data_encoding::BASE64URL_NOPAD;
 use sha1_smol::Sha1;
 
-use crate::core::time::micros;
 use crate::error::ConfigError;
+use crate::protocol::time::micros;
 
 /// After this time, most locks of the earlier pages have changed.
 const LIFE: Duration = Duration::from_mins(10);

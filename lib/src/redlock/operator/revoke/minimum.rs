@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Reading, Target};
-use crate::core::members::marker::stored::Marked;
-use crate::core::operator::survey::ListedKind;
-use crate::core::stored::codes::StoredOwner;
-use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::error::Error;
+use crate::protocol::inspect::survey::ListedKind;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::vote::{Fault, FaultKind, Vote};
 use crate::redlock::{Client, LockRef};
 
 /// The longest time for which a holder may rely on a lock from now on.

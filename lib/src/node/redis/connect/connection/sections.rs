@@ -6,10 +6,10 @@ use redis::{RedisResult, Value};
 
 use super::Connection;
 use crate::clock::Moment;
-use crate::core::members::marker::evictions::{Counters, Statistics};
-use crate::core::members::marker::stored::{ServerRun, StoredMarker};
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::connect::info::{Info, Latest, Sections, text};
+use crate::protocol::members::marker::evictions::{Counters, Statistics};
+use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
+use crate::protocol::vote::{Fault, FaultKind};
 
 impl Connection {
     pub(in crate::node::redis) fn latest(&self) -> Latest {

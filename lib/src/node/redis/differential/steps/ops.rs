@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{MAX_LEASE, OWNERS, Steps, Theme, main_lock};
-use crate::core::members::marker::stored::StoredMarker;
-use crate::core::members::settings::TOKEN_LEAD;
-use crate::core::names::{OwnerId, Resource};
-use crate::core::node_state::contents::{Contents, Record, StoredValue};
-use crate::core::op::{ANY_TIME, AcquireMode, NewLease, Op, OpDiscriminants, Turn};
-use crate::core::rebuild::tombstone::HolderId;
-use crate::core::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::core::stored::entry::{Call, Entry};
-use crate::core::stored::heir::Heir;
-use crate::core::stored::revocation;
-use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
-use crate::core::stored::unconverted;
-use crate::core::time::{micros, millis_ceil};
-use crate::core::token::FencingToken;
 use crate::node::redis::differential::contents::millis;
+use crate::protocol::members::marker::stored::StoredMarker;
+use crate::protocol::members::settings::TOKEN_LEAD;
+use crate::protocol::names::{OwnerId, Resource};
+use crate::protocol::node_state::contents::{Contents, Record, StoredValue};
+use crate::protocol::op::{ANY_TIME, AcquireMode, NewLease, Op, OpDiscriminants, Turn};
+use crate::protocol::rebuild::tombstone::HolderId;
+use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
+use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::heir::Heir;
+use crate::protocol::stored::revocation;
+use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
+use crate::protocol::stored::unconverted;
+use crate::protocol::time::{micros, millis_ceil};
+use crate::protocol::token::FencingToken;
 
 /// The owner that a step is about, and what it has on the node.
 pub(super) struct Subject {

@@ -6,20 +6,20 @@ use std::time::Duration;
 use strum::VariantArray as _;
 
 use super::{MAX_LEASE, Steps, TestStep, main_lock};
-use crate::core::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
-use crate::core::members::marker::old_server::OldServer;
-use crate::core::members::marker::stored::{Claim, Phase};
-use crate::core::members::marker::{DataLoss, MarkerCommand};
-use crate::core::names::Resource;
-use crate::core::node_state::contents::{Contents, Record};
-use crate::core::rebuild::shares::{Ended, StoredShare};
-use crate::core::rebuild::{StoredLock, shared_value};
-use crate::core::stored::codes::{Blocker, StoredOwner};
-use crate::core::stored::entry::Entry;
-use crate::core::stored::heir::Heir;
-use crate::core::time::WallTime;
-use crate::core::token::FencingToken;
 use crate::node::recovery::{Request, RequestDiscriminants};
+use crate::protocol::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
+use crate::protocol::members::marker::old_server::OldServer;
+use crate::protocol::members::marker::stored::{Claim, Phase};
+use crate::protocol::members::marker::{DataLoss, MarkerCommand};
+use crate::protocol::names::Resource;
+use crate::protocol::node_state::contents::{Contents, Record};
+use crate::protocol::rebuild::shares::{Ended, StoredShare};
+use crate::protocol::rebuild::{StoredLock, shared_value};
+use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::stored::entry::Entry;
+use crate::protocol::stored::heir::Heir;
+use crate::protocol::time::WallTime;
+use crate::protocol::token::FencingToken;
 
 /// The id of the claim in the marker, if that has one.
 const CLAIM: u64 = 7;

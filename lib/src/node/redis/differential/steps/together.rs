@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::ops::owner_in;
 use super::{MAX_LEASE, Steps, TestStep};
-use crate::core::names::Resource;
-use crate::core::node_state::contents::Contents;
-use crate::core::op::{AcquireMode, NewLease, Op};
-use crate::core::stored::entry::{Call, Entry};
-use crate::core::token::FencingToken;
+use crate::protocol::names::Resource;
+use crate::protocol::node_state::contents::Contents;
+use crate::protocol::op::{AcquireMode, NewLease, Op};
+use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::token::FencingToken;
 
 impl Steps {
     /// The shared call. Mostly, a lock that is free is acquired instead.

@@ -3,14 +3,14 @@
 //! Invariant: a server that is refused for its limits stays unchanged. An operator's commands initialise nothing here.
 
 use super::Checker;
-use crate::core::members::init::Init;
-use crate::core::members::marker::ClusterInfo;
-use crate::core::members::marker::stored::Marked;
-use crate::core::members::settings::address_hash;
-use crate::core::vote::Fault;
 use crate::entropy::uuid_v7;
 use crate::node::redis::inspect::marker::Found;
 use crate::observer::Event;
+use crate::protocol::members::init::Init;
+use crate::protocol::members::marker::ClusterInfo;
+use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::settings::address_hash;
+use crate::protocol::vote::Fault;
 
 impl Checker {
     /// The marker after that, or why the server can't be used.

@@ -3,9 +3,9 @@
 use deadpool_redis::ConnectionInfo;
 use redis::IntoConnectionInfo;
 
-#[cfg(any(feature = "sentinel", feature = "cluster"))]
-use crate::core::members::statements::Statements;
 use crate::node::redis::url::{Access, Address, Servers, Target};
+#[cfg(any(feature = "sentinel", feature = "cluster"))]
+use crate::protocol::members::statements::Statements;
 
 const BOTH: &str = "the configuration has both a URL and a connection: it takes one of them";
 

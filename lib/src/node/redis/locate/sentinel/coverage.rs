@@ -1,6 +1,6 @@
 //! Whether the URL of a node lists enough Sentinels that a client can ask a majority of them.
 
-use crate::core::vote::majority;
+use crate::protocol::vote::majority;
 
 /// A shorter list that lacks Sentinels may consist of service names.
 const SHORTEST_LIST: usize = 3;

@@ -10,9 +10,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use redis::{RedisResult, Value, from_redis_value};
 
-use crate::core::members::succession::SENTINEL_SILENCE;
-use crate::core::vote::majority;
 use crate::node::redis::url::Address;
+use crate::protocol::members::succession::SENTINEL_SILENCE;
+use crate::protocol::vote::majority;
 
 /// The address is read last, so that it is at least as new as the rest. During a failover, `MASTER` has the old one.
 const SUBCOMMANDS: [&str; 3] = ["SENTINELS", "MASTER", "GET-MASTER-ADDR-BY-NAME"];

@@ -11,9 +11,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 
 use super::topology::{GRACE, Topology};
-use crate::core::members::layout::{Layout, Tag};
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::values;
+use crate::protocol::members::layout::{Layout, Tag};
+use crate::protocol::vote::{Fault, FaultKind};
 
 const KEY: &str = "everlock~layout";
 /// The tags of the slots in the middle of each sixth of all slots.

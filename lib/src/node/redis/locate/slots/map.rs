@@ -6,9 +6,9 @@ use std::ops::RangeInclusive;
 
 use redis::Value;
 
-use crate::core::members::layout::SLOTS;
 use crate::node::redis::codec::values::{number, text};
 use crate::node::redis::url::Address;
+use crate::protocol::members::layout::SLOTS;
 
 /// A server of a Redis Cluster. Another one may get its address.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]

@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 
 use super::recent::Recent;
 use crate::clock::Clock;
-use crate::core::vote::Fault;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::{Connector, LookUp};
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::link::{Connect, Link};
 use crate::node::redis::url::Address;
+use crate::protocol::vote::Fault;
 
 /// The nodes of a primary that is down share each attempt to connect for this long.
 const ATTEMPT_AGE: Duration = Duration::from_millis(100);

@@ -15,12 +15,12 @@ use super::map::{Server, SlotMap};
 use super::primary::{Primary, at, connect_to};
 use super::recent::Recent;
 use crate::clock::Clock;
-use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::Connector;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::locate::moves::Moves;
 use crate::node::redis::url::Address;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// While nodes fail to connect, the map is read again after this time.
 const MAP_AGE: Duration = Duration::from_millis(100);

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::{Hold, State};
-use crate::core::holding::schedule::SHORTEST_INTERVAL;
-use crate::core::holding::time_limit::TimeLimit;
 use crate::error::Error;
+use crate::protocol::hold::schedule::SHORTEST_INTERVAL;
+use crate::protocol::hold::time_limit::TimeLimit;
 use crate::redlock::holding::guard::held::{Limited, Loss};
 use crate::redlock::holding::guard::renewal::loss_of;
 use crate::redlock::holding::guard::tenure::check_time_limit;

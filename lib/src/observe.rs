@@ -1,0 +1,8 @@
+//! What the library reports: events, and the observers that turn them into metrics and traces.
+
+pub(crate) mod contained;
+#[cfg(feature = "metrics")]
+pub mod metrics;
+pub mod observer;
+#[cfg(feature = "tracing")]
+pub mod tracing;

@@ -1,0 +1,436 @@
+//! The extension of one lock or entry, as a [state machine](super::machine). The steps have the numbers of "Extend" in
+//! `docs/internals/protocol.md`.
+//!
+//! ```text
+//!     ┌─ (Inspecting) ◀─┐ a later value
+//!     ▼                 │
+//! Extending ────────────┴─▶ (Reclaiming) ─▶ (CopyAndRetry) ─┬─▶ Copying
+//!     ▲──────────────── a higher number, or a cutoff ───────┴─▶ Ended
+//! ```
+//!
+//! Invariant: the lock is stored on a node that lacks it only within its validity. So it was never free.
+
+mod round;
+
+use std::mem::{replace, take};
+use std::sync::Arc;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use self::round::{Round, verdict};
+use super::copy_retry::{CopyRetry, to_fill};
+use super::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
+use super::receipt::ReceiptPart;
+use super::release::Bounds;
+use crate::protocol::heal::leftover::may_be_raised;
+use crate::protocol::heal::missed::Missed;
+use crate::protocol::op::{ANY_TIME, NewLease, Op};
+use crate::protocol::quorum::hold_outcome::{HoldOutcome, confirmed_for};
+use crate::protocol::quorum::replies::{Confirmed, Details, Replies};
+use crate::protocol::shared::PermitNumbers;
+use crate::protocol::step::{RELEASED, Sighting, UNKNOWN, newer};
+use crate::protocol::stored::minimum::rest;
+use crate::protocol::time::Moment;
+use crate::protocol::validity::Drift;
+use crate::protocol::vote::{Vote, majority};
+
+/// How often a round that has met a cutoff is repeated. The repetition for a value with a higher sequence number does
+/// not count, since safety depends on it.
+const MAX_CUTOFFS: u32 = 3;
+
+/// After so many rounds that nodes have refused for a later value, the next ones extend any value of the owner.
+const MAX_REFUSALS: u32 = 3;
+
+#[derive(Clone)]
+enum State {
+    /// Step 1: the nodes lengthen the lease, unless the owner's value is a later one.
+    Extending,
+    /// Step 2: finds out whether the owner has acquired the lock again after this step.
+    Inspecting(u64),
+    /// Step 3: a single node that waits stores the lock again, with this lease.
+    Reclaiming(Arc<ReceiptPart>, Duration),
+    /// Step 4: like step 1, after the free nodes were sent copies. A round that `ends_early` does not wait for silent
+    /// nodes, so that the free ones are filled again.
+    CopyAndRetry {
+        copy_retry: CopyRetry,
+        lease: NewLease,
+        ends_early: bool,
+    },
+    /// Step 6: a quorum has confirmed the lock. The other nodes get copies.
+    Copying(Confirmation, Confirmed),
+    Ended,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    /// A quorum has confirmed it. The caller must check that the old validity has not ended meanwhile.
+    Extended {
+        valid_until: Moment,
+        step: u64,
+    },
+    Failed {
+        why: HoldOutcome,
+        replies: Box<Replies>,
+    },
+    /// The validity has ended during step 4.
+    Expired,
+}
+
+#[derive(Clone)]
+pub(crate) struct Extend {
+    state: State,
+    drift: Drift,
+    /// The lease that the caller wants, and the one for the next round.
+    wanted: NewLease,
+    lease: NewLease,
+    /// No round has a lower sequence number.
+    floor: u64,
+    /// The rounds so far, and the sequence number and the start of the last one.
+    rounds: u64,
+    number: u64,
+    started: Moment,
+    /// Late replies to that round, until its outcome is known.
+    unread: SmallVec<[(usize, Vote, Details); 2]>,
+    /// The caller's step, until an inspection has shown that later values belong to its acquisition.
+    step: Option<u64>,
+    /// The repetitions of step 2.
+    refusals: u32,
+    /// Step 4 comes before step 5, and again only if step 2 has interrupted it.
+    may_copy_and_retry: bool,
+    /// The repetitions of step 5.
+    cutoffs: u32,
+    has_caught_up: bool,
+    effects: Vec<Effect>,
+}
+
+fn has_expired(client: &impl Client, now: Moment) -> bool {
+    client.valid_until().is_some_and(|end| end <= now)
+}
+
+impl Extend {
+    /// `floor` is the highest sequence number that the lock is known to have.
+    pub(crate) fn new(step: Option<u64>, lease: NewLease, floor: u64, drift: Drift) -> Self {
+        Self {
+            state: State::Extending,
+            drift,
+            wanted: lease,
+            lease,
+            floor,
+            rounds: 0,
+            number: 0,
+            started: Moment::default(),
+            unread: SmallVec::new(),
+            step: step.filter(|step| *step != UNKNOWN),
+            refusals: 0,
+            may_copy_and_retry: true,
+            cutoffs: 0,
+            has_caught_up: false,
+            effects: Vec::new(),
+        }
+    }
+
+    /// Step 1: the highest `acquired_at` of the values to extend. A round that arrives late must not pin the owner's
+    /// next value, since no undo would delete that.
+    fn began_by(&self) -> u64 {
+        self.step.unwrap_or(if self.refusals < MAX_REFUSALS { self.number } else { ANY_TIME })
+    }
+
+    /// Step 2, if the round has failed, and a node has refused it for a later value.
+    fn after_refusal(&mut self, round: &Round) -> Option<State> {
+        let is_open = round.outcome != HoldOutcome::Done && self.refusals < MAX_REFUSALS;
+        let number = newer(&round.replies).filter(|_| is_open)?;
+        self.refusals += 1;
+        self.floor = round.highest_number().max(number);
+        self.lease = round.repeated(self.lease);
+        Some(self.step.take().map_or(State::Extending, State::Inspecting))
+    }
+
+    fn after_inspection(
+        &mut self,
+        client: &impl Client,
+        step: u64,
+        replies: Replies,
+    ) -> Option<Outcome> {
+        let seen = Sighting::of(&replies, client.hold().owner, step);
+        let failed = replies.votes().filter(|vote| matches!(vote, Some(Vote::Failed(_))));
+        let why = if failed.count() >= majority(client.nodes()) {
+            HoldOutcome::Unavailable
+        } else if seen.is_replaced() == Some(true) {
+            HoldOutcome::NotHeld
+        } else {
+            self.floor = self.floor.max(seen.highest);
+            return self.go_to(State::Extending);
+        };
+        Some(Outcome::Failed { why, replies: replies.into() })
+    }
+
+    /// Step 3, if the round has found that the node waits.
+    fn reclaim(&mut self, client: &impl Client, round: &Round, now: Moment) -> Option<State> {
+        let waits = |vote| matches!(vote, Some(&Vote::Guarded { remaining: Some(_), .. }));
+        if !round.replies.votes().all(waits) || has_expired(client, now) {
+            return None;
+        }
+        let (acquisition, most) = client.reclaimable()?;
+        let left = client.valid_until()?.saturating_since(now);
+        let time = self.lease.apply_to(left.min(most), most);
+        (self.wanted, self.lease) = (NewLease::AtLeast(time), NewLease::AtLeast(time));
+        Some(State::Reclaiming(acquisition, time))
+    }
+
+    /// Step 4: copies a valid lock to free nodes if too few of the nodes that have it answer. Returns the lease for
+    /// another round, unless that can't succeed.
+    ///
+    /// Only the holder knows that the lock was held without a gap. The nodes don't show whether it has expired.
+    fn fill(&mut self, client: &impl Client, round: &Round) -> Option<NewLease> {
+        let end = (round.outcome == HoldOutcome::Unavailable).then(|| client.valid_until())??;
+        let lacking = to_fill(&round.replies)?;
+        // Without a grant, the permits come from the nodes.
+        let is_by_name = !client.has_grant() && client.hold().share.is_some();
+        if is_by_name && !round.replies.rules_out_other_permits() {
+            return None;
+        }
+        let (lock, _) = round.lock(client.hold(), end)?;
+        // The owner may have released the lock by this step, and given up the extension.
+        let step = client.step().filter(|step| *step > RELEASED);
+        let number = step.unwrap_or(lock.number).min(lock.number);
+        let copy = |node| Effect::Copy { lock: lock.clone(), node, number };
+        self.effects.extend(lacking.into_iter().map(copy));
+        round.extensions().map(|(remaining, _)| remaining).max().map(NewLease::AtLeast)
+    }
+
+    /// Step 5: the lease for another round, after a cutoff or a value with a higher sequence number.
+    fn catch_up(&mut self, round: &Round) -> Option<NewLease> {
+        if round.was_cut_off() {
+            self.cutoffs += 1;
+            round.after_cutoff(self.lease).filter(|_| self.cutoffs <= MAX_CUTOFFS)
+        } else {
+            let lease = round.if_behind(self.lease).filter(|_| !self.has_caught_up)?;
+            self.has_caught_up = true;
+            Some(lease)
+        }
+    }
+
+    /// Chooses between steps 2 to 5 after a round in the `last` state. `None` if none is needed, or none can help.
+    fn next_state(
+        &mut self,
+        client: &impl Client,
+        last: State,
+        round: &Round,
+        now: Moment,
+    ) -> Option<State> {
+        if let Some(next) = self.after_refusal(round) {
+            self.may_copy_and_retry |= matches!(last, State::CopyAndRetry { .. });
+            return Some(next);
+        }
+        let is_extending = matches!(last, State::Extending);
+        if let State::CopyAndRetry { copy_retry, lease, ends_early: true } = last
+            && round.outcome == HoldOutcome::Unavailable
+            && !has_expired(client, now)
+        {
+            let lease = self.fill(client, round).unwrap_or(lease);
+            return Some(State::CopyAndRetry { copy_retry, lease, ends_early: false });
+        }
+        if round.was_cut_off()
+            && let Some(median) = round.replies.median_time()
+        {
+            self.effects.push(Effect::PassCutoffs { median, started: self.started });
+        }
+        if is_extending && let Some(reclaiming) = self.reclaim(client, round, now) {
+            return Some(reclaiming);
+        }
+        let filled = if self.may_copy_and_retry { self.fill(client, round) } else { None };
+        self.may_copy_and_retry = false;
+        let next = if let Some(lease) = filled {
+            let copy_retry = CopyRetry::after(&round.replies, now, client.node_timeout());
+            State::CopyAndRetry { copy_retry, lease, ends_early: false }
+        } else {
+            self.lease = self.catch_up(round)?;
+            State::Extending
+        };
+        self.floor = round.highest_number();
+        Some(next)
+    }
+
+    fn end(&mut self, client: &impl Client, round: Round, now: Moment) -> Outcome {
+        let is_replaced = |step| round.began_after(step) >= majority(client.nodes());
+        let why = if client.step().is_some_and(is_replaced) {
+            HoldOutcome::NotHeld
+        } else {
+            round.outcome
+        };
+        if why != HoldOutcome::Done {
+            self.effects.extend(may_be_raised(round.replies.votes()).then_some(Effect::FindRaised));
+            if why == HoldOutcome::Unavailable {
+                self.effects.extend(Missed::by_rivals(&round.replies).map(Effect::PassOnReleases));
+            }
+            return Outcome::Failed { why, replies: round.replies.into() };
+        }
+        let mut time = confirmed_for(round.replies.counted(), client.nodes()).unwrap_or_default();
+        if let (NewLease::AtLeast(lease), false) = (self.wanted, client.hold().min_hold.is_zero()) {
+            // The key lasts for the minimum. An outage must end the validity as soon as without one.
+            time = time.min(lease);
+        }
+        let valid_until = self.drift.valid_until(self.started, time);
+        if valid_until > now && !has_expired(client, now) {
+            self.effects.push(Effect::ValidUntil(valid_until));
+            self.begin_copying(client, &round, valid_until, now);
+        }
+        Outcome::Extended { valid_until, step: self.number }
+    }
+
+    /// Step 6, for the replies so far.
+    fn begin_copying(
+        &mut self,
+        client: &impl Client,
+        round: &Round,
+        valid_until: Moment,
+        now: Moment,
+    ) {
+        let Some((lock, confirmed)) = round.lock(client.hold(), valid_until) else { return };
+        self.state = State::Copying(lock, confirmed);
+        for (node, vote) in round.replies.votes_by_permits().enumerate() {
+            if let Some(vote) = vote {
+                self.copy_if_lacking(client, (node, vote, round.replies.permits_of(node)), || now);
+            }
+        }
+        for (node, vote, details) in &take(&mut self.unread) {
+            self.late_reply(
+                client,
+                Late { round: self.rounds, node: *node, vote, details },
+                || now,
+            );
+        }
+    }
+
+    fn copy_if_lacking(
+        &mut self,
+        client: &impl Client,
+        (node, vote, permits): (usize, &Vote, Option<&PermitNumbers>),
+        now: impl FnOnce() -> Moment,
+    ) {
+        let State::Copying(lock, confirmed) = &self.state else { return };
+        match vote {
+            Vote::Extended { .. } if !confirmed.has_strays(permits) => return,
+            Vote::Guarded { remaining: None, .. } => self.effects.push(Effect::CheckNodes),
+            Vote::Guarded { .. } => self.effects.push(Effect::NoteGuard(vote.clone())),
+            _ => {}
+        }
+        self.effects.push(Effect::CopyLater { lock: lock.clone(), node, vote: vote.clone() });
+        let may_take_it = matches!(
+            vote,
+            Vote::Absent | Vote::Held { .. } | Vote::Extended { .. } | Vote::Unfenced { .. }
+        );
+        // After a late reply, the lock may be released. The next try inspects it first.
+        if may_take_it && now() <= self.started + client.node_timeout() / 2 {
+            self.effects.push(Effect::Copy { lock: lock.clone(), node, number: self.number });
+        }
+    }
+
+    fn go_to(&mut self, state: State) -> Option<Outcome> {
+        self.state = state;
+        None
+    }
+}
+
+impl Machine for Extend {
+    type Outcome = Outcome;
+
+    fn begin_round(
+        &mut self,
+        client: &impl Client,
+        now: Moment,
+        present: u64,
+    ) -> (Request, Replies) {
+        let (hold, nodes) = (client.hold(), client.nodes());
+        if let State::Inspecting(_) = self.state {
+            return (Request::Question(hold.inspect()), Replies::new(nodes, now));
+        }
+        // The clock of this client may be behind that of the step.
+        let step = self.step.map_or(0, |step| Bounds::of_step(step, present).first);
+        let number = present.max(step).max(self.floor);
+        // The extension is a step of its own, so that a release with the last one is outdated.
+        let number = number + u64::from(client.step() == Some(number));
+        (self.rounds, self.number, self.started) = (self.rounds + 1, number, now);
+        self.unread.clear();
+        let op = match &self.state {
+            State::Reclaiming(acquisition, lease) => {
+                // The token does not raise the sequence number: a caller may have made it up.
+                let acquired_at = acquisition.token.as_u64();
+                Op::Reclaim {
+                    lock: hold.lock.clone(),
+                    owner: hold.owner.clone(),
+                    permits: acquisition.permits.clone(),
+                    number,
+                    acquired_at,
+                    lease: rest(hold.min_hold, acquired_at, number).max(*lease),
+                }
+            }
+            State::CopyAndRetry { lease, .. } => hold.extend(number, self.began_by(), *lease),
+            _ => hold.extend(number, self.began_by(), self.lease),
+        };
+        let granted = hold.share.filter(|_| client.has_grant()).map(|permits| &**permits);
+        (Request::Change { op, round: self.rounds }, Replies::of_extension(nodes, now, granted))
+    }
+
+    fn reply(&mut self, client: &impl Client, replies: &Replies, _: usize, now: Moment) -> Wait {
+        match &mut self.state {
+            State::Inspecting(step) => Wait::unless(
+                Sighting::of(replies, client.hold().owner, *step).is_replaced().is_some(),
+            ),
+            _ if replies.pending() > client.nodes() / 2 => Wait::On,
+            _ if verdict(replies).is_some() || newer(replies).is_some() => Wait::Over,
+            State::CopyAndRetry { copy_retry, ends_early: early @ false, .. }
+                if copy_retry.is_due(replies, now) =>
+            {
+                *early = true;
+                Wait::Until(copy_retry.next_try(now))
+            }
+            _ => Wait::On,
+        }
+    }
+
+    fn end_round(
+        &mut self,
+        client: &impl Client,
+        replies: Replies,
+        now: Moment,
+    ) -> Option<Outcome> {
+        let last = replace(&mut self.state, State::Ended);
+        if let State::Inspecting(step) = last {
+            return self.after_inspection(client, step, replies);
+        }
+        let guarded = replies.votes().flatten().filter(|it| matches!(it, Vote::Guarded { .. }));
+        self.effects.extend(guarded.cloned().map(Effect::NoteGuard));
+        self.effects.extend(replies.needs_check().then_some(Effect::CheckNodes));
+        let outcome = verdict(&replies).unwrap_or(HoldOutcome::Unavailable);
+        let has_ended_early = outcome == HoldOutcome::Unavailable
+            && matches!(last, State::CopyAndRetry { ends_early: true, .. });
+        let round = Round { number: self.number, outcome, replies };
+        match self.next_state(client, last, &round, now) {
+            Some(next) => self.go_to(next),
+            None if has_ended_early => Some(Outcome::Expired),
+            None => Some(self.end(client, round, now)),
+        }
+    }
+
+    fn late_reply(&mut self, client: &impl Client, late: Late<'_>, now: impl FnOnce() -> Moment) {
+        let Late { round, node, vote, details } = late;
+        match &self.state {
+            _ if round != self.rounds => {}
+            State::Copying(_, confirmed) => {
+                let reply = (node, confirmed.judge(vote, details), details.permits.as_deref());
+                self.copy_if_lacking(client, reply, now);
+            }
+            _ => self.unread.push((node, vote.clone(), details.clone())),
+        }
+    }
+
+    fn abandon(&mut self) {
+        self.state = State::Ended;
+    }
+
+    fn take_effects(&mut self) -> Vec<Effect> {
+        take(&mut self.effects)
+    }
+}

@@ -1,0 +1,157 @@
+//! Compares the nodes' clocks, and decides how to update their markers.
+//!
+//! Every client samples all clocks every few seconds. The baselines are in the markers, so that all clients
+//! use the same ones. If a quorum of clocks agrees, a clock that can't be part of any quorum has *jumped*. The
+//! others get new baselines, so that slow drift is not a jump. If no quorum agrees for some time, any of the
+//! clocks may have jumped, so all count as jumped.
+
+use std::time::Duration;
+
+use super::marker::{Marker, MarkerState};
+use crate::protocol::clocks::{Agreement, Baseline, ClockStep, ClockUpdate, Span};
+use crate::protocol::time::{Moment, median, micros};
+
+/// A baseline is renewed when that makes it this much more accurate, which is after five seconds at the
+/// earliest. Otherwise, steps that are too small to notice could add up.
+const WORTH_RENEWING: Duration = Duration::from_millis(50);
+/// If the clocks disagree for this long, all count as jumped. Meanwhile, a client that reaches more nodes may
+/// find those that have jumped.
+const DISAGREE_FOR: Duration = Duration::from_secs(10);
+
+/// A reading of a node's clock and its marker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClockSample {
+    /// The time that the clock showed, and the marker.
+    pub state: MarkerState,
+    offset: Span,
+}
+
+impl ClockSample {
+    /// From a marker that was asked for and received at these moments.
+    pub fn new(state: MarkerState, sent: Moment, received: Moment) -> Self {
+        Self { offset: Span::measured(state.time, sent, received), state }
+    }
+
+    /// How far the clock is ahead of this client's clock, in microseconds.
+    pub const fn offset(&self) -> i64 {
+        self.offset.middle()
+    }
+
+    pub(crate) const fn marker(&self) -> Option<&Marker> {
+        self.state.marker.as_ref()
+    }
+
+    /// How far the clock has shifted from its baseline, if it has one.
+    pub(crate) fn shift(&self) -> Option<Span> {
+        Some(self.marker()?.clock.baseline?.shift(self.offset, self.state.time))
+    }
+
+    /// The node's baseline if all clocks have shifted by `shift`, give or take `width`.
+    fn baseline(&self, shift: i64, width: u64) -> Baseline {
+        Baseline {
+            offset: self.offset().saturating_sub(shift),
+            width: self.offset.half_width().saturating_add(width),
+            at: self.state.time,
+        }
+    }
+}
+
+/// Compares the clocks for one client.
+#[derive(Clone, Debug)]
+pub struct ClockMonitor {
+    quorum: usize,
+    /// Since when the clocks have disagreed.
+    disagree_since: Option<Moment>,
+}
+
+impl ClockMonitor {
+    /// A monitor for a cluster with quorums of this size.
+    pub const fn new(quorum: usize) -> Self {
+        Self { quorum, disagree_since: None }
+    }
+
+    /// Whether too many clocks have jumped: no quorum of votes can count now.
+    pub const fn disagree(&self) -> bool {
+        self.disagree_since.is_some()
+    }
+
+    /// Compares samples of all nodes that were taken until `now`. Returns the update for each marker.
+    pub fn compare(
+        &mut self,
+        samples: &[Option<ClockSample>],
+        now: Moment,
+    ) -> Vec<Option<ClockUpdate>> {
+        if samples.iter().flatten().count() < self.quorum {
+            return vec![None; samples.len()];
+        }
+        let mut compared: Vec<_> =
+            samples.iter().flatten().filter_map(ClockSample::shift).collect();
+        // Inaccurate shifts agree with nearly all others, so they would hide a jump.
+        if compared.iter().filter(|shift| shift.is_accurate()).count() >= self.quorum {
+            compared.retain(|shift| shift.is_accurate());
+        }
+        let agreement = Agreement::among(compared.iter().copied());
+        // If most nodes have lost their baselines, they follow the others. They wait for all leases after that.
+        let needed = self.quorum.min(compared.len());
+        let agrees = agreement.count >= needed;
+        if agrees {
+            self.disagree_since = None;
+        } else {
+            let since = *self.disagree_since.get_or_insert(now);
+            if now.saturating_since(since) < DISAGREE_FOR {
+                return vec![None; samples.len()];
+            }
+        }
+        let (shift, width) = self.common_shift(samples, agreement);
+        let has_jumped = |own: Span| {
+            let all = compared.iter();
+            let agreeing = Agreement::among(all.map(|shift| shift.intersection(own)));
+            !agrees || agreeing.count < needed
+        };
+        let update = |sample: &Option<ClockSample>| {
+            let sample = sample.as_ref()?;
+            let marker = sample.marker().filter(|marker| marker.nonce.is_none())?;
+            let baseline = sample.baseline(shift, width);
+            let step = match (marker.clock.baseline, sample.shift()) {
+                (Some(known), Some(own)) if has_jumped(own) => {
+                    ClockStep::Jumped { by: baseline.offset.saturating_sub(known.offset) }
+                }
+                (Some(known), Some(own)) => {
+                    let gained = known.uncertainty(baseline.at).saturating_sub(baseline.width);
+                    let renews = gained >= micros(WORTH_RENEWING)
+                        && agreement.includes(own)
+                        && needed == self.quorum;
+                    renews.then_some(ClockStep::Refresh)?
+                }
+                _ => ClockStep::First,
+            };
+            Some(ClockUpdate { from: marker.clock.baseline, baseline, step })
+        };
+        samples.iter().map(update).collect()
+    }
+
+    /// By how much the clocks that agree have shifted: the median of the most accurate ones, and by how much
+    /// it may be wrong for any of them. The errors of the present baselines are not added, or new ones would
+    /// become less accurate each time.
+    fn common_shift(&self, samples: &[Option<ClockSample>], agreement: Agreement) -> (i64, u64) {
+        let samples = samples.iter().flatten();
+        let shifts = samples.clone().filter_map(|sample| Some((sample.shift()?, sample)));
+        let mut agreeing: Vec<_> = shifts.filter(|(own, _)| agreement.includes(*own)).collect();
+        agreeing.sort_by_key(|(own, _)| own.half_width());
+        let best = agreeing.iter().take(self.quorum);
+        let mut best: Vec<_> = best.map(|(own, _)| own.middle()).collect();
+        best.sort_unstable();
+        let Some(upper) = best.get(best.len() / 2) else {
+            // No node has a baseline. Another client may set some of them at the same time.
+            let width = samples.clone().map(|sample| sample.offset.half_width()).max();
+            let shift = median(samples.map(ClockSample::offset).collect());
+            return (shift.unwrap_or_default(), width.unwrap_or_default());
+        };
+        // With the lower one, all baselines would grow over time.
+        let shift = i64::midpoint(best[(best.len() - 1) / 2], *upper);
+        let width = |(own, sample): &(Span, &ClockSample)| {
+            own.middle().abs_diff(shift).saturating_add(sample.offset.half_width())
+        };
+        (shift, agreeing.iter().map(width).max().unwrap_or_default())
+    }
+}

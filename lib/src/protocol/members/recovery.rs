@@ -1,0 +1,193 @@
+//! Decides the next step for nodes that have lost data, from the markers of all nodes.
+//!
+//! Any client takes these steps, in this order: *renew* a server that was replaced and is back, *number* one that
+//! has lost data, *announce* its generation, begin its *wait*, and *rebuild* it from its peers.
+//!
+//! Invariant: a generation is chosen only while a quorum of nodes answers, and a rebuild reads a quorum of others.
+
+use super::generation::{Generations, RANDOM_BITS, generation_at};
+use super::marker::NotVoting;
+use super::marker::change::Change;
+use super::marker::stored::{Marked, Phase, Recovery};
+use super::settings::ClusterSettings;
+use crate::protocol::time::{WallTime, median};
+use crate::protocol::token::FencingToken;
+use crate::protocol::vote::majority;
+
+/// The markers of a client's nodes; `None` for nodes that did not answer, or belong to no cluster or another one.
+#[derive(Clone, Copy)]
+pub(crate) struct Markers<'a>(pub(crate) &'a [Option<Marked>]);
+
+impl<'a> Markers<'a> {
+    fn answered(self) -> impl Iterator<Item = (usize, &'a Marked)> + Clone {
+        self.0.iter().enumerate().filter_map(|(node, marked)| Some((node, marked.as_ref()?)))
+    }
+
+    fn quorum(self) -> usize {
+        majority(self.0.len())
+    }
+
+    /// The settings with the highest version; `None` if no node is active.
+    pub(crate) fn settings(self) -> Option<&'a ClusterSettings> {
+        self.answered().filter_map(|(_, marked)| Some(&marked.recovery()?.settings)).max()
+    }
+
+    /// The highest generation that any node knows, for each position.
+    pub(crate) fn known(self) -> Vec<u64> {
+        let all = self.answered().filter_map(|(_, marked)| marked.recovery());
+        let highest = |position| all.clone().map(|it| it.generations.highest(position)).max();
+        (0..self.0.len()).map(|position| highest(position).unwrap_or_default()).collect()
+    }
+
+    /// Whether another node knows that this server was replaced, or is its twin.
+    pub(crate) fn is_outdated(self, node: usize) -> bool {
+        let Some(marked) = &self.0[node] else { return false };
+        let Some(own) = marked.generations() else { return false };
+        self.answered().any(|(index, other)| {
+            let is_twin = |other: &Generations| other.is_twin_of(own);
+            other.recovery().is_some_and(|other| other.generations.outdates(Some(own)))
+                || index < node && other.generations().is_some_and(is_twin)
+        })
+    }
+
+    /// Whether the node's votes count.
+    pub(crate) fn votes(self, node: usize) -> bool {
+        let votes = |marked: &Marked| marked.not_voting().is_none() && marked.has_baseline();
+        self.0[node].as_ref().is_some_and(votes) && !self.is_outdated(node)
+    }
+
+    /// The nodes that this one can be rebuilt from; `None` if they are fewer than a quorum. With an even number of
+    /// nodes, one less would share a node with every quorum, but two rebuilds might miss each other.
+    pub(crate) fn peers(self, node: usize) -> Option<Vec<usize>> {
+        let peers: Vec<_> =
+            (0..self.0.len()).filter(|peer| *peer != node && self.votes(*peer)).collect();
+        (peers.len() >= self.quorum()).then_some(peers)
+    }
+
+    /// Whether all other nodes vote, and know no successor of this server. They may have been replaced themselves, so
+    /// this counts only for a limited time: see `protocol/confirmation.rs`.
+    pub(crate) fn confirm(self, node: usize) -> bool {
+        let is_numbered =
+            |node: usize| self.0[node].as_ref().and_then(Marked::generations).is_some();
+        self.0.len() > 1
+            && (0..self.0.len()).all(|any| is_numbered(any) && (any == node || self.votes(any)))
+            && !self.is_outdated(node)
+    }
+
+    /// The change for a server that was replaced. Without peers,
+    /// only a server at one of the cluster's addresses may return. Others could form a second quorum.
+    pub(crate) fn renewal(
+        self,
+        node: usize,
+        address: u32,
+        settings: &ClusterSettings,
+    ) -> Option<Change> {
+        let generation = self.0[node].as_ref()?.generations()?.own;
+        let may_return = self.peers(node).is_some() || settings.addresses.contains(&address);
+        (self.is_outdated(node) && may_return).then_some(Change::Returned { generation })
+    }
+
+    /// The positions for the nodes that `need` one. Each gets the first of its `hints` that no other node has.
+    /// The others get the rest, unless the hints give it to silent nodes. If that leaves a choice, they must `guess`.
+    pub(crate) fn positions(
+        self,
+        need: &[usize],
+        hints: impl Fn(usize) -> [Option<usize>; 3],
+        guess: bool,
+    ) -> Vec<(usize, usize)> {
+        let current = self.answered().filter(|(node, _)| !self.is_outdated(*node));
+        let taken: Vec<_> =
+            current.filter_map(|(_, it)| Some(it.generations()?.position)).collect();
+        let mut free: Vec<_> = (0..self.0.len()).filter(|it| !taken.contains(it)).collect();
+        let (mut need, mut chosen) = (need.to_vec(), Vec::new());
+        for rank in 0..3 {
+            need.retain(|node| {
+                let found = free.iter().position(|free| Some(*free) == hints(*node)[rank]);
+                chosen.extend(found.map(|found| (*node, free.remove(found))));
+                found.is_none()
+            });
+        }
+        let silent = (0..self.0.len()).filter(|node| self.0[*node].is_none());
+        let of_silent: Vec<_> =
+            silent.filter_map(|node| hints(node).into_iter().flatten().next()).collect();
+        free.sort_by_key(|position| of_silent.contains(position));
+        let left = free.iter().filter(|position| !of_silent.contains(position)).count();
+        if guess || free.len() == need.len() || left == need.len() {
+            chosen.extend(need.into_iter().zip(free));
+        }
+        chosen
+    }
+
+    /// The servers that can get a new generation now. A new baseline would count as another loss, so it comes first.
+    pub(crate) fn lost(self) -> Vec<usize> {
+        let is_lost = |marked: &Marked| marked.recovery().is_some_and(|it| it.numbered().is_none());
+        let lost = self.answered().filter(|(_, marked)| is_lost(marked) && marked.has_baseline());
+        let has_quorum =
+            self.answered().filter(|(_, it)| it.stored.is_some()).count() >= self.quorum();
+        lost.map(|(node, _)| node).filter(|_| has_quorum).collect()
+    }
+
+    /// A new generation for a position. It also follows the time, so that it is higher than one that only silent
+    /// nodes know.
+    pub(crate) fn next_generation(self, position: usize, now: WallTime, random: u64) -> u64 {
+        let counter = (self.known()[position] >> RANDOM_BITS).saturating_add(1);
+        (counter << RANDOM_BITS).max(generation_at(now)) | random >> (u64::BITS - RANDOM_BITS)
+    }
+
+    /// The change for a node that does not know all generations, or has old settings.
+    pub(crate) fn announcement(self, node: usize, settings: &ClusterSettings) -> Option<Change> {
+        let (recovery, known) = (self.0[node].as_ref()?.recovery()?, self.known());
+        let is_behind =
+            recovery.generations.known != known || recovery.settings.version < settings.version;
+        is_behind.then(|| Change::Announce { known, settings: settings.clone(), were_lost: false })
+    }
+
+    /// Like an [announcement](Self::announcement), for settings that the client remembers.
+    pub(crate) fn reminder(self, node: usize, settings: &ClusterSettings) -> Option<Change> {
+        let mut change = self.announcement(node, settings)?;
+        if let Change::Announce { were_lost, .. } = &mut change {
+            let has_them = |marked: &Marked| {
+                marked.recovery().is_some_and(|it| it.settings.version >= settings.version)
+            };
+            let voters = self.answered().filter(|(peer, it)| self.votes(*peer) && has_them(it));
+            *were_lost = voters.count() < self.quorum();
+        }
+        Some(change)
+    }
+
+    /// The change that begins a node's wait, once a quorum knows its generation. So their settings were read after
+    /// the loss.
+    pub(crate) fn wait(self, node: usize, remembered: &ClusterSettings) -> Option<Change> {
+        let recovery = self.0[node].as_ref()?.recovery()?;
+        let Generations { position, own, .. } = *recovery.generations;
+        let all = self.answered().filter_map(|(_, marked)| marked.recovery());
+        let informed = all.filter(|other| other.generations.highest(position) == own).count();
+        if recovery.phase != Phase::Numbered {
+            return None;
+        }
+        // The node's own clock may have jumped ahead.
+        let times = self.answered().map(|(_, marked)| marked.time);
+        let (lost_at, settings) = (times.clone().min()?, self.settings()?.max(remembered));
+        let last_token = median(times.collect())?.plus(settings.old_tokens_end(lost_at));
+        let floor_base = FencingToken::new(last_token.as_micros());
+        let change = Change::Wait { generation: own, wait: settings.wait(lost_at), floor_base };
+        (informed >= self.quorum()).then_some(change)
+    }
+
+    /// Whether a node of an active cluster answers, but does not vote.
+    pub(crate) fn is_recovering(self) -> bool {
+        self.settings().is_some() && self.answered().any(|(node, _)| !self.votes(node))
+    }
+
+    /// Whether a rebuild of this node can begin now.
+    pub(crate) fn can_rebuild(self, node: usize) -> bool {
+        let is_waiting = |marked: &Marked| {
+            let is_free = |it: &Recovery| matches!(it.phase, Phase::VotesFrom { claim, .. } if claim.is_none_or(|it| it.until <= marked.time));
+            matches!(marked.not_voting(), Some(NotVoting::Guarded(_)))
+                && marked.recovery().is_some_and(is_free)
+        };
+        self.0[node].as_ref().is_some_and(is_waiting)
+            && !self.is_outdated(node)
+            && self.peers(node).is_some()
+    }
+}

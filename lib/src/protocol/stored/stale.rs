@@ -1,0 +1,45 @@
+//! *Stale* values: those that dead rivals have left in the way of a holder's copies.
+//!
+//! A node with such a value would count as failed for the holder, and rebuilds would spread it. But the rival may be
+//! alive, and may still win with that node's vote. So the holder first sets a *cutoff* on a quorum of the nodes that
+//! have its lock. From then on, these count no round with a sequence number up to the cutoff. Only then does the holder
+//! delete the values up to that number. `stale.lua` does both.
+//!
+//! That needs a quorum. But the holder's grant has *overtaken* the attempts with lower tokens, which can't win any
+//! more. So it deletes their keys even if a node fails right after the grant.
+//!
+//! Invariant: a value is deleted only if no round that it has voted for can be valid on a quorum, then or later.
+
+use std::time::Duration;
+
+use crate::protocol::members::marker::KEEP_TOKENS;
+use crate::protocol::time::{WallTime, micros};
+use crate::protocol::token::FencingToken;
+
+/// Nodes take no cutoff that is further ahead of their clocks. So a client with a wrong clock can't stop later rounds.
+pub(crate) const MOST_AHEAD: Duration = Duration::from_millis(500);
+/// An older cutoff may soon be deleted with the old tokens.
+pub(crate) const GREATEST_AGE: Duration = Duration::from_secs(KEEP_TOKENS.as_secs() / 2);
+/// Later votes don't count. The round may have begun before its key was deleted by a cutoff that is gone by now.
+pub(crate) const LONGEST_ROUND: Duration = Duration::from_secs(GREATEST_AGE.as_secs() / 2);
+/// The age of the cutoffs of readers and permits. They would otherwise stop the rounds of other holders.
+const AGE_IF_SHARED: Duration = Duration::from_millis(25);
+
+/// The cutoff that a holder proposes at this time of the nodes.
+pub(crate) fn cutoff_at(now: WallTime, is_shared: bool) -> u64 {
+    now.as_micros().saturating_sub(if is_shared { micros(AGE_IF_SHARED) } else { 0 })
+}
+
+/// Whether a node takes this cutoff. `now` is the later of its clock and the median clock.
+pub(crate) fn is_timely(cutoff: u64, now: WallTime) -> bool {
+    let cutoff = WallTime::from_micros(cutoff);
+    cutoff <= now.plus(MOST_AHEAD) && now <= cutoff.plus(GREATEST_AGE)
+}
+
+/// The highest cutoff that a node may have lost. It votes from this time of the median clock.
+///
+/// A cutoff also raises the highest token, so the floor base covers it. But that may be far ahead, because of a token
+/// from a wrong clock. The limit by the time allows as much again for the errors of the clocks.
+pub(crate) fn lost_up_to(floor_base: FencingToken, votes_from: WallTime) -> u64 {
+    floor_base.as_u64().min(votes_from.plus(2 * MOST_AHEAD).as_micros())
+}

@@ -1,0 +1,128 @@
+//! Connects the waiters of this process with its [standing](super::super::standing) among other processes.
+//!
+//! Invariant: a process does not wait on the list while those ahead may wait for one of its requests.
+
+use std::time::Duration;
+
+use super::{Action, Actions, Profile, WaitQueue};
+use crate::protocol::time::Moment;
+use crate::protocol::wait::list::Call;
+use crate::protocol::wait::progress::FailedAttempt;
+use crate::protocol::wait::standing::Order;
+
+/// Subscriptions outlast their need by this time only, since others take each subscriber for a waiter.
+pub(super) const LISTEN: Duration = Duration::from_millis(100);
+
+/// How the process has come to wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    /// The nodes have refused a request, and the process has not had the lock since.
+    Refused,
+    /// It has given way, and the lock may well be free. It does not listen to releases yet: two processes that never meet
+    /// would otherwise take each other for rivals for ever.
+    Asking,
+    /// It has had the lock, and must wait for it again.
+    Again,
+}
+
+impl Entry {
+    pub(super) const fn of(has_tried: bool, gives_way: bool) -> Self {
+        match (has_tried, gives_way) {
+            (true, _) => Self::Refused,
+            (false, true) => Self::Asking,
+            (false, false) => Self::Again,
+        }
+    }
+
+    /// Records that the lock is taken.
+    pub(super) fn must_wait(&mut self) {
+        if *self == Self::Asking {
+            *self = Self::Again;
+        }
+    }
+}
+
+impl<W: Clone, L> WaitQueue<W, L> {
+    /// Whether a new request must join the queue without an attempt.
+    pub(crate) fn gives_way(&self, now: Moment) -> bool {
+        self.standing.gives_way(now)
+    }
+
+    pub(crate) fn has_rivals(&self, now: Moment) -> bool {
+        self.standing.has_rivals(now)
+    }
+
+    /// When the subscriptions to releases end; `None` while they are needed.
+    pub(crate) const fn listens_until(&self) -> Option<Moment> {
+        self.listens_until
+    }
+
+    /// The same for calls.
+    pub(crate) fn takes_calls_until(&self) -> Option<Moment> {
+        (!self.has_waiters()).then(|| self.idle_since + LISTEN)
+    }
+
+    /// Whether this first waiter waits for the processes ahead. Plain readers take the lock from none of them.
+    pub(super) fn follows_list(&self, first: Profile) -> bool {
+        let hides_ticket = !first.has_ticket && self.waiters.any_has_ticket();
+        !first.want.is_plain_reader() && !hides_ticket && !self.waiters.any_blocks_others()
+    }
+
+    /// Takes or leaves the place, and decides whether to listen to releases.
+    pub(super) fn update_place(&mut self, now: Moment) {
+        let first = self.waiters.first().and_then(|it| Some((it, self.waiters.get(it)?.profile)));
+        // Others must not wait for a process that reaches no quorum, nor for the permits that a reservation leaves to them.
+        let is_refused = self.last.as_ref().is_none_or(FailedAttempt::is_contended);
+        let reserves =
+            |position, it: Profile| it.want.count() > 0 && self.waiters.blocks_others(position);
+        match first {
+            Some((position, profile)) if is_refused && !reserves(position, profile) => {
+                let order = match self.entry {
+                    _ if profile.has_ticket => Order::Ticket(position.0),
+                    Entry::Refused => Order::Since(position.0),
+                    Entry::Asking | Entry::Again => Order::Last,
+                };
+                self.standing.line_up(order, profile.want.total(), now);
+            }
+            _ => self.standing.leave(),
+        }
+        self.listens_until = match first {
+            Some((_, first)) if self.standing.is_far_back() && self.follows_list(first) => {
+                Some(Moment::default())
+            }
+            Some(_) if self.entry != Entry::Asking => None,
+            _ => self.listens_until.or(Some(now + LISTEN)),
+        };
+    }
+
+    pub(super) fn begin_turn(&mut self, now: Moment) {
+        self.standing.won(now);
+        if self.entry == Entry::Refused {
+            self.entry = Entry::Again;
+        }
+    }
+
+    /// `subscribers` includes this process.
+    pub(super) fn published_to(&mut self, subscribers: u32) {
+        self.fairness.published_to(subscribers);
+        if subscribers > 1 {
+            self.standing.saw_rivals();
+        }
+    }
+
+    pub(super) fn called(&mut self, node: usize, call: Call, now: Moment, out: &mut Actions<W, L>) {
+        let Some(should_try) = self.standing.called(node, call, now) else { return };
+        if should_try {
+            self.ahead = 0;
+            self.try_by(Some(now));
+        }
+        if !call.admits() {
+            self.entry.must_wait();
+        }
+        if (should_try && call.has_rivals || !call.admits()) && self.standing.gives_way(now) {
+            self.fairness.gave_way();
+            self.backs_off_until = Moment::default();
+        }
+        out.push(Action::WakeTask);
+    }
+}

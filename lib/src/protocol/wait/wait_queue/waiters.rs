@@ -1,0 +1,150 @@
+//! The waiters of one lock, each in its phase.
+//!
+//! ```text
+//! join ─▶ Waiting ◀─ failed ─▶ Trying ── won ──▶ Granted ─▶ its future takes the lock
+//!         │ │ └──────────── passed on ─────────────▲ │
+//!         │ └── plan is over ─▶ Dismissed ◀─ not taken in time
+//!         └── another one's lock was not taken in time ─▶ Asleep ─▶ its future joins again
+//! ```
+//!
+//! Invariant: only [`Waiters::insert`], [`Waiters::set_phase`] and [`Waiters::remove`] change a phase, so the indexes
+//! agree with the phases.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::events::{Position, Profile};
+use crate::protocol::time::Moment;
+use crate::protocol::wait::progress::Progress;
+
+pub(super) enum Phase<L> {
+    /// The queue keeps the request's progress, to which it adds the failures of others.
+    Waiting(Progress),
+    /// An attempt is under way, or will be sent right behind a release.
+    Trying,
+    /// It has the lock, which its future must take before `until`.
+    Granted { lock: L, until: Moment },
+    /// It has lost its place, which its future has not noticed yet.
+    Dismissed(Option<Progress>),
+    /// It may not be polled any more, so the queue makes no attempt for it.
+    Asleep(Progress),
+}
+
+pub(super) struct Waiter<W, L> {
+    pub(super) handle: W,
+    pub(super) profile: Profile,
+    pub(super) phase: Phase<L>,
+}
+
+pub(super) struct Waiters<W, L> {
+    all: BTreeMap<Position, Waiter<W, L>>,
+    index: Index,
+    /// The number of waiters with a ticket.
+    tickets: usize,
+}
+
+/// Finds the first waiter of a phase without a search, since thousands of readers may be in each.
+#[derive(Default)]
+struct Index {
+    waiting: BTreeSet<Position>,
+    trying: BTreeSet<Position>,
+    granted: BTreeSet<(Moment, Position)>,
+    /// Those that [block others](Progress::blocks_others) while they wait or try.
+    blocking: BTreeSet<Position>,
+}
+
+impl Index {
+    fn add<L>(&mut self, position: Position, phase: &Phase<L>) {
+        match phase {
+            Phase::Waiting(progress) if progress.blocks_others => self.blocking.insert(position),
+            Phase::Trying => false,
+            _ => self.blocking.remove(&position),
+        };
+        match phase {
+            Phase::Waiting(_) => self.waiting.insert(position),
+            Phase::Trying => self.trying.insert(position),
+            Phase::Granted { until, .. } => self.granted.insert((*until, position)),
+            Phase::Dismissed(_) | Phase::Asleep(_) => false,
+        };
+    }
+
+    fn remove<L>(&mut self, position: Position, phase: &Phase<L>) {
+        match phase {
+            Phase::Waiting(_) => self.waiting.remove(&position),
+            Phase::Trying => self.trying.remove(&position),
+            Phase::Granted { until, .. } => self.granted.remove(&(*until, position)),
+            Phase::Dismissed(_) | Phase::Asleep(_) => false,
+        };
+    }
+}
+
+impl<W, L> Waiters<W, L> {
+    pub(super) fn new() -> Self {
+        Self { all: BTreeMap::new(), index: Index::default(), tickets: 0 }
+    }
+
+    pub(super) fn insert(&mut self, position: Position, waiter: Waiter<W, L>) {
+        self.index.add(position, &waiter.phase);
+        self.tickets += usize::from(waiter.profile.has_ticket);
+        self.all.insert(position, waiter);
+    }
+
+    /// Returns the phase before, or `None` if there is no such waiter.
+    pub(super) fn set_phase(&mut self, position: Position, phase: Phase<L>) -> Option<Phase<L>> {
+        let waiter = self.all.get_mut(&position)?;
+        self.index.remove(position, &waiter.phase);
+        self.index.add(position, &phase);
+        Some(std::mem::replace(&mut waiter.phase, phase))
+    }
+
+    pub(super) fn remove(&mut self, position: Position) -> Option<Waiter<W, L>> {
+        let waiter = self.all.remove(&position)?;
+        self.index.remove(position, &waiter.phase);
+        self.index.blocking.remove(&position);
+        self.tickets -= usize::from(waiter.profile.has_ticket);
+        Some(waiter)
+    }
+
+    pub(super) const fn any_has_ticket(&self) -> bool {
+        self.tickets > 0
+    }
+
+    pub(super) fn any_blocks_others(&self) -> bool {
+        !self.index.blocking.is_empty()
+    }
+
+    pub(super) fn blocks_others(&self, position: Position) -> bool {
+        self.index.blocking.contains(&position)
+    }
+
+    pub(super) fn get(&self, position: Position) -> Option<&Waiter<W, L>> {
+        self.all.get(&position)
+    }
+
+    /// The progress of a waiter in the phase `Waiting`.
+    pub(super) fn progress(&mut self, position: Position) -> Option<&mut Progress> {
+        match &mut self.all.get_mut(&position)?.phase {
+            Phase::Waiting(progress) => Some(progress),
+            _ => None,
+        }
+    }
+
+    /// The number of those that are waiting or trying.
+    pub(super) fn len(&self) -> usize {
+        self.index.waiting.len() + self.index.trying.len()
+    }
+
+    /// The first of those that are waiting or trying.
+    pub(super) fn first(&self) -> Option<Position> {
+        self.index.waiting.first().into_iter().chain(self.index.trying.first()).min().copied()
+    }
+
+    /// Those in the phase `Waiting`, in their order.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (Position, &Waiter<W, L>)> {
+        self.index.waiting.iter().filter_map(|position| Some((*position, self.get(*position)?)))
+    }
+
+    /// The waiter that has had its lock for the longest time, and when it must have taken it.
+    pub(super) fn first_granted(&self) -> Option<(Moment, Position)> {
+        self.index.granted.first().copied()
+    }
+}
