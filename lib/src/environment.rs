@@ -11,12 +11,14 @@ use crate::clock::Clock;
 use crate::config::Settings;
 use crate::config::process_note::ProcessNote;
 use crate::config::scope::Sign;
-use crate::entropy::{self, Entropy};
+use crate::entropy;
+use crate::entropy::Entropy;
 use crate::observer::{Event, Observer, Trace};
 use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::members::short_pause::short_wait;
 use crate::protocol::names::OwnerId;
 use crate::protocol::time::micros;
+use crate::protocol::validity::LossReason;
 use crate::protocol::wait::backlog::Backlog;
 use crate::protocol::wait::outage_retry::Freezes;
 use crate::runtime::Background;
@@ -74,5 +76,11 @@ impl Environment {
     /// Begins to trace an operation.
     pub(crate) fn follow(&self) -> Option<Arc<dyn Trace>> {
         self.observer.as_ref()?.follow()
+    }
+
+    /// Tells the observer that a guard or a lease has lost its lock.
+    pub(crate) fn report_loss(&self, name: &str, reason: LossReason, held: Duration) {
+        self.event(&Event::Lost { reason, held });
+        self.event(&Event::LockLost { name, reason, held });
     }
 }

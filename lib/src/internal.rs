@@ -5,6 +5,9 @@
 pub(crate) mod methods;
 pub mod prelude;
 
+pub use crate::client::acquire::Tentative;
+pub use crate::client::inspect::pause::Pause;
+pub use crate::client::inspect::presence::Presence;
 pub use crate::cluster::placement::{Placement, Primary};
 pub use crate::cluster::status::{NodeStatus, is_ready};
 pub use crate::cluster::upgrade::{FORMAT, NEWEST_FORMAT};
@@ -26,5 +29,4 @@ pub use crate::protocol::op::NewLease;
 pub use crate::protocol::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_DRIFT_FACTOR};
 pub use crate::protocol::vote::majority;
 pub use crate::protocol::wait::schedule::SHORTEST_DELAY;
-pub use crate::redlock::{Pause, Presence, Tentative};
 pub use crate::runtime::renewal::{Renewal, Renewed};

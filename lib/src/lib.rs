@@ -11,6 +11,8 @@
 // A signature for users has only types that they can name.
 #![cfg_attr(not(feature = "internal"), warn(unnameable_types))]
 
+mod api;
+mod client;
 pub mod clock;
 pub mod cluster;
 mod config;
@@ -25,22 +27,24 @@ mod node;
 mod observe;
 mod parsing;
 pub mod protocol;
-mod redlock;
 mod runtime;
 mod subscription;
-pub mod sync;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod testing;
-
-// This module comes last, so that the documentation of the builder begins with the nodes.
-pub mod blocking;
 
 /// The version of deadpool-redis whose configurations and pools the [builder](RedlockBuilder) takes.
 pub use deadpool_redis;
 /// The version of the redis crate that this crate's interface has.
 pub use redis;
 
+#[doc(inline)]
+pub use crate::api::sync::{Mutex, RwLock, Semaphore};
+pub use crate::api::{Redlock, RedlockBuilder, blocking, sync};
+pub use crate::client::grant::Grant;
+pub use crate::client::grant::lock_ref::LockRef;
+pub use crate::client::guard::{Guard, Held, Outcome, UpgradeError};
+pub use crate::client::hold::{Extension, Released};
 pub use crate::config::{AcquireOptions, Credentials, NodeTls};
 pub use crate::error::{ConfigError, Error};
 #[cfg(feature = "metrics")]
@@ -52,24 +56,20 @@ pub use crate::protocol::hold::receipt::Receipt;
 pub use crate::protocol::names::{InvalidName, NodeId, OwnerId, Resource};
 pub use crate::protocol::token::FencingToken;
 pub use crate::protocol::validity::LossReason;
-pub use crate::redlock::{
-    Extension, Grant, Guard, Held, LockRef, Outcome, Redlock, RedlockBuilder, Released,
-    UpgradeError,
-};
-#[doc(inline)]
-pub use crate::sync::{Mutex, RwLock, Semaphore};
 
 /// What operators and dashboards learn about locks and nodes.
 ///
 /// These are the results of methods such as [`Redlock::status`], [`Redlock::list`], [`Redlock::revoke`] and
 /// [`Redlock::readiness`]. The module [`cluster`] has the commands that change the nodes.
 pub mod operator {
+    pub use crate::client::group::Readiness;
+    pub use crate::client::inspect::force::Occupants;
+    pub use crate::client::inspect::list::{ListedLock, LockPage};
+    pub use crate::client::inspect::revoke::Revocation;
+    pub use crate::client::inspect::status::{Holder, LockStatus};
+    pub use crate::client::inspect::survey::{Leftover, ListedHolder};
     pub use crate::protocol::inspect::survey::{Acquisition, ListedKind};
     pub use crate::protocol::members::marker::Cause;
-    pub use crate::redlock::{
-        Holder, Leftover, ListedHolder, ListedLock, LockPage, LockStatus, Occupants, Readiness,
-        Revocation,
-    };
 }
 
 /// Compiles the example of the repository's README.

@@ -8,6 +8,7 @@
 //! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the library's
 //! thread. So tasks must tolerate being dropped at any await point and started again.
 
+pub(crate) mod alarms;
 pub(crate) mod application;
 pub(crate) mod callbacks;
 pub(crate) mod executor;

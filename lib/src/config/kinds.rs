@@ -1,4 +1,4 @@
-//! The options for readers, writers and permits. `redlock/spec/options.rs` has their valid combinations.
+//! The options for readers, writers and permits. `client/spec/options.rs` has their valid combinations.
 
 use super::{AcquireOptions, MAX_PERMITS};
 

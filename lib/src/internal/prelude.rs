@@ -5,6 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::methods::methods;
+use crate::api::{Redlock, RedlockBuilder};
+use crate::client::acquire::Tentative;
+use crate::client::grant::Grant;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::group::Readiness;
+use crate::client::guard::{Guard, Held};
+use crate::client::hold::{Extension, Released};
+use crate::client::inspect::pause::Pause;
+use crate::client::inspect::presence::Presence;
+use crate::client::inspect::revoke::Revocation;
 use crate::clock::{Moment, WallTime};
 use crate::cluster::{Cluster, NodeStatus, Placement};
 use crate::config::scope::Spelling;
@@ -18,10 +28,6 @@ use crate::protocol::names::{NodeId, OwnerId, Resource};
 use crate::protocol::step::Step;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
-use crate::redlock::{
-    Extension, Grant, Guard, Held, LockRef, Pause, Presence, Readiness, Redlock, RedlockBuilder,
-    Released, Revocation, Tentative,
-};
 
 methods! {
     AcquireOptionsInternal for AcquireOptions;

@@ -13,16 +13,22 @@ use super::backend::{AcquireResult, Backend, Won};
 use super::managed::ManagedLease;
 use super::options::{DEFAULT_TTL, LeaseOptions};
 use super::token::LeaseToken;
+use crate::client::Client;
+use crate::client::acquire::Tentative;
+use crate::client::grant::Grant;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::spec::{Locks, Spec, Wait, checked_lease};
 use crate::clock::{Clock, Moment};
-use crate::config::{AcquireOptions, MIN_LEASE};
+use crate::config::{Caller, MIN_LEASE};
 use crate::entropy;
 use crate::error::{ConfigError, Error};
 use crate::protocol::inspect::lock_state::LockState;
 use crate::protocol::members::settings::LONGEST_MAX_LEASE;
 use crate::protocol::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
+use crate::protocol::op::NewLease;
 use crate::protocol::validity::LossReason;
 use crate::protocol::vote::Vote;
-use crate::redlock::{Grant, LockRef, Redlock};
+use crate::protocol::want::Want;
 
 /// A lease over a quorum of nodes.
 pub type RedlockLease = ManagedLease<RedlockBackend>;
@@ -35,23 +41,21 @@ const MAX_ROUNDS: u32 = 12;
 /// After a split vote, contenders wait for a random time up to this, multiplied by the round.
 const SPLIT_VOTE_DELAY: Duration = Duration::from_millis(8);
 
-impl RedlockLease {
-    /// A lease on the nodes of this client, which runs where the client's tasks do.
-    pub(crate) fn of_client(
-        redlock: &Redlock,
-        mut options: LeaseOptions,
-    ) -> Result<Self, ConfigError> {
-        let has_default_ttl = options.0.ttl.is_none();
-        options.0.ttl.get_or_insert_with(|| default_ttl(redlock));
-        let backend = RedlockBackend { has_default_ttl, ..RedlockBackend::new(redlock, &options)? };
-        Ok(Self::with_client(backend, options, Some(redlock.client.background())))
-    }
+/// A lease on the nodes of this client, which runs where the client's tasks do.
+pub(crate) fn lease_on(
+    client: &Arc<Client>,
+    mut options: LeaseOptions,
+) -> Result<RedlockLease, ConfigError> {
+    let has_default_ttl = options.0.ttl.is_none();
+    options.0.ttl.get_or_insert_with(|| default_ttl(client));
+    let backend = RedlockBackend { has_default_ttl, ..RedlockBackend::new(client, &options)? };
+    Ok(RedlockLease::with_client(backend, options, Some(&client.group().background)))
 }
 
 /// One lease over a quorum for one owner.
 #[derive(Debug)]
 pub struct RedlockBackend {
-    redlock: Redlock,
+    client: Arc<Client>,
     options: LeaseOptions,
     /// Whether the caller has chosen no ttl.
     has_default_ttl: bool,
@@ -61,31 +65,39 @@ pub struct RedlockBackend {
 
 impl RedlockBackend {
     /// Fails if the options are beyond the bounds of this client's locks.
-    pub(crate) fn new(redlock: &Redlock, options: &LeaseOptions) -> Result<Self, ConfigError> {
+    pub(crate) fn new(client: &Arc<Client>, options: &LeaseOptions) -> Result<Self, ConfigError> {
         bounded("owner", options.owner(), MAX_LEASE_OWNER_BYTES)?;
-        let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
+        let longest = client.group().known_max_lease().unwrap_or(LONGEST_MAX_LEASE);
         ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
-        redlock.client.check_name(&Resource::new(options.name())?)?;
-        let (redlock, options) = (redlock.clone(), options.clone());
-        Ok(Self { redlock, options, has_default_ttl: false, is_lost: false.into() })
+        client.group().namespace.key(&Resource::new(options.name())?)?;
+        let (client, options) = (Arc::clone(client), options.clone());
+        Ok(Self { client, options, has_default_ttl: false, is_lost: false.into() })
     }
 
     /// The default grows if the lease was created before the client knew its nodes.
     fn ttl(&self) -> Duration {
         let first = self.options.ttl();
-        if self.has_default_ttl { first.max(default_ttl(&self.redlock)) } else { first }
+        if self.has_default_ttl { first.max(default_ttl(&self.client)) } else { first }
     }
 
     async fn try_acquire(&self) -> Result<AcquireResult<Grant>, Error> {
         let resource = Resource::new(self.options.name())?;
-        let random = &**self.redlock.client.entropy();
-        let id = entropy::owner_id(random, self.redlock.client.clock().wall());
+        let random = &*self.client.group().entropy;
+        let id = entropy::owner_id(random, self.client.group().clock.wall());
         let id = id.with_note(self.options.owner())?;
         let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
         for round in 1..=MAX_ROUNDS {
-            let options = AcquireOptions::new().retries(0).owner(id.clone());
-            let options = options.lease(self.ttl()).repeated_by_caller();
-            match self.redlock.acquire(&resource, options).await {
+            let lease = checked_lease(Some(self.ttl()), self.client.group().max_lease())?;
+            let (owner, wait) = (Some(id.clone()), Wait::up_to(Duration::ZERO));
+            let spec =
+                Spec { owner, wait, caller: Caller::Repeater, ..Spec::new(Want::Whole, lease) };
+            match self
+                .client
+                .acquirer
+                .enter(Locks::One(resource.clone()), spec)
+                .await
+                .map(Tentative::take)
+            {
                 Ok(grant) => {
                     return Ok(AcquireResult::Won(Won {
                         token: Some(LeaseToken::of_numbers(&[grant.token().as_u64()])),
@@ -96,7 +108,7 @@ impl RedlockBackend {
                 Err(Error::Contended { .. }) => {}
                 Err(error) => return Err(error),
             }
-            let votes = self.redlock.inspect(&resource).await?;
+            let votes = self.client.inspector.votes_on(&resource).await?;
             let state = LockState::of(votes.iter().map(|(_, vote)| vote));
             if matches!(state, LockState::Held { owner, .. } if !is_ours(&owner)) {
                 return Ok(AcquireResult::Held);
@@ -108,7 +120,8 @@ impl RedlockBackend {
             // The client undoes the failed attempt itself.
             if let Some(earlier) = ours.find(|owner| *owner != id) {
                 // The next round shows whether that worked.
-                let _ = self.redlock.release((&resource, &earlier)).await;
+                let _ =
+                    self.client.holds.release_with_age((&resource, &earlier).into(), None).await;
             } else {
                 let delay = SPLIT_VOTE_DELAY * round;
                 tokio::time::sleep(delay.mul_f64(entropy::roll(random))).await;
@@ -122,7 +135,7 @@ impl Backend for RedlockBackend {
     type Hold = Grant;
 
     fn clock(&self) -> Arc<dyn Clock> {
-        Arc::clone(self.redlock.client.clock())
+        Arc::clone(&self.client.group().clock)
     }
 
     async fn acquire(&self) -> AcquireResult<Grant> {
@@ -135,7 +148,7 @@ impl Backend for RedlockBackend {
     }
 
     async fn renew(&self, grant: &Grant) -> Result<Option<Moment>, LeaseError> {
-        match self.redlock.extend(grant, self.ttl()).await {
+        match self.client.holds.extend_to(grant.into(), NewLease::AtLeast(self.ttl())).await {
             Ok(extension) => Ok(Some(extension.valid_until())),
             Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(None),
             // A lost term is released at once, while its work may still run. So a revoked one lasts until it expires.
@@ -144,30 +157,30 @@ impl Backend for RedlockBackend {
     }
 
     fn renew_within(&self) -> Option<Duration> {
-        self.redlock.renew_within(self.ttl())
+        self.client.group().renew_within(self.ttl())
     }
 
     async fn release(&self, grant: &Grant) -> Result<(), LeaseError> {
         let lock = LockRef { is_reported: self.is_lost.load(Ordering::Relaxed), ..grant.into() };
-        match self.redlock.release(lock).await {
+        match self.client.holds.release_with_age(lock, None).await {
             Ok(_) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
             Err(error) => Err(lease_error(error)),
         }
     }
 
     fn abandon(&self, grant: &Grant) {
-        self.redlock.client.release_in_background(grant);
+        self.client.holds.release_in_background(grant);
     }
 
     fn report_loss(&self, reason: LossReason, held: Duration) {
         self.is_lost.store(true, Ordering::Relaxed);
-        self.redlock.client.report_loss(self.options.name(), reason, held);
+        self.client.group().report_loss(self.options.name(), reason, held);
     }
 }
 
-fn default_ttl(redlock: &Redlock) -> Duration {
-    let longest = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
-    DEFAULT_TTL.max(redlock.default_lease()).min(longest)
+fn default_ttl(client: &Arc<Client>) -> Duration {
+    let longest = client.group().known_max_lease().unwrap_or(LONGEST_MAX_LEASE);
+    DEFAULT_TTL.max(client.group().default_lease()).min(longest)
 }
 
 fn lease_error(error: Error) -> LeaseError {

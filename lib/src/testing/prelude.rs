@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::io::DuplexStream;
 
+use crate::api::{Redlock, RedlockBuilder};
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::config::{AcquireOptions, QueuePlace};
@@ -15,7 +16,6 @@ use crate::node::Node;
 use crate::protocol::names::NodeId;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
-use crate::redlock::{Redlock, RedlockBuilder};
 
 methods! {
     AcquireOptionsTesting for AcquireOptions;

@@ -69,7 +69,7 @@ fn absent(folder: &str, words: &str, excepted: &str) {
 fn the_protocol_has_no_dependencies() {
     let crates = "tokio redis:: deadpool rustix rand:: futures uuid";
     absent("src/protocol", crates, "");
-    let layers = "crate::node crate::redlock crate::clock crate::entropy crate::config crate::error \
+    let layers = "crate::node crate::client crate::api crate::runtime crate::clock crate::entropy crate::config crate::error \
         crate::cluster crate::observer";
     absent("src/protocol", layers, "");
     let system = "Instant SystemTime .await std::env std::net std::fs std::thread";
@@ -80,14 +80,14 @@ fn the_protocol_has_no_dependencies() {
 fn each_dependency_is_used_only_where_it_belongs() {
     let redis = "redis:: deadpool_redis";
     let users =
-        "src/node/redis src/cluster/upgrade src/redlock/builder src/internal/prelude.rs src/lib.rs";
+        "src/node/redis src/cluster/upgrade src/api/builder src/internal/prelude.rs src/lib.rs";
     absent("src", redis, users);
-    absent("src/node", "crate::redlock", "");
+    absent("src/node", "crate::client", "");
     let clocks = "Instant::now SystemTime clock_gettime elapsed()";
     absent("src", clocks, "src/clock.rs");
     let randomness = "rand:: getrandom now_v7 new_v4";
     absent("src", randomness, "src/entropy.rs");
-    let quorum = "crate::redlock crate::node crate::cluster";
+    let quorum = "crate::client crate::node crate::cluster";
     absent("src/lease", quorum, "src/lease/redlock.rs");
     absent("src", "kube:: k8s_openapi", "src/lease/kubernetes");
 }
@@ -96,49 +96,36 @@ fn each_dependency_is_used_only_where_it_belongs() {
 #[test]
 fn only_one_file_below_the_public_methods_reads_the_options() {
     let defined = "src/config.rs src/config/kinds.rs src/config/hidden.rs src/lib.rs";
-    let passed_on = "src/internal/ src/testing/ src/redlock/api/ src/lease/redlock.rs";
-    absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/redlock/spec/options.rs"));
-    absent("src", "Spec::of(", "src/redlock/api/");
+    let passed_on = "src/internal/ src/testing/ src/api/methods/";
+    absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/client/spec/options.rs"));
+    absent("src", "Spec::of(", "src/api/methods/");
 }
 
 /// `Want::permits` alone knows which numbers stand for a reader. The other files use the highest number as a bound.
 #[test]
 fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
-    let bounds = "src/config.rs src/config/kinds.rs src/redlock/spec.rs src/redlock/api/health.rs";
+    let bounds = "src/config.rs src/config/kinds.rs src/client/spec.rs src/api/methods/health.rs";
     absent("src", "MAX_PERMITS", &format!("{bounds} src/internal.rs"));
-    for folder in ["src/redlock", "src/sync", "src/blocking"] {
-        absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/redlock/shared/pace.rs");
+    for folder in ["src/client", "src/api"] {
+        absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/client/attempt/pace.rs");
     }
 }
 
 #[test]
 fn all_requests_go_through_one_entrance() {
-    let entrance = "src/redlock/acquire/entrance.rs";
-    absent("src/redlock", "Request::new( Reported::begin( .acquire_several(", entrance);
-    let ways = ".acquire_entry(";
-    absent("src", ways, entrance);
-    let parts = "src/redlock/acquire/several.rs src/redlock/shared.rs";
-    absent("src", ".acquire_key(", &format!("{entrance} {parts}"));
+    let entrance = "src/client/acquire.rs";
+    absent("src", "Reported::begin( .acquire_several( .acquire_entry(", entrance);
+    absent("src/client", ").acquire(", entrance);
+    absent("src/client", "Request::new(", "src/client/wait/");
 }
 
 /// All other code asks the `Runner` that the builder or the lease has chosen.
 #[test]
 fn one_enum_says_how_a_client_runs() {
-    let choosing = "src/runtime src/redlock/builder/thread.rs src/lease/managed.rs";
+    let choosing = "src/runtime src/api/builder/thread.rs src/lease/managed.rs";
     absent("src", "Runner:: MovableTasks::new( Application::current(", choosing);
-    absent("src/redlock", "Placement", "src/redlock/builder");
-}
-
-#[test]
-fn all_methods_of_redlock_are_in_one_folder() {
-    let is_block = |line: &str| {
-        let name = line.trim_start().strip_prefix("impl ").and_then(|it| it.split(' ').next());
-        name.is_some_and(|name| name.rsplit("::").next() == Some("Redlock"))
-    };
-    let mut found = files("src", "rs");
-    found.retain(|(path, text)| text.lines().any(is_block) && !path.starts_with("src/redlock/api"));
-    // The blocking client is another type with the same name.
-    assert_eq!(found.iter().map(|it| &it.0).collect::<Vec<_>>(), [Path::new("src/blocking.rs")]);
+    absent("src/api", "Placement", "src/api/builder");
+    absent("src/client", "Placement", "");
 }
 
 /// An item is public and documented, or private, or in `internal` or `testing`.
@@ -159,11 +146,14 @@ fn nothing_is_hidden_or_deprecated() {
     assert!(!root.contains("#[deprecated"));
 }
 
-/// They keep a `Client` instead. Only the builder makes a `Redlock`.
+/// No part can reach all others through `Client`. Only the builder makes a `Redlock`.
 #[test]
-fn the_layers_below_the_public_methods_do_not_call_them() {
-    absent("src/redlock", "Redlock", "src/redlock/api src/redlock/builder");
-    absent("src/sync", "Redlock", "");
+fn each_part_of_the_client_uses_only_those_below_it() {
+    let order = "spec grant group heal attempt wait hold acquire guard inspect";
+    let wrong = imports::out_of_order(&files("src", "rs"), "client", order);
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    absent("src/client", "Redlock", "");
+    absent("src/api/sync", "Redlock Client", "");
 }
 
 #[test]

@@ -11,10 +11,10 @@
 //! N1 and N3, and copies the value. A released lock is then on a quorum, and blocks all owners until its lease ends.
 //!
 //! So the client searches for leftovers. In this example, `release.rs` starts the search itself. [`is_doubtful`] decides
-//! that for the releases and undos of `redlock/background/cleanup.rs`, and [`may_be_raised`] for refused extensions and
+//! that for the releases and undos of `client/heal/cleanup.rs`, and [`may_be_raised`] for refused extensions and
 //! releases of jobs.
 //!
-//! For a search, `redlock/background/leftovers.rs` sends
+//! For a search, `client/heal/leftovers.rs` sends
 //! the three operations of a [`SuspectedLeftover`]: `inspect`, `cut_off` and `release`. A needless search is safe, since
 //! no quorum confirms the cutoff while A holds the lock. A missing search can leave a lock blocked, but causes no second
 //! holder. In contrast, [`for_all_nodes`] deletes without a cutoff, so a mistake there can cause one.

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Replies after the end of their round go to `late_reply`, also after the outcome. Each call may leave [`Effect`]s,
-//! which the caller performs before it goes on. `redlock/holding/driver.rs` does that on real nodes.
+//! which the caller performs before it goes on. `client/hold/driver.rs` does that on real nodes.
 
 use std::sync::Arc;
 use std::time::Duration;

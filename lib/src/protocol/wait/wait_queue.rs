@@ -1,6 +1,6 @@
 //! Decides which of a process's waiters for one lock tries next, and when.
 //!
-//! It is a state machine: an [`Event`] and the time go in, and [`Action`]s come out. `redlock/waiting.rs` drives it.
+//! It is a state machine: an [`Event`] and the time go in, and [`Action`]s come out. `client/wait.rs` drives it.
 //!
 //! While others hold the lock, only the first waiter tries, and the rest learn of its result. `next_attempt.rs` says when.
 //! Among processes, the order is that of the lock's waiting list on the nodes (`rivals.rs`).

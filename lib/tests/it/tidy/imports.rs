@@ -18,8 +18,7 @@ struct Module {
 
 /// Describes each import that is part of a circle. The files have paths like `src/a/b.rs`.
 pub(super) fn circles(files: &[(PathBuf, String)]) -> Vec<String> {
-    let modules: BTreeMap<_, _> =
-        files.iter().filter_map(|(file, text)| read(file, text)).collect();
+    let modules = read_all(files);
     let mut imports = BTreeMap::new();
     for (name, module) in &modules {
         for path in &module.used {
@@ -42,14 +41,28 @@ pub(super) fn circles(files: &[(PathBuf, String)]) -> Vec<String> {
     in_circle.map(|(_, import)| import.clone()).collect()
 }
 
+/// Describes each import of a child of `parent` that leads to `parent` itself, or to a later child in this `order`.
+pub(super) fn out_of_order(files: &[(PathBuf, String)], parent: &str, order: &str) -> Vec<String> {
+    let (modules, mut wrong) = (read_all(files), Vec::new());
+    let rank = |module: &Path| {
+        let place = |child: &String| order.split(' ').position(|it| it == child).expect(child);
+        (module.first()? == parent).then(|| module.get(1).map_or(usize::MAX, place))
+    };
+    for (name, module) in modules.iter().filter(|(name, _)| rank(name).is_some()) {
+        let is_above =
+            |path: &&Path| resolve(&modules, name, path).and_then(|it| rank(&it)) > rank(name);
+        let above = module.used.iter().filter(is_above);
+        wrong.extend(above.map(|path| format!("{} uses {}", name.join("::"), path.join("::"))));
+    }
+    wrong
+}
+
+fn read_all(files: &[(PathBuf, String)]) -> BTreeMap<Path, Module> {
+    files.iter().filter_map(|(file, text)| read(file, text)).collect()
+}
+
 /// The two siblings that contain these modules. `None` if one module contains the other.
 fn siblings(one: &Path, other: &Path) -> Option<(Path, Path)> {
-    // `redlock::api` is a layer of its own, above the handles and the leases. So it counts as a module of the root.
-    let layer = |path: &Path| match &path[..] {
-        [redlock, api, ..] if redlock == "redlock" && api == "api" => path[1..].to_vec(),
-        _ => path.clone(),
-    };
-    let (one, other) = (&layer(one), &layer(other));
     let depth = one.iter().zip(other).position(|(one, other)| one != other)?;
     let sibling = |path: &Path| path[..=depth].to_vec();
     Some((sibling(one), sibling(other)))
@@ -154,17 +167,13 @@ fn circles_are_found_through_children_and_re_exports() {
 }
 
 #[test]
-fn only_the_public_methods_of_the_client_may_import_the_handles() {
-    let count = |[redlock, api]: [&str; 2]| {
-        let files = [
-            ("lib", ""),
-            ("redlock", redlock),
-            ("redlock/api", api),
-            ("sync", "use crate::redlock::R;"),
-        ];
-        circles(&files.map(|(name, text)| (format!("src/{name}.rs").into(), text.to_owned()))).len()
+fn a_part_may_use_neither_a_later_one_nor_its_parent() {
+    let count = |[low, high]: [&str; 2]| {
+        let files = [("lib", ""), ("p", "use self::high::H;"), ("p/low", low), ("p/high", high)];
+        let files = files.map(|(name, text)| (format!("src/{name}.rs").into(), text.to_owned()));
+        out_of_order(&files, "p", "low high").len()
     };
-    assert_eq!(count(["", "use crate::sync::M; use super::R;"]), 0);
-    assert_eq!(count(["use crate::sync::M;", ""]), 2);
-    assert_eq!(count(["use self::api::A;", "use super::R;"]), 2);
+    assert_eq!(count(["", "use super::low::L;"]), 0);
+    assert_eq!(count(["use super::high::H;", ""]), 1);
+    assert_eq!(count(["", "use crate::p::All;"]), 1);
 }

@@ -16,7 +16,7 @@ const MAX_DETAIL: usize = 200;
 /// matches:
 ///
 /// - `observe/observer/health.rs`: whether the node is down.
-/// - `redlock/background/cleanup.rs`: whether the node can't be reached, or has refused the command.
+/// - `client/heal/cleanup.rs`: whether the node can't be reached, or has refused the command.
 /// - `cluster/admissions.rs`: whether the administrator must change a setting.
 const KINDS: [(&str, FaultKind); 22] = [
     ("-LOADING ", FaultKind::Loading),

@@ -1,0 +1,130 @@
+//! The methods for the proxy and the tests. The modules `internal` and `testing` export them.
+
+use std::time::Duration;
+
+use super::names_of;
+use crate::api::Redlock;
+use crate::client::acquire::Tentative;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::hold::Released;
+use crate::client::inspect::pause::Pause;
+use crate::client::inspect::presence::Presence;
+use crate::client::inspect::revoke::Revocation;
+use crate::client::spec::{Locks, Spec};
+use crate::clock::{Moment, WallTime};
+use crate::config::AcquireOptions;
+use crate::error::Error;
+use crate::node::redis::DataNode;
+use crate::protocol::inspect::survey::Acquisition;
+use crate::protocol::names::Resource;
+use crate::protocol::step::Step;
+
+impl Redlock {
+    /// Like [`Redlock::acquire`], but the caller decides afterwards whether it takes the lock. This is for the proxy.
+    pub(crate) async fn acquire_tentatively(
+        &self,
+        name: Resource,
+        options: AcquireOptions,
+    ) -> Result<Tentative, Error> {
+        self.client
+            .acquirer
+            .enter(Locks::One(name), Spec::of(options, self.client.group().max_lease())?)
+            .await
+    }
+
+    /// Like [`Redlock::acquire_all`], but the caller decides afterwards whether it takes the locks. This is for the
+    /// proxy.
+    pub(crate) async fn acquire_all_tentatively<R>(
+        &self,
+        resources: impl IntoIterator<Item = R>,
+        options: AcquireOptions,
+    ) -> Result<Tentative, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        let spec = Spec::of(options, self.client.group().max_lease())?;
+        self.client.acquirer.enter(Locks::Several(names_of(resources)?), spec).await
+    }
+
+    /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns the
+    /// step that ends these. This is for the proxy.
+    pub(crate) async fn release_step(
+        &self,
+        held: LockRef,
+    ) -> Result<(Released, Option<Step>), Error> {
+        self.client
+            .holds
+            .release_with_age(held, None)
+            .await
+            .map(|ended| (ended.released(), ended.rest))
+    }
+
+    /// Like [`Redlock::revoke`], and revokes the same owners under a second name, too. This is for the proxy.
+    pub(crate) async fn revoke_linked(
+        &self,
+        name: &Resource,
+        second: Option<&Resource>,
+        acquisition: Option<Acquisition>,
+    ) -> Result<Revocation, Error> {
+        self.client.inspector.revoke_names(name, second, acquisition).await
+    }
+
+    /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This is
+    /// for the proxy.
+    pub(crate) async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
+        self.client.inspector.presence_of(held, is_thorough).await
+    }
+
+    /// The pause, if there is one. This is for the proxy.
+    pub(crate) async fn current_pause(&self) -> Option<Pause> {
+        let groups: Vec<_> = self.client.groups.iter().map(|group| &group.nodes[..]).collect();
+        Pause::of_groups(&groups).await
+    }
+
+    /// Deletes, in the background, what earlier processes have left of the locks whose keys begin with `prefix`.
+    pub(crate) fn sweep_leftovers(&self, prefix: &str) {
+        self.client.healers.iter().for_each(|healer| healer.sweep(prefix));
+    }
+
+    /// Whether holders can reclaim their locks while the node waits.
+    pub(crate) fn has_reclaims(&self) -> bool {
+        self.client.group().maintenance.has_reclaims()
+    }
+
+    /// The default lease of a lock that renews itself. The proxy tells it to its clients.
+    pub(crate) fn default_lease(&self) -> Duration {
+        self.client.group().default_lease()
+    }
+
+    /// The number of attempts that wait for their turn on the nodes. This is for the proxy.
+    pub(crate) fn queued_attempts(&self) -> usize {
+        self.client.groups.iter().map(|group| group.gates.attempts.waiting()).sum()
+    }
+
+    /// The lowest `maxmemory` of the nodes in bytes, if any has one. This is for the proxy.
+    pub(crate) fn max_memory(&self) -> Option<u64> {
+        let nodes = self.client.groups.iter().flat_map(|group| group.nodes.iter());
+        nodes.filter_map(|node| node.max_memory()).min()
+    }
+
+    /// The nodes that the proxy keeps its own data on.
+    pub(crate) fn data_nodes(&self) -> Vec<DataNode> {
+        self.client.group().nodes.iter().filter_map(|node| node.data()).collect()
+    }
+
+    /// The present moment on this client's clock, for the proxy.
+    pub(crate) fn now(&self) -> Moment {
+        self.client.group().now()
+    }
+
+    /// The time of day on this client's clock, for the proxy.
+    pub(crate) fn wall_time(&self) -> WallTime {
+        self.client.group().clock.wall()
+    }
+
+    /// Makes the next round due, as a connection does that finds a guarded or a new server.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn check_nodes_soon(&self) {
+        self.client.groups.iter().for_each(|group| group.maintenance_due.notify_one());
+    }
+}

@@ -1,0 +1,42 @@
+//! Readers and permits, upgrades and downgrades, and writers that wait for all of them.
+//!
+//! Each holder has an entry on the nodes (`protocol/shared.rs`), and a writer is a plain lock.
+
+use std::sync::Arc;
+
+use super::Acquirer;
+use super::tentative::Tentative;
+use crate::client::attempt::request::Names;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::spec::Spec;
+use crate::error::Error;
+use crate::protocol::want::Want;
+
+impl Acquirer {
+    /// Acquires the entry of a reader, of permits or of a conversion.
+    pub(super) async fn acquire_entry(&self, names: Names, spec: Spec) -> Result<Tentative, Error> {
+        let keeper = self.holds.keeper(&names.1);
+        let (key, want) = (names.1.clone(), spec.want);
+        let downgrade = match want {
+            Want::Downgrade { follows } => spec.owner.clone().zip(follows),
+            _ => None,
+        };
+        let acquired = match (self.acquire_key(names, spec).await, downgrade) {
+            (Err(error @ Error::NotHeld { .. }), Some((owner, step))) => {
+                return Err(keeper
+                    .error_of_downgrade(&LockRef::by_key(key, owner), step, error)
+                    .await);
+            }
+            (acquired, _) => acquired?,
+        };
+        let keeper = Arc::clone(keeper);
+        Ok(Tentative::from(acquired).then(move |grant| match want {
+            Want::Upgrade { replaces_reader: true, .. } => keeper.replace_reader(grant),
+            Want::Downgrade { follows } => {
+                let up_to = follows.map_or(grant.number, |step| step.min(grant.number));
+                keeper.release_exclusive(&grant.whole(), Some(up_to));
+            }
+            _ => {}
+        }))
+    }
+}

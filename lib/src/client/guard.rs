@@ -1,0 +1,143 @@
+//! A lock that is renewed automatically while it is held, and released when the guard is dropped.
+//!
+//! `guard/holding.rs` has the state machine. A guard is its only owner.
+
+mod convert;
+mod held;
+mod holding;
+mod last_release;
+mod owners;
+mod renewal;
+mod tenure;
+mod time_limit;
+mod with_lock;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use self::convert::UpgradeError;
+pub use self::held::Held;
+use self::holding::Holding;
+use self::owners::Owners;
+pub use self::with_lock::Outcome;
+use super::acquire::Acquirer;
+use super::group::Group;
+use super::hold::Holds;
+use super::spec::{Locks, Spec};
+use crate::error::Error;
+use crate::runtime::alarms::Alarms;
+
+/// A held lock that is renewed in the background until it is released or dropped.
+///
+/// **Low-level.** The guards of the [handles](crate::sync) are built on this one, and have a type for each kind of lock.
+///
+/// [`Guard::release`] is the reliable way to release the lock: it waits for the nodes, and returns
+/// an error if the lock may still be held. Dropping the guard releases the lock in the background.
+/// Either way, all clones of its [`Held`] are no longer valid.
+///
+/// # At the end of the program
+///
+/// If the tokio runtime shuts down while the guard exists, or soon after the guard was dropped, the
+/// shutdown waits until a quorum of nodes has released the lock. So the lock is free at once, also if
+/// `main` returns an error or panics. If nodes don't respond, the shutdown waits for one second at
+/// most, and the lock stays until its lease ends. It also stays if the process ends without a
+/// shutdown of the runtime: by [`std::process::exit`], an abort or a signal, or if the runtime is in
+/// a `static`.
+///
+/// To see errors of the release, release the lock before the result of the work is returned:
+///
+/// ```
+/// # async fn report() -> Result<(), std::io::Error> { Ok(()) }
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+/// let guard = redlock.lock("reports:daily", everlock::AcquireOptions::new()).await?;
+/// let result = report().await; // no `?` here
+/// guard.release().await?;
+/// result?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(derive_more::Debug)]
+#[debug("Guard({held:?})")]
+#[must_use = "a guard that is dropped releases its lock"]
+pub struct Guard {
+    hold: Arc<Holding>,
+    /// The present term.
+    held: Held,
+    may_upgrade: bool,
+}
+
+impl Guard {
+    /// The held lock, for tasks that need it.
+    pub fn held(&self) -> Held {
+        self.held.clone()
+    }
+
+    /// Ends the renewal and releases the lock.
+    ///
+    /// The error is [`Error::Lost`] if the lock was lost before, else one of [`Redlock::release`](crate::Redlock::release). All clones
+    /// of [`Guard::held`] are no longer valid, even after an error. Within
+    /// [`min_hold`](crate::AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
+    /// continues in the background.
+    pub async fn release(self) -> Result<(), Error> {
+        self.hold.release().await
+    }
+
+    /// The lease of its renewals.
+    pub(crate) fn lease(&self) -> Duration {
+        self.hold.tenure.lease
+    }
+}
+
+impl Deref for Guard {
+    type Target = Held;
+
+    fn deref(&self) -> &Held {
+        &self.held
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        self.hold.abandon();
+        self.hold.renewer.owners.remove(&self.hold, &self.held.grant);
+    }
+}
+
+/// Gives out the guards of one client, and renews their locks.
+pub(crate) struct Renewer {
+    /// The first group, for the settings and the clock.
+    pub(crate) group: Arc<Group>,
+    acquirer: Acquirer,
+    holds: Holds,
+    alarms: Arc<Alarms>,
+    owners: Owners,
+}
+
+impl Renewer {
+    pub(crate) fn new(group: Arc<Group>, acquirer: Acquirer, holds: Holds) -> Arc<Self> {
+        let alarms = Alarms::new(&group.clock, &group.background);
+        Arc::new(Self { group, acquirer, holds, alarms, owners: Owners::default() })
+    }
+
+    /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
+    /// owner id.
+    pub(crate) async fn acquire_guard(
+        self: &Arc<Self>,
+        locks: Locks,
+        mut spec: Spec,
+    ) -> Result<Guard, Error> {
+        let claim = self.owners.claim(locks.names(), &spec);
+        let mut tenure = self.prepare_guard(&mut spec)?;
+        let grant = self.acquirer.enter(locks, spec).await?.take();
+        tenure.follow_default(self);
+        let (hold, first) = Holding::begin(self, grant, tenure);
+        if !claim.grant(&hold, &first.grant) {
+            hold.leave_to_successor();
+            return Err(Error::Lost);
+        }
+        Ok(Guard { hold, held: first, may_upgrade: tenure.is_upgradable })
+    }
+}

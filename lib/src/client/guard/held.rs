@@ -1,0 +1,209 @@
+//! What the work under a lock sees of it: the grant, and the signal of a loss.
+//!
+//! Invariant: a signal ends once, by a release or by a loss, and each handler runs at most once.
+
+use std::ops::Deref;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::client::grant::Grant;
+use crate::error::Error;
+use crate::protocol::validity::LossReason;
+use crate::runtime::executor::block_on;
+
+/// A held lock, for the work that needs it: the token, the validity, and a signal if the lock is lost.
+///
+/// Clones refer to the same lock. Dropping them has no effect; the guard releases the lock.
+///
+/// The signals last through upgrades and downgrades. The token and the validity don't: after a conversion, get them
+/// from the new guard.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Held({grant:?}, lost: {:?})", signal.loss().map(|loss| loss.reason))]
+pub struct Held {
+    pub(super) grant: Grant,
+    pub(super) signal: Arc<Signal>,
+    pub(super) hold: Weak<dyn Limited>,
+}
+
+impl Held {
+    /// Completes when the lock is lost. If the lock is released before that, it never completes.
+    pub async fn lost(&self) -> LossReason {
+        self.signal.token().cancelled().await;
+        self.signal.loss().map_or(LossReason::Expired, |loss| loss.reason)
+    }
+
+    /// A token that is cancelled when the lock is lost.
+    ///
+    /// Each call returns a token of its own. The caller may cancel it, too, which has no effect on the lock.
+    pub fn lost_token(&self) -> CancellationToken {
+        self.signal.token().child_token()
+    }
+
+    /// Whether the lock is lost because it was [revoked](crate::Redlock::revoke). The reason is [`LossReason::Gone`]
+    /// then.
+    ///
+    /// The nodes keep such a lock until the guard is released or dropped, or until its lease ends. So if the work ends
+    /// soon, it does not overlap with that of the next holder.
+    pub fn is_revoked(&self) -> bool {
+        self.signal.is_revoked()
+    }
+
+    /// Calls `handler` once when the lock is lost, or at once if it was lost before. It is not called for a
+    /// release. [`Grant::is_valid`] is `false` by then. The handler must not block; its panic is caught.
+    /// It may run on a [thread of the library](crate#runtimes-and-blocking-work).
+    pub fn on_lost(&self, handler: impl FnOnce(LossReason) + Send + 'static) {
+        self.signal.handlers.lock().push(Box::new(handler));
+        self.signal.notify();
+    }
+
+    /// Moves the [time limit](crate::Mutex::time_limit) to this time from now, or gives the lock one. It renews the lock
+    /// at once, and returns when the nodes have confirmed that. Call it whenever the work has made progress.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// # async fn import(_: u32) {}
+    /// let minute = std::time::Duration::from_secs(60);
+    /// let guard = redlock.mutex("import").time_limit(minute).lock().await?;
+    /// for page in 0..100 {
+    ///     import(page).await; // If this hangs, the lock ends after a minute.
+    ///     guard.set_time_limit(minute).await?;
+    /// }
+    /// guard.release().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// A limit that is moved closer does not shorten [`remaining`](Grant::remaining). The lock then ends with its present
+    /// lease.
+    ///
+    /// The error is [`Error::Lost`] if the lock is lost or released. After [`Error::Unavailable`], the limit has moved, and
+    /// the renewals go on towards it. [`Error::Config`] changes nothing: the time is below
+    /// 10 ms or the rest of `min_hold`, or the lock has a `max_hold`.
+    ///
+    /// Without an async runtime, call [`blocking_set_time_limit`](Self::blocking_set_time_limit).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after its first poll, the limit has moved, and the renewals go on towards it.
+    pub async fn set_time_limit(&self, time: Duration) -> Result<(), Error> {
+        let hold = self.hold.upgrade().ok_or(Error::Lost)?;
+        tokio::select! {
+            biased;
+            _ = self.lost() => Err(Error::Lost),
+            moved = hold.move_limit(time) => moved,
+        }
+    }
+
+    /// Like [`set_time_limit`](Self::set_time_limit), for programs [without an async runtime](crate::blocking).
+    ///
+    /// ```
+    /// # fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect_blocking()?;
+    /// # fn import(_: u32) {}
+    /// let minute = std::time::Duration::from_secs(60);
+    /// redlock.mutex("import").time_limit(minute).with_lock(|held| {
+    ///     (0..100).try_for_each(|page| {
+    ///         import(page);
+    ///         held.blocking_set_time_limit(minute)
+    ///     })
+    /// })??;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn blocking_set_time_limit(&self, time: Duration) -> Result<(), Error> {
+        block_on(self.set_time_limit(time))?
+    }
+
+    /// The time until the limit. This is for the Python package.
+    pub(crate) fn rest_of_time_limit(&self) -> Option<Duration> {
+        self.hold.upgrade()?.rest()
+    }
+}
+
+/// The acquisition, as far as the work may change it.
+pub(super) trait Limited: Send + Sync {
+    /// Moves the time limit to this time from now, and renews the lock.
+    fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// The time until the limit, if there is one.
+    fn rest(&self) -> Option<Duration>;
+}
+
+impl Deref for Held {
+    type Target = Grant;
+
+    fn deref(&self) -> &Grant {
+        &self.grant
+    }
+}
+
+/// How a lock was lost.
+#[derive(Clone, Copy)]
+pub(super) struct Loss {
+    pub(super) reason: LossReason,
+    pub(super) is_revoked: bool,
+}
+
+impl Loss {
+    pub(super) const EXPIRED: Self = Self { reason: LossReason::Expired, is_revoked: false };
+    pub(super) const GONE: Self = Self { reason: LossReason::Gone, is_revoked: false };
+    pub(super) const REVOKED: Self = Self { reason: LossReason::Gone, is_revoked: true };
+}
+
+/// Tells the work how its acquisition has ended.
+#[derive(Default)]
+pub(super) struct Signal {
+    /// `None` inside after a release.
+    end: OnceLock<Option<Loss>>,
+    /// Most locks are released without a look at it.
+    token: OnceLock<CancellationToken>,
+    handlers: Mutex<Vec<Handler>>,
+}
+
+type Handler = Box<dyn FnOnce(LossReason) + Send>;
+
+impl Signal {
+    /// Records the end, and returns whether it is the first. [`Self::notify`] must follow.
+    pub(super) fn end(&self, loss: Option<Loss>) -> bool {
+        let is_first = self.end.set(loss).is_ok();
+        if is_first && loss.is_some() {
+            self.token().cancel();
+        }
+        is_first
+    }
+
+    /// Calls the handlers after a loss, and drops them after a release. They may use the guard, so the caller must hold
+    /// no mutex.
+    pub(super) fn notify(&self) {
+        let Some(end) = self.end.get() else { return };
+        let handlers = std::mem::take(&mut *self.handlers.lock());
+        if let Some(Loss { reason, .. }) = *end {
+            for handler in handlers {
+                let _ = catch_unwind(AssertUnwindSafe(|| handler(reason)));
+            }
+        }
+    }
+
+    pub(super) fn has_handlers(&self) -> bool {
+        !self.handlers.lock().is_empty()
+    }
+
+    pub(super) fn is_revoked(&self) -> bool {
+        self.loss().is_some_and(|loss| loss.is_revoked)
+    }
+
+    fn token(&self) -> &CancellationToken {
+        self.token.get_or_init(CancellationToken::new)
+    }
+
+    pub(super) fn loss(&self) -> Option<Loss> {
+        *self.end.get()?
+    }
+}

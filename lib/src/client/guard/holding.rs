@@ -1,0 +1,476 @@
+//! One acquisition of a lock, from its grant to its release: a state machine that owns the renewals, the conversions,
+//! the signal and the clean-up.
+//!
+//! ```text
+//! Held ── begin_conversion ──▶ Converting ── finish_conversion ──▶ Held
+//! Held ── lose ──▶ Revoked, or else Ended
+//! Held, Converting ── leave_to_successor ──▶ Ended
+//! any  ── release, abandon ──▶ Ended
+//! ```
+//!
+//! Invariants:
+//! - Only the present term is renewed, and only while it is `Held`. It then has either an alarm or a task.
+//! - A term keeps its alarm while it is `Converting`, so that the watchdog sees the end of its validity.
+//! - A loss is reported once, after the validity has ended, and no later than this process knows that it does.
+//! - The state names all that is left to release, so it does not matter where the guard is dropped.
+//! - The state is not locked while commands are sent or handlers run.
+
+mod moving;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::Renewer;
+use super::held::{Held, Loss, Signal};
+use super::renewal::Renewals;
+use super::tenure::Tenure;
+use super::time_limit::SharedLimit;
+use crate::client::grant::Grant;
+use crate::client::hold::RevocationCheck;
+use crate::clock::Moment;
+use crate::error::Error;
+use crate::observer::Event;
+use crate::protocol::quorum::hold_outcome::HoldOutcome;
+use crate::protocol::shared::Access;
+use crate::protocol::validity::LossReason;
+use crate::runtime::alarms::{Alarm, Sleeper};
+use crate::runtime::callbacks::{call_handlers, call_observer, let_go};
+use crate::runtime::scope::Scope;
+use crate::runtime::thread::is_own_thread;
+
+/// One acquisition.
+pub(super) struct Holding {
+    pub(super) renewer: Arc<Renewer>,
+    pub(super) tenure: Tenure,
+    pub(super) limit: SharedLimit,
+    /// The minimum and the maximum hold count from here.
+    since: Moment,
+    signal: Arc<Signal>,
+    state: Mutex<State>,
+    /// Whether a later request of this client has its owner id and one of its names.
+    has_successor: AtomicBool,
+}
+
+/// The time from one grant to the next conversion.
+pub(super) struct Term {
+    pub(super) grant: Grant,
+    since: Moment,
+    hold: Weak<Holding>,
+    renewals: Renewals,
+    /// The last alarm for its next renewal.
+    alarm: Mutex<Option<Alarm>>,
+    /// The end of its validity when it was lost.
+    promised: OnceLock<Moment>,
+    /// Ends a renewal that is under way.
+    over: Notify,
+    /// The caller's span shows which lock was renewed or lost.
+    scope: Scope,
+}
+
+impl Sleeper for Term {
+    fn wake(self: Arc<Self>) {
+        let Some(hold) = self.hold.upgrade() else { return };
+        let background = Arc::clone(&hold.renewer.group.background);
+        background.spawn(move || {
+            let (hold, term) = (Arc::clone(&hold), Arc::clone(&self));
+            async move { term.scope.poll(hold.renew(Arc::clone(&term))).await }
+        });
+    }
+
+    fn expire(self: Arc<Self>, by: Moment) -> Option<Moment> {
+        let end = self.renewals.end(&self.grant, by);
+        if let Err(reason) = end
+            && let Some(hold) = self.hold.upgrade()
+        {
+            hold.expire(&self, Loss { reason, is_revoked: false });
+        }
+        let_go(self);
+        end.ok()
+    }
+}
+
+enum State {
+    Held(Arc<Term>),
+    /// The owner may have the lock of this term, or that of the next one.
+    Converting(Arc<Term>),
+    /// The lock is lost, but keeps others out while the work ends.
+    Revoked(Arc<Term>),
+    /// Nothing is left to release.
+    Ended,
+}
+
+impl Holding {
+    /// Begins to hold a lock. The caller must end that with [`Self::release`] or [`Self::abandon`].
+    pub(super) fn begin(renewer: &Arc<Renewer>, grant: Grant, tenure: Tenure) -> (Arc<Self>, Held) {
+        let (since, state) = (renewer.group.now(), Mutex::new(State::Ended));
+        let hold = Self {
+            renewer: Arc::clone(renewer),
+            limit: SharedLimit::of_grant(renewer, &grant, &tenure),
+            tenure,
+            since,
+            signal: Arc::default(),
+            state,
+            has_successor: AtomicBool::new(false),
+        };
+        let hold = Arc::new(hold);
+        (Arc::clone(&hold), hold.begin_term(grant, since))
+    }
+
+    /// The present term; `None` if the lock is lost.
+    pub(super) fn term(&self) -> Option<Arc<Term>> {
+        let State::Held(term) = &*self.state.lock() else { return None };
+        Some(Arc::clone(term))
+    }
+
+    /// Whether the minimum hold is not over yet.
+    pub(super) fn is_within_minimum(&self) -> bool {
+        !self.tenure.min_hold.is_zero() && self.age(self.since) < self.tenure.min_hold
+    }
+
+    /// The lease of a request that begins now, unless a time limit shortens it.
+    pub(super) fn lease(&self) -> Duration {
+        self.tenure.lease_at(self.age(self.since))
+    }
+
+    /// Tells an expiry at the time limit from one in an outage.
+    fn explain(&self, term: &Term, loss: Loss) -> Loss {
+        let (leases, end) =
+            (self.renewer.group.leases(self.tenure.lease), term.grant.valid_until());
+        let is_at_limit = loss.reason == LossReason::Expired
+            && self.limit.get().is_some_and(|limit| limit.is_reached(leases, end));
+        if is_at_limit { Loss { reason: LossReason::HeldTooLong, ..loss } } else { loss }
+    }
+
+    /// Ends the acquisition, since this term has lost the lock. Does nothing if the term is over.
+    pub(super) fn lose(&self, term: &Arc<Term>, loss: Loss) {
+        let loss = self.explain(term, loss);
+        if self.signal_loss(term, loss) {
+            self.call_handlers(term);
+            self.finish_loss(term, loss);
+        }
+    }
+
+    /// The same for the watchdog, which leaves all that may block to other threads.
+    fn expire(self: Arc<Self>, term: &Arc<Term>, loss: Loss) {
+        let loss = self.explain(term, loss);
+        let report = if self.signal_loss(term, loss) {
+            Self::finish_loss
+        } else if self.signal_failed_conversion(term, loss) {
+            Self::report_loss
+        } else {
+            return let_go(self);
+        };
+        self.call_handlers(term);
+        let term = Arc::clone(term);
+        call_observer(self.renewer.group.background.runtime_for_callbacks(), move || {
+            term.scope.run(|| report(&self, &term, loss));
+        });
+    }
+
+    /// Returns `false` if the term is over.
+    fn signal_loss(&self, term: &Arc<Term>, loss: Loss) -> bool {
+        let mut state = self.state.lock();
+        if !state.holds(term) {
+            return false;
+        }
+        *state = if loss.is_revoked { State::Revoked(Arc::clone(term)) } else { State::Ended };
+        self.stop_renewing(term);
+        term.promised.get_or_init(|| term.grant.valid_until());
+        term.grant.expire();
+        self.signal.end(Some(loss));
+        true
+    }
+
+    fn finish_loss(&self, term: &Term, loss: Loss) {
+        self.report_loss(term, loss);
+        if !loss.is_revoked {
+            // Nodes may have executed an extension whose response was lost.
+            self.finish_in_background(term);
+        }
+        if loss.is_revoked || !self.tenure.min_hold.is_zero() {
+            self.release_at_limit(term);
+        }
+    }
+
+    /// For a lock that may stay after its loss.
+    fn release_at_limit(&self, term: &Term) {
+        let (leases, now) =
+            (self.renewer.group.leases(self.tenure.lease), self.renewer.group.now());
+        let promised = term.promised.get().copied().unwrap_or(now);
+        if let Some(time) = self.limit.get().and_then(|it| it.release_at(leases, promised, now)) {
+            self.renewer.release_at(time.max(self.since + self.tenure.min_hold), &term.grant);
+        }
+    }
+
+    /// Ends the acquisition as lost, since a later request has its owner id. Nothing is released.
+    pub(super) fn leave_to_successor(&self) {
+        self.has_successor.store(true, Ordering::SeqCst);
+        let mut state = self.state.lock();
+        let (State::Held(term) | State::Converting(term)) = &*state else { return };
+        let term = Arc::clone(term);
+        *state = State::Ended;
+        self.stop_renewing(&term);
+        term.grant.expire();
+        let is_first = self.signal.end(Some(Loss::GONE));
+        drop(state);
+        if is_first {
+            self.call_handlers(&term);
+            self.report_loss(&term, Loss::GONE);
+        }
+    }
+
+    /// Ends this term and its renewals, so that another one can follow. Fails if the lock is lost.
+    pub(super) fn begin_conversion(&self, term: &Arc<Term>) -> Result<(), Error> {
+        if !term.grant.is_valid() {
+            self.lose(term, Loss::EXPIRED);
+        }
+        let mut state = self.state.lock();
+        if !state.holds(term) {
+            return Err(Error::Lost);
+        }
+        *state = State::Converting(Arc::clone(term));
+        term.over.notify_one();
+        drop(state);
+        self.report_released(term, None);
+        Ok(())
+    }
+
+    /// Begins the term of a lock that a conversion has granted. It fails if the loss of the `last` one was signalled
+    /// meanwhile. It then releases that lock, unless a successor has it. The holder has read the `promised` validity.
+    pub(super) fn finish_conversion(
+        self: &Arc<Self>,
+        last: &Term,
+        promised: Moment,
+        grant: Grant,
+    ) -> Result<Held, Error> {
+        self.limit.pass_to(&grant, promised);
+        let held = self.begin_term(grant, self.renewer.group.now());
+        self.stop_renewing(last);
+        if self.signal.loss().is_some() {
+            if self.has_successor.load(Ordering::SeqCst) {
+                self.leave_to_successor();
+            }
+            self.abandon();
+            return Err(Error::Lost);
+        }
+        Ok(held)
+    }
+
+    /// Reports that a conversion has found the lock lost. What it has left is released with the guard.
+    pub(super) fn fail_conversion(&self, term: &Arc<Term>, loss: Loss) {
+        if self.signal_failed_conversion(term, loss) {
+            self.call_handlers(term);
+            self.report_loss(term, loss);
+        }
+    }
+
+    /// Returns `false` if the conversion is over, or if its loss was signalled before.
+    fn signal_failed_conversion(&self, term: &Arc<Term>, loss: Loss) -> bool {
+        let state = self.state.lock();
+        if !state.converts(term) {
+            return false;
+        }
+        self.stop_renewing(term);
+        term.grant.expire();
+        self.signal.end(Some(loss))
+    }
+
+    fn call_handlers(&self, term: &Arc<Term>) {
+        if !is_own_thread() {
+            self.signal.notify();
+        } else if self.signal.has_handlers() {
+            let (signal, term) = (Arc::clone(&self.signal), Arc::clone(term));
+            let runtime = self.renewer.group.background.runtime_for_callbacks();
+            call_handlers(runtime, move || term.scope.run(|| signal.notify()));
+        }
+    }
+
+    /// Tells the observer.
+    fn report_loss(&self, term: &Term, loss: Loss) {
+        self.renewer.group.report_loss(
+            term.grant.resource().as_str(),
+            loss.reason,
+            self.age(term.since),
+        );
+    }
+
+    /// Ends the acquisition, and waits for the nodes.
+    pub(super) async fn release(&self) -> Result<(), Error> {
+        match self.end() {
+            State::Held(term) if self.needs_release(&term) => {
+                let (lock, age) = (term.grant.with_minimum(), self.age(term.since));
+                self.renewer.holds.release_with_age(lock, Some(age)).await.map(drop)
+            }
+            State::Held(term) => {
+                self.report_released(&term, Some(HoldOutcome::Done));
+                if self.must_stay(&term) {
+                    let check = RevocationCheck::of(&self.renewer.holds, &term.grant);
+                    Box::pin(check.release_if_revoked()).await;
+                }
+                Ok(())
+            }
+            State::Revoked(term) => {
+                // If this fails, it is repeated in the background.
+                let _ = self.renewer.holds.release_with_age((&term.grant).into(), None).await;
+                Err(Error::Lost)
+            }
+            state => {
+                self.clean_up(state);
+                Err(Error::Lost)
+            }
+        }
+    }
+
+    /// Ends the acquisition in the background. Does nothing after [`Self::release`].
+    pub(super) fn abandon(&self) {
+        self.clean_up(self.end());
+    }
+
+    fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
+        let signal = Arc::clone(&self.signal);
+        let held = Held { grant: grant.clone(), signal, hold: Arc::<Self>::downgrade(self) };
+        let (renewals, first) =
+            Renewals::begin(&self.renewer, &grant, &self.tenure, self.since, now);
+        let term = Arc::new(Term {
+            grant,
+            since: now,
+            hold: Arc::downgrade(self),
+            renewals,
+            alarm: Mutex::default(),
+            promised: OnceLock::new(),
+            over: Notify::new(),
+            scope: Scope::with_span_if(self.renewer.group.observer.is_some()),
+        });
+        *self.state.lock() = State::Held(Arc::clone(&term));
+        self.renew_at(&term, now, first);
+        held
+    }
+
+    fn renew_at(&self, term: &Arc<Term>, now: Moment, time: Moment) {
+        // The alarm may ring on another thread at once, and that must not store its next one before this.
+        let mut alarm = term.alarm.lock();
+        let next = self.renewer.alarms.set(now, time, Arc::<Term>::clone(term));
+        if let Some(last) = alarm.replace(next) {
+            self.renewer.alarms.cancel(last);
+        }
+    }
+
+    /// One turn of the renewals.
+    async fn renew(self: Arc<Self>, term: Arc<Term>) {
+        if !self.state.lock().holds(&term) {
+            return;
+        }
+        let turn = tokio::select! {
+            biased;
+            () = term.over.notified() => return,
+            turn = term.renewals.take_turn(&self.renewer, &term.grant, self.lease(), &self.limit) => turn,
+        };
+        match turn {
+            Ok(next) => self.renew_at(&term, self.renewer.group.now(), next),
+            Err(loss) => self.lose(&term, loss),
+        }
+        let state = self.state.lock();
+        if !state.holds(&term) && !state.converts(&term) {
+            // The term may have ended just before it got this alarm.
+            self.stop_renewing(&term);
+        }
+    }
+
+    fn stop_renewing(&self, term: &Term) {
+        term.over.notify_one();
+        if let Some(alarm) = term.alarm.lock().take() {
+            self.renewer.alarms.cancel(alarm);
+        }
+    }
+
+    /// Ends the renewals and the signal. Returns the last state, which names what is left to release.
+    fn end(&self) -> State {
+        let last = std::mem::replace(&mut *self.state.lock(), State::Ended);
+        if let State::Held(term) | State::Converting(term) = &last {
+            self.stop_renewing(term);
+            self.signal.end(None);
+            self.signal.notify();
+        }
+        last
+    }
+
+    /// Releases in the background what is left in this state. A revocation ends the minimum hold.
+    fn clean_up(&self, last: State) {
+        match last {
+            State::Held(term) => {
+                self.report_released(&term, None);
+                // The first call ends the validity of a lock that stays.
+                if self.needs_release(&term) || self.must_stay(&term) {
+                    self.finish_in_background(&term);
+                }
+            }
+            State::Revoked(term) => self.renewer.holds.release_in_background(&term.grant),
+            State::Converting(term) if self.signal.is_revoked() || !self.is_within_minimum() => {
+                let whole = term.grant.whole();
+                let keeper = self.renewer.holds.keeper(&whole.resource);
+                keeper.release_exclusive(&whole, None);
+                keeper.release_in_background(&whole.entry(Access::Read));
+            }
+            State::Converting(term) => self.finish_in_background(&term),
+            State::Ended => {}
+        }
+    }
+
+    /// Releases the lock of a term. It stays for its minimum hold, unless it is revoked.
+    fn finish_in_background(&self, term: &Term) {
+        if self.must_stay(term) {
+            drop(RevocationCheck::of(&self.renewer.holds, &term.grant));
+        } else {
+            self.renewer.holds.finish_in_background(&term.grant);
+        }
+    }
+
+    /// Whether the nodes must get a release. If not, the lock has gone to the next section of this process, or stays
+    /// for its minimum hold, and this term is no longer valid.
+    fn needs_release(&self, term: &Term) -> bool {
+        let grant = &term.grant;
+        if grant.next_tokens.is_some()
+            && self.renewer.holds.keeper(&grant.key).pass_on_locally(grant)
+        {
+            return false;
+        }
+        let must_stay = self.must_stay(term);
+        if must_stay {
+            grant.expire();
+        }
+        !must_stay
+    }
+
+    /// Whether the lock must stay until its lease ends. That covers a minimum hold that the nodes don't keep.
+    fn must_stay(&self, term: &Term) -> bool {
+        !term.grant.has_minimum() && self.is_within_minimum()
+    }
+
+    fn age(&self, since: Moment) -> Duration {
+        self.renewer.group.now().saturating_since(since)
+    }
+
+    /// Reports a release without the nodes' responses.
+    fn report_released(&self, term: &Term, outcome: Option<HoldOutcome>) {
+        let held = Some(self.age(term.since));
+        self.event(&Event::Released { outcome, held, took: Duration::ZERO });
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        self.renewer.group.event(event);
+    }
+}
+
+impl State {
+    fn holds(&self, term: &Arc<Term>) -> bool {
+        matches!(self, Self::Held(present) if Arc::ptr_eq(present, term))
+    }
+
+    fn converts(&self, term: &Arc<Term>) -> bool {
+        matches!(self, Self::Converting(present) if Arc::ptr_eq(present, term))
+    }
+}

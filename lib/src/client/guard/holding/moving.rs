@@ -1,0 +1,69 @@
+//! Moves the time limit of an acquisition.
+//!
+//! Invariant: this changes no alarm. A guard takes a turn after each third of its validity, and each turn reads the limit.
+//! So the renewals go on towards a new limit also if the caller's future is dropped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use super::{Holding, State};
+use crate::client::guard::held::{Limited, Loss};
+use crate::client::guard::renewal::loss_of;
+use crate::client::guard::tenure::check_time_limit;
+use crate::error::Error;
+use crate::protocol::hold::schedule::SHORTEST_INTERVAL;
+use crate::protocol::hold::time_limit::TimeLimit;
+
+impl Limited for Holding {
+    fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let minimum = self.tenure.min_hold.saturating_sub(self.age(self.since));
+            check_time_limit(time, minimum, self.tenure.max_hold)?;
+            // A lock that has just reached its limit keeps that as the reason of its loss.
+            if let Some(term) = self.term().filter(|term| !term.grant.is_valid()) {
+                self.lose(&term, Loss::EXPIRED);
+            }
+            self.limit.set(TimeLimit(self.renewer.group.now() + time));
+            self.renew_now().await
+        })
+    }
+
+    fn rest(&self) -> Option<Duration> {
+        Some(self.limit.get()?.0.saturating_since(self.renewer.group.now()))
+    }
+}
+
+impl Holding {
+    /// Renews the present term, and the next one if a conversion has ended it meanwhile.
+    async fn renew_now(&self) -> Result<(), Error> {
+        loop {
+            let Some(term) = self.term() else {
+                if !matches!(*self.state.lock(), State::Converting(_)) {
+                    return Err(Error::Lost);
+                }
+                tokio::time::sleep(SHORTEST_INTERVAL).await;
+                continue;
+            };
+            self.limit.apply_to(&term.grant);
+            let (lease, limit) = (self.lease(), self.limit.get());
+            let extended = term.renewals.extend(&self.renewer, &term.grant, lease, limit).await;
+            if self.term().is_none_or(|present| !Arc::ptr_eq(&present, &term)) {
+                continue;
+            }
+            return match extended {
+                Ok(_) => Ok(()),
+                Err(error) => match loss_of(&error, &term.grant) {
+                    Some(loss) => {
+                        self.lose(&term, loss);
+                        Err(Error::Lost)
+                    }
+                    // The nodes have confirmed a lease that was shorter than their reply took. The earlier one lasts.
+                    None if matches!(error, Error::Lost) && term.grant.is_valid() => Ok(()),
+                    None => Err(error),
+                },
+            };
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Renews a grant until it is lost.
+//!
+//! If the future is dropped during an extension, nodes may still execute that. The release of the grant covers it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::Renewer;
+use super::held::Loss;
+use super::tenure::Tenure;
+use super::time_limit::SharedLimit;
+use crate::client::grant::Grant;
+use crate::client::hold::Extension;
+use crate::clock::Moment;
+use crate::config::MIN_LEASE;
+use crate::error::Error;
+use crate::protocol::hold::schedule::Pace;
+use crate::protocol::hold::time_limit::TimeLimit;
+use crate::protocol::op::NewLease;
+use crate::protocol::validity::LossReason;
+use crate::runtime::renewal::{Renewal, RenewalAction, Renewed};
+
+/// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
+const GRID: Duration = Duration::from_millis(100);
+
+/// The renewals of a guard's grant.
+pub(super) struct Renewals {
+    renewal: Renewal,
+    lease: Duration,
+    since: Moment,
+    /// The start of the last renewal that has succeeded.
+    confirmed: Mutex<Option<Moment>>,
+    /// The end of the maximum hold, if the first lease covers a minimum hold. That lease must not put off a loss: neither
+    /// the renewal that notices it, nor the end after the maximum hold.
+    limit: Option<Moment>,
+}
+
+impl Renewals {
+    /// For an acquisition that began at `since`. Returns the time of the first turn, too.
+    pub(super) fn begin(
+        renewer: &Renewer,
+        grant: &Grant,
+        tenure: &Tenure,
+        since: Moment,
+        now: Moment,
+    ) -> (Self, Moment) {
+        let (lease, not_after) = (tenure.lease, tenure.max_hold.map(|most| since + most));
+        let covers_minimum = tenure.min_hold > lease && !grant.has_minimum();
+        let renewal = Renewal::new(now).for_lease(lease).not_after(not_after).on_grid(GRID);
+        let left = grant.valid_until().saturating_since(now);
+        let first = tenure.time_limit.map_or(lease, |(_, first)| first.min(lease));
+        // The grant may be old: sections of `with_lock` pass it on, and each may end before its first renewal.
+        let age = first.saturating_sub(renewer.group.drift_of(first) + left);
+        if let Some(within) = renewer.group.renew_within(left) {
+            renewal.again_by(Some(now + within.saturating_sub(age)));
+        }
+        // If short sections renewed the lock, they would go on passing it on while other processes wait.
+        let age = if grant.validity.is_of_first_section() { age } else { Duration::ZERO };
+        let limit = not_after.filter(|_| covers_minimum);
+        let renewals = Self { renewal, lease, since, confirmed: Mutex::default(), limit };
+        let first = renewals.follow(grant, age, now);
+        (renewals, first)
+    }
+
+    /// Renews the grant for this lease if that is due. Returns the time of the next turn, unless the lock is lost.
+    pub(super) async fn take_turn(
+        &self,
+        renewer: &Renewer,
+        grant: &Grant,
+        lease: Duration,
+        limit: &SharedLimit,
+    ) -> Result<Moment, Loss> {
+        let (clock, is_revoked) = (&*renewer.group.clock, AtomicBool::new(false));
+        let renew = async {
+            let (started, limit) = (clock.now(), limit.get());
+            if let Some(due) = limit.and_then(|it| self.rests_until(renewer, grant, it, started)) {
+                self.renewal.again_by(Some(due));
+                return Renewed::Until(grant.valid_until());
+            }
+            let application = renewer.group.background.application();
+            // The lock is not released: the work may still run, and rely on the validity that it has read.
+            let renewed = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
+                Renewed::Unknown
+            } else {
+                outcome(self.extend(renewer, grant, lease, limit).await, grant, &is_revoked)
+            };
+            let within = renewer.group.renew_within(grant.valid_until().saturating_since(started));
+            self.renewal.again_by(within.map(|within| started + within));
+            match renewed {
+                Renewed::Until(until) => Renewed::Until(self.limited(until, clock.now())),
+                failed => failed,
+            }
+        };
+        let began = clock.now();
+        let next = match self.renewal.turn(began) {
+            RenewalAction::Renew => {
+                self.renewal.after(self.renewal.renew(clock, renew).await, began, clock.now())
+            }
+            RenewalAction::Rest(next) => next,
+        };
+        match next {
+            Ok(time) => Ok(time),
+            // The caller may have extended the lock, too.
+            Err(LossReason::Expired) if grant.is_valid() => {
+                Ok(self.follow(grant, Duration::ZERO, clock.now()))
+            }
+            Err(reason) => Err(Loss { reason, is_revoked: is_revoked.load(Ordering::Relaxed) }),
+        }
+    }
+
+    /// Sends one renewal, whose lease does not reach beyond the limit.
+    pub(super) async fn extend(
+        &self,
+        renewer: &Renewer,
+        grant: &Grant,
+        lease: Duration,
+        limit: Option<TimeLimit>,
+    ) -> Result<Extension, Error> {
+        let (leases, started) = (renewer.group.leases(lease), renewer.group.now());
+        let cut = limit.map(|it| it.lease(leases, grant.valid_until(), started).max(MIN_LEASE));
+        let extension = renewer.renew(grant, cut.unwrap_or(lease)).await?;
+        *self.confirmed.lock() = Some(started);
+        Ok(extension)
+    }
+
+    /// Until when no renewal is sent, since the lease already reaches the time limit. `None` if one is due.
+    fn rests_until(
+        &self,
+        renewer: &Renewer,
+        grant: &Grant,
+        limit: TimeLimit,
+        now: Moment,
+    ) -> Option<Moment> {
+        let (leases, valid_until) = (renewer.group.leases(self.lease), grant.valid_until());
+        if limit.is_too_near(leases, valid_until, now) {
+            // The shortest lease would put off the end, and so would each later one.
+            return Some(valid_until);
+        }
+        let last = (*self.confirmed.lock())?;
+        let (left, took) = (valid_until.saturating_since(now), now.saturating_since(last));
+        let within = renewer.group.renew_within(valid_until.saturating_since(last));
+        let due = now + Pace { lease: self.lease, left, took, within }.at_limit();
+        (limit.is_reached(leases, valid_until) && now + GRID < due).then_some(due)
+    }
+
+    /// When the lock is lost without another renewal, or why it is lost by `now`.
+    pub(super) fn end(&self, grant: &Grant, now: Moment) -> Result<Moment, LossReason> {
+        match self.renewal.turn(now) {
+            RenewalAction::Renew => Ok(self.renewal.valid_until()),
+            RenewalAction::Rest(Err(LossReason::Expired)) if now < grant.valid_until() => {
+                Ok(grant.valid_until())
+            }
+            RenewalAction::Rest(end) => end,
+        }
+    }
+
+    /// Takes over the grant's validity. Returns the time of the next turn.
+    fn follow(&self, grant: &Grant, age: Duration, now: Moment) -> Moment {
+        self.renewal.restart(self.limited(grant.valid_until(), now), age, now)
+    }
+
+    fn limited(&self, until: Moment, now: Moment) -> Moment {
+        self.limit.map_or(until, |last| until.min(last.max(now + self.lease)))
+    }
+}
+
+impl Renewer {
+    async fn renew(&self, grant: &Grant, lease: Duration) -> Result<Extension, Error> {
+        self.holds.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await
+    }
+}
+
+/// The outcome of one renewal. Sets `is_revoked` if that is why the lock is gone.
+fn outcome(result: Result<Extension, Error>, grant: &Grant, is_revoked: &AtomicBool) -> Renewed {
+    match result.map_err(|error| loss_of(&error, grant)) {
+        Ok(extension) => Renewed::Until(extension.valid_until()),
+        Err(Some(loss)) => {
+            is_revoked.store(loss.is_revoked, Ordering::Relaxed);
+            Renewed::Gone
+        }
+        Err(None) => Renewed::Unknown,
+    }
+}
+
+/// The loss that the error of a renewal shows.
+pub(super) fn loss_of(error: &Error, grant: &Grant) -> Option<Loss> {
+    match error {
+        Error::NotHeld { .. } | Error::HeldByAnother { .. } => Some(Loss::GONE),
+        Error::Revoked { .. } => Some(Loss::REVOKED),
+        // The lock was released with a clone of the grant.
+        Error::Lost if grant.was_released() => Some(Loss::GONE),
+        _ => None,
+    }
+}

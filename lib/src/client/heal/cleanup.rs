@@ -1,0 +1,448 @@
+//! Sends undos and releases in the background, and repeats them until the nodes have executed them.
+//!
+//! Each command is sent at once, so that it arrives after the command that it cancels and before later
+//! commands of the client. If the node does not respond, or responds with an error, one task for each node
+//! sends the command again. While the node fails, it gets one command at a time, after back-offs that double.
+//! The process may end first, so the other nodes get a tombstone for each release that has failed.
+//!
+//! Invariant: each command is executed or given up, and the observer receives one event for it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use super::Healer;
+use crate::client::group::broadcast::Broadcast;
+use crate::client::group::gate::DetachedPass;
+use crate::clock::Moment;
+use crate::entropy::roll;
+use crate::environment::Environment;
+use crate::node::{Node, serves};
+use crate::observer::{Event, Trace};
+use crate::protocol::heal::leftover::{
+    SuspectedLeftover, Suspicion, Undone, for_all_nodes, is_doubtful, may_be_copied,
+};
+use crate::protocol::op::Op;
+use crate::protocol::rebuild::tombstone::tombstone_for;
+use crate::protocol::vote::{Fault, FaultKind, Reply, Vote, majority};
+
+/// How long a command is repeated at least. A server process that was stopped may execute the commands that it has
+/// received when it continues, and their leases start only then.
+pub(crate) const RETRY_FOR: Duration = Duration::from_mins(10);
+/// The most commands that are sent together once the node responds again.
+const BATCH: usize = 256;
+/// The most commands that are kept for one node. They need about ten megabytes.
+const MAX_COMMANDS: usize = 65_536;
+/// A node replies within this time, with a fault if it has to. This limit is for other implementations of
+/// `Node`.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The back-off doubles from the shortest to the longest. If the node can't be reached, the longest back-off is
+/// shorter, so that the node gets the commands soon after it is back.
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(20);
+const LONGEST_BACK_OFF_UNREACHABLE: Duration = Duration::from_millis(250);
+const LONGEST_BACK_OFF_REFUSED: Duration = Duration::from_secs(2);
+
+/// The clean-up of one client.
+pub(crate) struct Cleanup {
+    queues: Vec<Arc<Queue>>,
+    environment: Arc<Environment>,
+}
+
+/// The clean-up of one node.
+struct Queue {
+    node: Arc<dyn Node>,
+    environment: Arc<Environment>,
+    /// The end of the program waits for the commands, also after the client was dropped.
+    state: Arc<Mutex<State>>,
+    /// Notified when no command is left, and when one has failed.
+    changed: Notify,
+    /// The clean-ups of the other nodes.
+    others: OnceLock<Vec<Weak<Self>>>,
+    client: Weak<Healer>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The commands that were neither executed nor given up. Those that fail move to the end.
+    commands: BTreeMap<u64, Pending>,
+    /// The number of commands whose replies are being handled. Each may cause more commands.
+    ending: usize,
+    /// The number of the last command.
+    last: u64,
+    /// Whether a task repeats the commands that have failed.
+    repeats: bool,
+    repeat_at: Moment,
+    /// The present back-off; zero while the node responds.
+    back_off: Duration,
+    /// Whether the node could not be reached for the last command.
+    is_down: bool,
+}
+
+struct Pending {
+    op: Op,
+    sent: Moment,
+    /// When the command is given up.
+    until: Moment,
+    has_failed: bool,
+    undone: Undone,
+}
+
+impl State {
+    fn is_idle(&self) -> bool {
+        self.commands.is_empty() && self.ending == 0
+    }
+
+    /// Adds a command, and returns its number. If there are too many, it also returns the oldest one, which is
+    /// given up since its lock expires first.
+    fn add(&mut self, pending: Pending) -> (u64, Option<Pending>) {
+        self.last += 1;
+        self.commands.insert(self.last, pending);
+        let is_full = self.commands.len() > MAX_COMMANDS;
+        let oldest = is_full.then(|| self.commands.pop_first()).flatten();
+        (self.last, oldest.map(|(_, pending)| pending))
+    }
+
+    /// Begins the next back-off after a failure. `roll` is a random number in `0.0..1.0`.
+    fn back_off(&mut self, fault: FaultKind, now: Moment, roll: f64) {
+        if self.repeat_at <= now {
+            let longest = if is_connection_fault(fault) {
+                LONGEST_BACK_OFF_UNREACHABLE
+            } else {
+                LONGEST_BACK_OFF_REFUSED
+            };
+            self.back_off = (self.back_off * 2).clamp(SHORTEST_BACK_OFF, longest);
+            // The random part spreads the retries of clients that failed at the same time.
+            self.repeat_at = now + self.back_off.mul_f64(f64::midpoint(1.0, roll));
+        }
+    }
+}
+
+impl Cleanup {
+    pub(crate) fn new(
+        nodes: &[Arc<dyn Node>],
+        environment: &Arc<Environment>,
+        client: &Weak<Healer>,
+    ) -> Self {
+        let queue = |node: &Arc<dyn Node>| {
+            Arc::new(Queue {
+                node: Arc::clone(node),
+                environment: Arc::clone(environment),
+                state: Arc::default(),
+                changed: Notify::new(),
+                others: OnceLock::new(),
+                client: Weak::clone(client),
+            })
+        };
+        let queues: Vec<_> = nodes.iter().map(queue).collect();
+        for queue in &queues {
+            let others = queues.iter().filter(|other| !Arc::ptr_eq(other, queue));
+            queue.others.get_or_init(|| others.map(Arc::downgrade).collect());
+        }
+        let states: Vec<_> = queues.iter().map(|queue| Arc::clone(&queue.state)).collect();
+        let wait_until = move || may_end(&states);
+        environment.background.wait_until(wait_until);
+        let environment = Arc::clone(environment);
+        Self { queues, environment }
+    }
+
+    /// Sends a command to a node, and repeats it for `retry_for` if it fails.
+    pub(crate) fn send(
+        &self,
+        node: usize,
+        op: Op,
+        retry_for: Duration,
+        trace: Option<&Arc<dyn Trace>>,
+    ) {
+        self.queues[node].send(op, retry_for, trace, Undone::default(), None);
+    }
+
+    /// The same for the undo of a round. The `pass` counts the node's first reply.
+    pub(crate) fn undo(
+        &self,
+        (node, undone): (usize, Undone),
+        op: Op,
+        retry_for: Duration,
+        trace: Option<&Arc<dyn Trace>>,
+        pass: Option<Arc<DetachedPass>>,
+    ) {
+        self.queues[node].send(op, retry_for, trace, undone, pass);
+    }
+
+    /// Sends a release, or the undo of a round's copies, to all nodes.
+    pub(crate) fn send_to_all(&self, end: &Op) {
+        let undone = Undone { is_expected: false, given_up: Some(self.environment.clock.now()) };
+        for queue in &self.queues {
+            queue.send(end.clone(), RETRY_FOR, None, undone, None);
+        }
+    }
+
+    /// Stores the tombstone of a release on all nodes that are up.
+    pub(crate) fn store_tombstone(&self, release: &Op, pass: &Arc<DetachedPass>) {
+        let Some(tombstone) = tombstone_for(release) else { return };
+        for queue in self.queues.iter().filter(|queue| serves(&*queue.node)) {
+            let pass = Some(Arc::clone(pass));
+            queue.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), pass);
+        }
+    }
+
+    /// Repeats a command for `retry_for` that was sent before and failed.
+    pub(crate) fn send_again(&self, node: usize, op: Op, retry_for: Duration) {
+        let queue = &self.queues[node];
+        let sent = queue.environment.clock.now();
+        let pending = Pending {
+            op,
+            sent,
+            until: sent + retry_for,
+            has_failed: false,
+            undone: Undone::default(),
+        };
+        queue.repeat_later(queue.state.lock(), pending, FaultKind::Timeout);
+        self.environment.background.wait_at_end();
+    }
+
+    /// The number of commands that were neither executed nor given up.
+    pub(crate) fn pending(&self) -> usize {
+        let queues = self.queues.iter();
+        queues.map(|queue| queue.state.lock().commands.len()).sum()
+    }
+
+    /// Waits until no command is pending, except on nodes that are unavailable.
+    pub(crate) async fn done(&self) {
+        let is_busy = |queue: &Queue| !queue.state.lock().is_idle() && serves(&*queue.node);
+        // The reply of one node can cause commands for the others.
+        while let Some(queue) = self.queues.iter().find(|queue| is_busy(queue)) {
+            let changed = queue.changed.notified();
+            if is_busy(queue) {
+                changed.await;
+            }
+        }
+    }
+}
+
+impl Queue {
+    fn send(
+        self: &Arc<Self>,
+        op: Op,
+        retry_for: Duration,
+        trace: Option<&Arc<dyn Trace>>,
+        undone: Undone,
+        pass: Option<Arc<DetachedPass>>,
+    ) {
+        let now = self.environment.clock.now();
+        let pending = Pending {
+            op: op.clone(),
+            sent: now,
+            until: now + retry_for,
+            has_failed: false,
+            undone,
+        };
+        let (number, given_up) = self.state.lock().add(pending);
+        self.give_up(given_up);
+        let replied = Arc::clone(self);
+        let on_reply = move |_, reply| {
+            replied.replied(number, &reply);
+            if let Some(pass) = &pass {
+                pass.count(&reply.vote);
+            }
+        };
+        // The driver is dropped here, so the reply goes to the closure.
+        let broadcast = Broadcast::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
+        broadcast.send_to(&*self.node, 0, op);
+        drop(broadcast);
+        self.environment.background.wait_at_end();
+    }
+
+    /// Stores a tombstone on the other nodes that are up.
+    fn store_tombstone(&self, tombstone: &Op) {
+        let others = self.others.get().into_iter().flatten().filter_map(Weak::upgrade);
+        for other in others.filter(|other| serves(&*other.node)) {
+            other.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
+        }
+    }
+
+    fn replied(self: &Arc<Self>, number: u64, reply: &Reply) {
+        let mut state = self.state.lock();
+        let Some(pending) = state.commands.remove(&number) else {
+            return;
+        };
+        if let Vote::Failed(fault) = &reply.vote {
+            state.is_down = is_unreachable(fault.kind);
+            self.repeat_later(state, pending, fault.kind);
+        } else {
+            state.is_down = false;
+            state.ending += 1;
+            drop(state);
+            self.note_subscribers(&pending.op, reply);
+            self.end(&pending, &reply.vote);
+            let mut state = self.state.lock();
+            state.ending -= 1;
+            self.notify_if_idle(state);
+        }
+    }
+
+    /// Lets the client know of waiters, also if it has released its lock by dropping a guard.
+    fn note_subscribers(&self, op: &Op, reply: &Reply) {
+        if let Some(count @ 1..) = reply.subscribers
+            && let Op::Release { lock, .. }
+            | Op::Finish { lock, .. }
+            | Op::ReleaseShare { lock, .. } = op
+            && let Some(client) = self.client.upgrade()
+            && let Some(node) = client.group.nodes.iter().position(|it| Arc::ptr_eq(it, &self.node))
+            && let Some(listener) = client.listener.upgrade()
+        {
+            listener.published_to(lock, node, count);
+        }
+    }
+
+    /// Sends a command that has failed again later.
+    fn repeat_later(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        mut pending: Pending,
+        fault: FaultKind,
+    ) {
+        // A long outage must not fill the other nodes.
+        let is_new = !pending.has_failed && state.commands.len() < MAX_COMMANDS;
+        let tombstone = is_new.then(|| tombstone_for(&pending.op)).flatten();
+        pending.has_failed = true;
+        // Waiters may have found the lock held since.
+        pending.op.publish();
+        let (_, given_up) = state.add(pending);
+        state.back_off(fault, self.environment.clock.now(), roll(&*self.environment.entropy));
+        let repeats = std::mem::replace(&mut state.repeats, true);
+        drop(state);
+        self.give_up(given_up);
+        if let Some(tombstone) = tombstone {
+            self.store_tombstone(&tombstone);
+        }
+        self.changed.notify_waiters();
+        if !repeats {
+            let queue = Arc::clone(self);
+            self.environment.background.spawn(move || Arc::clone(&queue).repeat());
+        }
+    }
+
+    /// Repeats the commands that have failed until none is left. If the task is dropped, they are still there for
+    /// the next one.
+    async fn repeat(self: Arc<Self>) {
+        while let Some(next) = self.repeat_at() {
+            tokio::time::sleep(next.saturating_since(self.environment.clock.now())).await;
+            let due = self.due();
+            let clock = &*self.environment.clock;
+            let broadcast = Broadcast::new(clock.now() + REPLY_TIMEOUT);
+            for (index, (_, op)) in due.iter().enumerate() {
+                broadcast.send_to(&*self.node, index, op.clone());
+            }
+            let replies = broadcast.each(clock, due.len()).await;
+            for ((number, _), reply) in due.iter().zip(&replies) {
+                if !matches!(reply.vote, Vote::Failed(_)) {
+                    let mut state = self.state.lock();
+                    (state.back_off, state.repeat_at) = (Duration::ZERO, Moment::default());
+                }
+                self.replied(*number, reply);
+            }
+        }
+    }
+
+    /// When to send the next command. `None` if none has failed, which ends the task.
+    fn repeat_at(&self) -> Option<Moment> {
+        let mut state = self.state.lock();
+        state.repeats = state.commands.values().any(|pending| pending.has_failed);
+        state.repeats.then_some(state.repeat_at)
+    }
+
+    /// The commands to send now. Those whose time is over are given up.
+    fn due(&self) -> Vec<(u64, Op)> {
+        let now = self.environment.clock.now();
+        let mut state = self.state.lock();
+        let over = state.commands.extract_if(.., |_, pending| pending.until <= now);
+        let over: Vec<_> = over.collect();
+        let most = if state.back_off.is_zero() { BATCH } else { 1 };
+        let failed = state.commands.iter().filter(|(_, pending)| pending.has_failed);
+        let due = failed.map(|(number, pending)| (*number, pending.op.clone()));
+        let due = due.take(most).collect();
+        drop(state);
+        self.give_up(over.into_iter().map(|(_, pending)| pending));
+        due
+    }
+
+    fn give_up(&self, given_up: impl IntoIterator<Item = Pending>) {
+        for pending in given_up {
+            let fault = Fault::maybe_executed(FaultKind::Timeout, "given up");
+            self.end(&pending, &Vote::Failed(fault));
+            self.notify_if_idle(self.state.lock());
+        }
+    }
+
+    fn notify_if_idle(&self, state: MutexGuard<'_, State>) {
+        let is_idle = state.is_idle();
+        drop(state);
+        if is_idle {
+            self.changed.notify_waiters();
+        }
+    }
+
+    fn end(&self, pending: &Pending, vote: &Vote) {
+        let Environment { clock, settings, .. } = &*self.environment;
+        let is_late = || {
+            let now = clock.now();
+            pending.has_failed
+                || now > pending.sent + settings.node_timeout
+                || pending.undone.given_up.is_some_and(|began| may_be_copied(began, now))
+        };
+        let is_doubtful = is_doubtful(vote, pending.undone, is_late);
+        // After a failure, the node may have lost the value that another one has got from it.
+        let may_be_lost = pending.has_failed && matches!(vote, Vote::Undone { .. });
+        if (is_doubtful || may_be_lost)
+            && let Some(client) = self.client.upgrade()
+        {
+            // A repetition is repeated only if it has deleted something, so that this ends.
+            let again = for_all_nodes(&pending.op, pending.undone);
+            let has_deleted =
+                matches!(vote, Vote::Released { .. } | Vote::Undone { deleted: true });
+            if let Some(again) = again.filter(|it| {
+                has_deleted || matches!(vote, Vote::Undone { .. }) && *it != pending.op
+            }) {
+                client.cleanup.send_to_all(&again);
+            }
+            if let Some(leftover) = SuspectedLeftover::of_end(&pending.op).filter(|_| is_doubtful) {
+                client.delete_leftover(leftover, Suspicion::after(vote));
+            }
+        }
+        self.environment.event(&Event::CleanedUp {
+            node: self.node.id(),
+            operation: pending.op.name(),
+            vote,
+        });
+    }
+}
+
+/// Whether the process may end: a quorum of nodes has executed all commands, or no quorum can be reached.
+fn may_end(nodes: &[Arc<Mutex<State>>]) -> bool {
+    let quorum = majority(nodes.len());
+    let up = nodes.iter().map(|node| node.lock());
+    let up: Vec<_> = up.filter(|node| !node.is_down).map(|node| node.commands.is_empty()).collect();
+    up.len() < quorum || up.iter().filter(|is_done| **is_done).count() >= quorum
+}
+
+/// Whether the node can't be reached, or the connection failed. Other faults are responses of the node.
+const fn is_connection_fault(kind: FaultKind) -> bool {
+    matches!(
+        kind,
+        FaultKind::Refused
+            | FaultKind::Unreachable
+            | FaultKind::Timeout
+            | FaultKind::Disconnected
+            | FaultKind::Backlog
+            | FaultKind::Unsuitable
+            | FaultKind::Redirected
+    )
+}
+
+/// Whether the node can't be reached at all. After other faults, a new connection may succeed.
+const fn is_unreachable(kind: FaultKind) -> bool {
+    is_connection_fault(kind) && !matches!(kind, FaultKind::Disconnected | FaultKind::Backlog)
+}

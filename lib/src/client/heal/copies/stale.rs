@@ -1,0 +1,145 @@
+//! Deletes the stale values that keep a holder's copies from nodes (`protocol/stored/stale.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+
+use super::HeldLock;
+use crate::client::heal::Healer;
+use crate::node::RecoveryClient;
+use crate::protocol::heal::copies::FIRST_BACK_OFF;
+use crate::protocol::heal::stale_writer::Blocked;
+use crate::protocol::hold::release::slow_after;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::stored::stale::cutoff_at;
+use crate::protocol::vote::Vote;
+
+/// A new holder waits at most this long for the last release, since another fault could cost its lock meanwhile.
+const LONGEST_WAIT: Duration = Duration::from_millis(50);
+
+impl Healer {
+    /// Deletes the stale values on the `blocked` nodes.
+    pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
+        if !blocked.is_empty() {
+            // A release that is under way would be denied if it found its values gone before it counts as slow.
+            let slow = slow_after(self.group.settings.node_timeout).min(LONGEST_WAIT);
+            let rest = if slow > FIRST_BACK_OFF {
+                slow.saturating_sub(self.group.age(lock.acquired_at).max(FIRST_BACK_OFF))
+            } else {
+                Duration::ZERO
+            };
+            if !rest.is_zero() {
+                tokio::time::sleep(rest).await;
+            }
+            self.delete_overtaken(lock, blocked);
+            self.delete_up_to_a_cutoff(lock, blocked).await;
+        }
+    }
+
+    /// Deletes the keys of attempts whose tokens are not above that of the grant.
+    fn delete_overtaken(&self, lock: &HeldLock, blocked: &[usize]) {
+        let Some(token) = lock.token else { return };
+        let (owner, acquired_at) = (lock.owner.clone(), lock.acquired_at);
+        let delete = Op::DeleteOvertaken { lock: lock.key.clone(), owner, token, acquired_at };
+        let broadcast = self.group.broadcast();
+        for node in blocked {
+            broadcast.send_to(&*self.group.nodes[*node], *node, delete.clone());
+        }
+    }
+
+    /// Sets a cutoff on all nodes. If a quorum confirms it, deletes the values up to it, and copies the lock.
+    async fn delete_up_to_a_cutoff(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
+        let started = self.group.clock.now();
+        let Some(time) = self.group.tokens.lock().nodes_time(started) else { return };
+        let number = cutoff_at(time, lock.share.is_some());
+        self.group.tokens.lock().pass(started, number);
+        let permits = lock.share.clone();
+        if permits
+            .as_ref()
+            .is_some_and(|permits| permits.numbers.is_empty() && !permits.is_exclusive())
+        {
+            // Without its permits, the nodes can't show that nothing conflicts with an entry.
+            return;
+        }
+        let (key, owner) = (lock.key.clone(), lock.owner.clone());
+        let cut_off = Op::CutOff {
+            lock: key.clone(),
+            owner: owner.clone(),
+            permits: permits.clone(),
+            cutoff: number,
+        };
+        let (mut broadcast, mut replies) =
+            (self.group.broadcast(), Replies::new(self.group.nodes.len(), started));
+        broadcast.send(&self.group.nodes, &cut_off);
+        let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
+        let outcome = broadcast.outcome(&*self.group.clock, &mut replies, verdict).await;
+        let lease = lock.remaining(self.group.clock.now());
+        if outcome != Some(HoldOutcome::Done) || lease.is_zero() {
+            return;
+        }
+        let delete = Op::DeleteStale {
+            lock: key,
+            owner,
+            permits,
+            cutoff: number,
+            acquired_at: lock.acquired_at,
+        };
+        // The owner may have released the lock meanwhile, also with another grant.
+        let lacking = self.copies.table.lock().lacking(lock);
+        let blocked = blocked.iter().filter(|node| lacking.contains(node));
+        join_all(blocked.map(|node| self.replace_stale(lock, *node, (&delete, number)))).await;
+    }
+
+    /// Deletes the stale values on one node, and copies the lock to it.
+    async fn replace_stale(
+        self: &Arc<Self>,
+        lock: &HeldLock,
+        node: usize,
+        (delete, cutoff): (&Op, u64),
+    ) {
+        // A placeholder becomes a copy with this sequence number, which must be checked like the others.
+        self.copies.table.lock().sending(lock, node, cutoff, self.group.clock.now());
+        let broadcast = self.group.broadcast();
+        broadcast.send_to(&*self.group.nodes[node], 0, delete.clone());
+        // The cutoff has shown that the lock is held, as an inspection does.
+        self.send_copy(lock, node, lock.number);
+        if lock.share.is_some()
+            && broadcast
+                .each(&*self.group.clock, 1)
+                .await
+                .iter()
+                .any(|reply| reply.vote == Vote::Exists)
+        {
+            self.replace_writers(lock, node, cutoff).await;
+        }
+    }
+
+    /// Ends the writers that keep a reader or a permit from a node, and copies the lock to it.
+    async fn replace_writers(self: &Arc<Self>, lock: &HeldLock, node: usize, cutoff: u64) {
+        let (names, timeout) = (&Arc::from([lock.key.clone()]), self.group.settings.node_timeout);
+        let read = async |index: usize| {
+            let client = RecoveryClient { node: &*self.group.nodes[index], timeout, run_id: None };
+            (index, client.read(names).await.ok().and_then(|mut locks| locks.pop()?))
+        };
+        let mut reads: FuturesUnordered<_> = (0..self.group.nodes.len()).map(read).collect();
+        let mut values = vec![None; self.group.nodes.len()];
+        let blocked = Blocked { lock: &lock.key, holder: &lock.owner, cutoff };
+        // A node that hangs must not delay this.
+        while let Some((index, value)) = reads.next().await {
+            values[index] = value;
+            let Some(ends) = blocked.end_writers(node, &values) else { continue };
+            for end in ends {
+                self.group.broadcast().send_to(&*self.group.nodes[node], node, end);
+            }
+            if self.copies.table.lock().lacking(lock).contains(&node) {
+                self.send_copy(lock, node, lock.number);
+            }
+            return;
+        }
+    }
+}

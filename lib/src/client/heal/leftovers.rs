@@ -1,0 +1,194 @@
+//! Deletes [leftovers](crate::protocol::heal::leftover), like a holder deletes [stale](crate::protocol::stored::stale) keys.
+//!
+//! Invariant: values are deleted only up to a cutoff that a quorum of nodes without their owner has confirmed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::Healer;
+use super::cleanup::RETRY_FOR;
+use crate::node::serves;
+use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
+use crate::protocol::hold::release::{slow_after, wait_for_release};
+use crate::protocol::op::Hold;
+use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::stored::stale::{MOST_AHEAD, cutoff_at};
+use crate::protocol::vote::Vote;
+
+/// The most leftovers that a client looks for at once. Further ones stay until the next holder deletes them.
+const MAX_LEFTOVERS: usize = 1_024;
+/// The most tries that are under way at once, apart from urgent ones. More would delay renewals on busy nodes.
+const TRIES_AT_ONCE: usize = 16;
+/// The back-offs between the tries double. A node may be rebuilt meanwhile, or the owner may end another hold.
+const TRIES: u32 = 7;
+const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
+
+/// The leftovers that one client looks for. Each has a task.
+pub(crate) struct Leftovers {
+    searches: Mutex<BTreeMap<SuspectedLeftover, Search>>,
+    turns: Arc<Semaphore>,
+}
+
+impl Default for Leftovers {
+    fn default() -> Self {
+        Self { searches: Mutex::default(), turns: Arc::new(Semaphore::new(TRIES_AT_ONCE)) }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct Search {
+    /// The tries since the last doubt.
+    tries: u32,
+    /// The highest sequence number that a node has shown.
+    newer: u64,
+    /// Whether a process that ends should wait for the next try.
+    is_urgent: bool,
+}
+
+impl Leftovers {
+    /// Where the search must wait for its turn. `None` if it is urgent.
+    fn turns_for(&self, leftover: &SuspectedLeftover) -> Option<Arc<Semaphore>> {
+        let is_urgent = self.searches.lock().get(leftover)?.is_urgent;
+        (!is_urgent).then(|| Arc::clone(&self.turns))
+    }
+
+    /// Whether an urgent search has not made its first try.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.searches.lock().values().any(|search| search.is_urgent)
+    }
+}
+
+impl Healer {
+    /// Looks for a leftover, and deletes it.
+    pub(crate) fn delete_leftover(self: &Arc<Self>, leftover: SuspectedLeftover, why: Suspicion) {
+        let (newer, delay) = match why {
+            Suspicion::Kept(number) => (number, Duration::ZERO),
+            Suspicion::DeletedLate => (0, Duration::ZERO),
+            Suspicion::Unexplained => (0, wait_for_release(self.group.settings.node_timeout)),
+        };
+        self.search(leftover, Search { newer, ..Search::default() }, delay);
+    }
+
+    /// The same if a request may have raised the sequence number of a value. No tombstone covers that,
+    /// and the former holder is about to end.
+    pub(crate) fn delete_raised(self: &Arc<Self>, hold: Hold<'_>) {
+        // After this time, a release that is under way does not answer that the lock was not held.
+        let delay = slow_after(self.group.settings.node_timeout);
+        self.search(
+            SuspectedLeftover::of(hold),
+            Search { is_urgent: true, ..Search::default() },
+            delay,
+        );
+    }
+
+    fn search(self: &Arc<Self>, leftover: SuspectedLeftover, new: Search, delay: Duration) {
+        let Some(now) = self.group.tokens.lock().nodes_time(self.group.clock.now()) else { return };
+        let newer = new.newer;
+        // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a sequence number from a wrong clock.
+        if self.group.nodes.len() < 3 || newer > now.plus(MOST_AHEAD).as_micros() {
+            return;
+        }
+        let mut all = self.leftovers.searches.lock();
+        if let Some(search) = all.get_mut(&leftover) {
+            let is_urgent = search.is_urgent || new.is_urgent;
+            *search = Search { tries: 0, newer: search.newer.max(newer), is_urgent };
+        } else if all.len() < MAX_LEFTOVERS {
+            all.insert(leftover.clone(), new);
+            drop(all);
+            let client = Arc::downgrade(self);
+            self.group.background.spawn(move || run(Weak::clone(&client), leftover.clone(), delay));
+        }
+    }
+
+    /// One try, for values up to the sequence number `newer` at least. Returns whether no further one is needed.
+    ///
+    /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing is
+    /// sent: an overload makes many undos late, and their searches would prolong it.
+    async fn try_to_delete(
+        self: &Arc<Self>,
+        leftover: &SuspectedLeftover,
+        newer: u64,
+        awaited: &mut Vec<usize>,
+    ) -> bool {
+        if !awaited.is_empty() && !awaited.iter().any(|node| serves(&*self.group.nodes[*node])) {
+            return false;
+        }
+        // Most doubts are unfounded, and a cutoff also stops slow requests of other owners.
+        let found = self.group.ask(&leftover.inspect()).await;
+        *awaited = (0..found.len()).filter(|node| found[*node].vote != Vote::Absent).collect();
+        if !awaited.iter().all(|node| matches!(found[*node].vote, Vote::Failed(_))) {
+            awaited.clear();
+        }
+        let exists = leftover.exists(&found);
+        if exists != Some(true) {
+            if let Some(time) = leftover.hidden_for(&found) {
+                let (client, leftover) = (Arc::downgrade(self), leftover.clone());
+                self.group
+                    .background
+                    .spawn(move || search_after(time, Weak::clone(&client), leftover.clone()));
+            }
+            return exists.is_some();
+        }
+        let started = self.group.clock.now();
+        let Some(now) = self.group.tokens.lock().nodes_time(started) else { return false };
+        let cutoff = cutoff_at(now, true).max(newer);
+        let (mut broadcast, mut replies) =
+            (self.group.broadcast(), Replies::new(self.group.nodes.len(), started));
+        broadcast.send(&self.group.nodes, &leftover.cut_off(cutoff));
+        let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
+        let outcome = broadcast.outcome(&*self.group.clock, &mut replies, verdict).await;
+        if outcome != Some(HoldOutcome::Done) {
+            return false;
+        }
+        for (node, vote) in replies.counted().enumerate() {
+            if !matches!(vote, Some(Vote::Extended { .. })) {
+                self.cleanup.send(node, leftover.release(cutoff), RETRY_FOR, None);
+            }
+        }
+        true
+    }
+}
+
+async fn search_after(time: Duration, client: Weak<Healer>, leftover: SuspectedLeftover) {
+    tokio::time::sleep(time).await;
+    if let Some(healer) = client.upgrade() {
+        healer.delete_leftover(leftover, Suspicion::Unexplained);
+    }
+}
+
+/// While this waits, it does not keep the client alive.
+async fn run(client: Weak<Healer>, leftover: SuspectedLeftover, mut back_off: Duration) {
+    let mut awaited = Vec::new();
+    loop {
+        tokio::time::sleep(back_off).await;
+        let turns = client.upgrade().and_then(|healer| healer.leftovers.turns_for(&leftover));
+        let _turn = if let Some(turns) = &turns { turns.acquire().await.ok() } else { None };
+        let Some(healer) = client.upgrade() else { return };
+        let begin = |search: &mut Search| {
+            if search.tries == 0 {
+                awaited.clear();
+            }
+            search.tries += 1;
+            search.newer
+        };
+        let Some(newer) = healer.leftovers.searches.lock().get_mut(&leftover).map(begin) else {
+            return;
+        };
+        let is_done = healer.try_to_delete(&leftover, newer, &mut awaited).await;
+        let mut all = healer.leftovers.searches.lock();
+        let Some(search) = all.get_mut(&leftover) else { return };
+        // After another doubt meanwhile, this is zero.
+        let tries = search.tries;
+        search.is_urgent &= tries == 0;
+        if tries >= if is_done { 1 } else { TRIES } {
+            all.remove(&leftover);
+            return;
+        }
+        back_off = FIRST_BACK_OFF * 2_u32.pow(tries);
+    }
+}

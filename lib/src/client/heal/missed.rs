@@ -1,0 +1,93 @@
+//! Passes [missed releases](crate::protocol::heal::missed) on, as a rebuild does.
+//!
+//! Invariant: a node gets only a release that a tombstone covers. To the node, that release is only late.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::Healer;
+use super::cleanup::RETRY_FOR;
+use crate::clock::Moment;
+use crate::cluster::Peers;
+use crate::protocol::heal::missed::Missed;
+use crate::protocol::names::Resource;
+use crate::protocol::op::Hold;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
+use crate::protocol::stored::entry::Entry;
+use crate::protocol::vote::Vote;
+
+/// Attempts that collide beside a failed node look like missed releases. So refused acquires search one lock only once
+/// in this time, and no more than so many locks.
+const SEARCH_EVERY: Duration = Duration::from_secs(1);
+const MAX_SEARCHES: usize = 256;
+
+/// The locks for which refused acquires have just searched the tombstones, each with the time of its next search.
+#[derive(Default)]
+pub(crate) struct Searches(Mutex<BTreeMap<Resource, Moment>>);
+
+impl Searches {
+    /// Notes a search, if one may begin now.
+    pub(crate) fn begin(&self, lock: &Resource, now: Moment) -> bool {
+        let mut recent = self.0.lock();
+        recent.retain(|_, next| *next > now);
+        let may_begin = recent.len() < MAX_SEARCHES && !recent.contains_key(lock);
+        if may_begin {
+            recent.insert(lock.clone(), now + SEARCH_EVERY);
+        }
+        may_begin
+    }
+}
+
+impl Healer {
+    /// For the owner's own values, which the `replies` to an acquire show. That takes one round trip. When this returns,
+    /// the releases are sent, so they precede the next round.
+    pub(crate) async fn pass_on_own_release(&self, hold: Hold<'_>, replies: &Replies) {
+        let Some(Missed { answered, suspects }) = Missed::by_owner(replies) else { return };
+        let holder = HolderId::of(hold.owner.as_str(), hold.share.map(|permits| &**permits));
+        let (key, timeout) = (Arc::from([holder.key(hold.lock)]), self.group.settings.node_timeout);
+        let found =
+            join_all(answered.iter().map(|node| self.group.reader(*node, timeout).read(&key)))
+                .await;
+        let found = found.iter().flatten().flatten().flatten();
+        let tombstones: Vec<_> = found.filter_map(|it| Tombstone::read(&it.value)).collect();
+        for node in suspects {
+            if let Some(&Vote::Newer { number }) = replies.of(node).map(|reply| &reply.vote)
+                && tombstones.iter().any(|it| it.covers(Entry::Held { number, since: number }))
+            {
+                self.cleanup.send(node, holder.release(hold.lock, number), RETRY_FOR, None);
+            }
+        }
+    }
+
+    /// For the values of any owner. When this returns, the releases are sent.
+    pub(crate) async fn pass_on_releases(&self, lock: &Resource, missed: &Missed) {
+        let reader = |node: &usize| self.group.reader(*node, self.group.settings.node_timeout);
+        let clients = missed.answered.iter().map(reader).collect();
+        let peers = Peers { clients, nodes: self.group.nodes.len(), target: None };
+        let witnesses = peers.witness(&Arc::from([lock.clone()])).await.unwrap_or_default();
+        for (peer, release) in witnesses.into_iter().flat_map(|witness| witness.missed) {
+            let node = missed.answered[peer];
+            if missed.suspects.contains(&node) {
+                self.cleanup.send(node, release, RETRY_FOR, None);
+            }
+        }
+    }
+
+    pub(crate) fn pass_on_releases_later(self: &Arc<Self>, lock: Resource, missed: Missed) {
+        let client = Arc::downgrade(self);
+        self.group
+            .background
+            .spawn(move || run(Weak::clone(&client), lock.clone(), missed.clone()));
+    }
+}
+
+async fn run(client: Weak<Healer>, lock: Resource, missed: Missed) {
+    if let Some(healer) = client.upgrade() {
+        healer.pass_on_releases(&lock, &missed).await;
+    }
+}

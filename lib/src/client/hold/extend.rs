@@ -1,0 +1,186 @@
+//! Extends locks, and joins the outcomes of several. `protocol/hold/extend.rs` decides for each.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+
+use super::driver::Operation;
+use super::resolve::Purpose;
+use super::{Holds, Keeper};
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::grant::validity::Validity;
+use crate::client::group::Group;
+use crate::client::group::gate::Pass;
+use crate::clock::{Clock, Moment};
+use crate::config::MIN_LEASE;
+use crate::error::{ConfigError, Error};
+use crate::observer::Event;
+use crate::protocol::hold::extend::{Extend, Outcome};
+use crate::protocol::op::NewLease;
+use crate::protocol::quorum::hold_outcome::HoldOutcome;
+use crate::protocol::step::Step;
+use crate::protocol::token::FencingToken;
+use crate::protocol::wait::line::Rank;
+
+/// A lease that was extended.
+#[derive(Clone, Debug)]
+pub struct Extension {
+    valid_until: Moment,
+    token: Option<FencingToken>,
+    step: Step,
+    clock: Arc<dyn Clock>,
+}
+
+impl Extension {
+    /// The step of this extension. This is for the proxy.
+    pub(crate) const fn step(&self) -> &Step {
+        &self.step
+    }
+
+    /// The fencing token, which an extension does not change. `None` if the lock was given only by its name
+    /// and owner: the nodes don't report tokens.
+    pub const fn token(&self) -> Option<FencingToken> {
+        self.token
+    }
+
+    /// The new end of the validity.
+    pub const fn valid_until(&self) -> Moment {
+        self.valid_until
+    }
+
+    /// The remaining validity; zero once it is over.
+    pub fn remaining(&self) -> Duration {
+        self.valid_until.saturating_since(self.clock.now())
+    }
+}
+
+impl Holds {
+    pub(crate) async fn extend_to(
+        &self,
+        held: LockRef,
+        lease: NewLease,
+    ) -> Result<Extension, Error> {
+        let group = self.first();
+        let (field, time, shortest) = match lease {
+            NewLease::AtLeast(lease) => ("lease", lease, MIN_LEASE),
+            NewLease::LongerBy(by) => ("extension", by, Duration::from_millis(1)),
+        };
+        let max_lease = group.max_lease();
+        ConfigError::check_lease(field, time, shortest..=max_lease)?;
+        let named = held.is_named().then(|| held.clone());
+        let found = self.resolve(held, Purpose::Extend).await?;
+        let (error, named) = match (self.extend_found(&found, lease).await, named) {
+            (Err(error), Some(named)) => (error, named),
+            (extended, _) => return extended,
+        };
+        let extend = |other: LockRef| async move { self.extend_found(&other, lease).await };
+        Box::pin(self.retry_elsewhere(named, &found, error, Purpose::Extend, extend)).await
+    }
+
+    async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
+        let group = self.first();
+        if held.has_expired(group.clock.now()) {
+            return Err(Error::Lost);
+        }
+        if !held.is_one() {
+            return self.extend_all(held, lease).await;
+        }
+        let extend = || self.keeper(&held.resource).extend_key(held, lease);
+        match extend().await {
+            Err(error) if matches!(lease, NewLease::AtLeast(_)) && group.is_cut_off(&error) => {}
+            result => return result,
+        }
+        Box::pin(group.repeat(extend)).await
+    }
+
+    /// Extends locks that are held together. All of them must succeed.
+    async fn extend_all(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
+        let all = held.parts().iter().map(|part| {
+            let mut lock = part.held.clone();
+            lock.stated.valid_until = held.stated.valid_until;
+            Box::pin(self.extend_to(lock, lease))
+        });
+        let extensions = try_join_all(all).await?;
+        let ends = extensions.iter().map(Extension::valid_until);
+        let own = held.parts().iter().zip(&extensions);
+        let step = Step::of_all(own.map(|(part, it)| (&part.held.resource, it.step.only_number())));
+        extended(self.first(), held, ends.min().unwrap_or_default(), step)
+    }
+}
+
+impl Keeper {
+    async fn extend_key(
+        self: &Arc<Self>,
+        held: &LockRef,
+        lease: NewLease,
+    ) -> Result<Extension, Error> {
+        let (NewLease::AtLeast(renews_for) | NewLease::LongerBy(renews_for)) = lease;
+        if let Some(look_ups) = self.group.due_look_ups(Some(renews_for)) {
+            look_ups.await;
+        }
+        let pass = if held.validity().is_none() { self.turn_to_extend(held).await } else { None };
+        let (started, floor) =
+            (self.group.clock.now(), held.validity().map_or(0, Validity::number));
+        let operation = Operation::new(
+            self,
+            held.clone(),
+            Extend::new(held.follows, lease, floor, self.group.settings.drift),
+        );
+        let present = self.group.tokens.lock().number(started);
+        let mut rounds = 0_u32;
+        let (outcome, now) = operation.run(started, present, || rounds += 1).await;
+        if let Some(pass) = pass {
+            // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.
+            let rounds = if self.group.nodes.len() == 1 { rounds.max(1) } else { 1 };
+            pass.end_after(now.saturating_since(started) / rounds);
+        }
+        let report = |outcome| {
+            self.group.event(&Event::Extended { outcome, took: now.saturating_since(started) })
+        };
+        match outcome {
+            Outcome::Extended { valid_until, step } => {
+                report(HoldOutcome::Done);
+                extended(&self.group, held, valid_until, Step::one(step))
+            }
+            Outcome::Failed { why, replies } => {
+                report(why);
+                Err(self.hold_error(why, &replies))
+            }
+            Outcome::Expired => {
+                report(HoldOutcome::Unavailable);
+                Err(Error::Lost)
+            }
+        }
+    }
+
+    /// With a short pause, the holders that can reclaim their locks go first.
+    async fn turn_to_extend(&self, held: &LockRef) -> Option<Pass> {
+        let is_urgent = held.stated.receipt.is_some() && self.group.short_wait().is_some();
+        self.group
+            .gates
+            .extensions
+            .turn_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
+            .await
+    }
+}
+
+/// Extends the validity, unless the lock was lost, released or passed on meanwhile.
+fn extended(
+    group: &Group,
+    held: &LockRef,
+    valid_until: Moment,
+    step: Step,
+) -> Result<Extension, Error> {
+    let clock = Arc::clone(&group.clock);
+    let now = clock.now();
+    if let Some(validity) = held.validity() {
+        validity.extend(valid_until, now);
+    }
+    if valid_until <= now || held.has_expired(now) {
+        return Err(Error::Lost);
+    }
+    // A time limit may end the validity before the lease.
+    let valid_until = held.validity().map_or(valid_until, |it| it.until().min(valid_until));
+    Ok(Extension { valid_until, token: held.token, step, clock })
+}

@@ -1,0 +1,97 @@
+//! Ends the minimum hold of a holder that was revoked after its last renewal.
+//!
+//! Nodes refuse a revoked owner's extensions. So the holder asks them with one that adds no time.
+//!
+//! Invariant: the release that follows goes no further than one at the time of the question, so it can't end a later
+//! acquisition of the owner.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use crate::client::grant::Grant;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::grant::validity::Validity;
+use crate::client::group::Group;
+use crate::client::group::broadcast::Broadcast;
+use crate::client::hold::Holds;
+use crate::protocol::op::{ANY_TIME, NewLease};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::stored::codes::Blocker;
+use crate::protocol::vote::{Reply, Vote};
+
+/// The question to the nodes. If this is dropped, a revoked holder's locks are released in the background.
+pub(crate) struct RevocationCheck<'a> {
+    holds: &'a Holds,
+    asked: Vec<(&'a Group, Broadcast)>,
+    /// The locks to release after a refusal, without their minimum.
+    unreleased: Arc<Mutex<Vec<LockRef>>>,
+}
+
+impl<'a> RevocationCheck<'a> {
+    /// Asks about a grant that gets no release, since only its lease covers its minimum.
+    pub(crate) fn of(holds: &'a Holds, grant: &Grant) -> Self {
+        Self::before(holds, &LockRef::from(grant).take_apart(), || ())
+    }
+
+    /// Asks about these keys. Each node answers before it executes what `finish` sends.
+    pub(super) fn before(holds: &'a Holds, locks: &[LockRef], finish: impl FnOnce()) -> Self {
+        let unreleased = Arc::new(Mutex::new(Vec::<LockRef>::new()));
+        let ask = |held: &LockRef| {
+            let (releaser, unreleased) = (holds.clone(), Arc::clone(&unreleased));
+            let on_late = move |_, reply: Reply| {
+                if is_refusal(&reply.vote) {
+                    let locks = std::mem::take(&mut *unreleased.lock());
+                    for held in locks {
+                        releaser.keeper(&held.resource).release_in_background(&held);
+                    }
+                }
+            };
+            let group = holds.group(&held.resource);
+            let broadcast =
+                Broadcast::with_late(group.clock.now() + group.settings.node_timeout, on_late);
+            // With a higher sequence number, the lock would outlast a release that names its step.
+            let number = held.validity().map_or(0, Validity::number);
+            broadcast.send(
+                &group.nodes,
+                &held.hold().extend(number, ANY_TIME, NewLease::AtLeast(Duration::ZERO)),
+            );
+            (group, broadcast)
+        };
+        let asked: Vec<_> = locks.iter().map(ask).collect();
+        finish();
+        let bounded = locks.iter().zip(&asked).map(|(held, (group, _))| {
+            let number = held.bounds(group.clock.now(), group.number()).at_once;
+            LockRef { min_hold: Duration::ZERO, ..held.clone().up_to(number) }
+        });
+        *unreleased.lock() = bounded.collect();
+        Self { holds, asked, unreleased }
+    }
+
+    /// Waits for the answers of a quorum, and for the release if one is a refusal.
+    pub(crate) async fn release_if_revoked(mut self) {
+        for (group, broadcast) in &mut self.asked {
+            let verdict = |replies: &Replies| {
+                let answers =
+                    || replies.votes().flatten().filter(|it| !matches!(it, Vote::Failed(_)));
+                let is_revoked = answers().any(is_refusal);
+                let is_decided = answers().count() >= group.quorum() || replies.pending() == 0;
+                (is_revoked || is_decided).then_some(is_revoked)
+            };
+            let mut replies = Replies::new(group.nodes.len(), group.clock.now());
+            if broadcast.outcome(&*group.clock, &mut replies, verdict).await == Some(true) {
+                let locks = std::mem::take(&mut *self.unreleased.lock());
+                // A release that fails is repeated in the background.
+                join_all(locks.into_iter().map(|held| self.holds.release_with_age(held, None)))
+                    .await;
+                return;
+            }
+        }
+    }
+}
+
+fn is_refusal(vote: &Vote) -> bool {
+    vote.blocker() == Some(Blocker::Revocation)
+}

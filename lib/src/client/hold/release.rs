@@ -1,0 +1,344 @@
+//! Releases locks, and joins the outcomes of several. `protocol/hold/release.rs` decides for each.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::driver::{Caller, Operation};
+use super::resolve::{Purpose, second_if_held};
+use super::{Holds, Keeper};
+use crate::client::grant::Grant;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::heal::cleanup::RETRY_FOR;
+use crate::client::wait::AfterRelease;
+use crate::clock::Moment;
+use crate::error::Error;
+use crate::observer::Event;
+use crate::protocol::hold::release::{Bounds, Outcome, Release};
+use crate::protocol::quorum::hold_outcome::HoldOutcome;
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::Access;
+use crate::protocol::step::{RELEASED, Step};
+use crate::protocol::stored::revocation::is_holder_refused;
+use crate::protocol::vote::{Report, Vote};
+use crate::protocol::wait::progress::FailedAttempt;
+
+/// If no quorum has answered the releases of grants for this long, those that wait for their turn are sent at once. So
+/// an outage does not hold up the end of a program with many locks.
+const PATIENCE_IN_LINE: Duration = Duration::from_secs(1);
+
+impl Holds {
+    /// Releases a lock in the background.
+    pub(crate) fn release_in_background(&self, grant: &Grant) {
+        for held in LockRef::from(grant).take_apart() {
+            self.keeper(&held.resource).release_in_background(&held);
+        }
+    }
+
+    /// Releases a lock that was held for `age`. If that is `None`, the time is computed from the nodes'
+    /// responses.
+    pub(crate) async fn release_with_age(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        if held.follows == Some(RELEASED) {
+            return Ok(Ended::default());
+        }
+        if held.is_under_token() {
+            return Box::pin(self.release_under_token(held, age)).await;
+        }
+        if held.is_named() || held.permits.is_some() || !held.is_one() {
+            // This keeps the future small for the usual release of a grant.
+            return Box::pin(self.resolve_and_release(held, age)).await;
+        }
+        self.keeper(&held.resource).release_key(held, age).await
+    }
+
+    async fn resolve_and_release(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let named = held.is_named().then(|| held.clone());
+        let found = self.resolve(held, Purpose::Release).await?;
+        let release = |lock: LockRef| self.release_found(lock, age);
+        let Some(named) = named else { return release(found).await };
+        let released = release(found.clone()).await;
+        match released {
+            // The value was left of an earlier acquisition if the owner has upgraded on the other nodes.
+            Ok(Ended { has_met_shares: true, .. }) => {
+                let upgrade = found.entry(Access::Upgrade).following(found.follows);
+                second_if_held(released, Box::pin(release(upgrade)).await)
+            }
+            Ok(_) => released,
+            Err(error) => {
+                Box::pin(self.retry_elsewhere(named, &found, error, Purpose::Release, release))
+                    .await
+            }
+        }
+    }
+
+    pub(crate) async fn release_found(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        if held.is_one() {
+            return self.keeper(&held.resource).release_key(held, age).await;
+        }
+        let mut parts = held.take_apart();
+        if !held.min_hold.is_zero() {
+            Box::pin(self.end_minimum_if_revoked(&mut parts)).await;
+        }
+        let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));
+        // All are sent, also if one fails.
+        let released = join_all(all).await;
+        let next = |(part, ended): (&LockRef, &Result<Ended, Error>)| match ended {
+            Ok(Ended { rest: Some(step), .. }) | Err(Error::StepOutdated { step }) => {
+                step.only_number()
+            }
+            Ok(_) => RELEASED,
+            Err(_) => part.follows.unwrap_or_default(),
+        };
+        let step =
+            || Step::of_all(parts.iter().zip(&released).map(|it| (&it.0.resource, next(it))));
+        if released.iter().any(is_outdated) {
+            return Err(Error::StepOutdated { step: step() });
+        }
+        let rest = released.iter().flatten().any(|ended| ended.rest.is_some()).then(step);
+        let released: Vec<_> = released.into_iter().collect::<Result<_, _>>()?;
+        let held_for = released.iter().filter_map(|one| one.held_for).max();
+        let min_hold_lost = released.iter().any(|one| one.min_hold_lost);
+        Ok(Ended { held_for, rest, has_met_shares: false, min_hold_lost })
+    }
+}
+
+const fn is_unanswered(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Failed { why: HoldOutcome::Unavailable, .. } | Outcome::Unanswered(_)
+    )
+}
+
+const fn is_outdated(result: &Result<Ended, Error>) -> bool {
+    matches!(result, Err(Error::StepOutdated { .. }))
+}
+
+/// A release that has succeeded.
+#[derive(Clone, Default)]
+pub(crate) struct Ended {
+    held_for: Option<Duration>,
+    /// The step of the values that a minority of nodes has kept.
+    pub(crate) rest: Option<Step>,
+    /// Whether it has deleted a whole lock on a minority only, and another node has entries.
+    has_met_shares: bool,
+    min_hold_lost: bool,
+}
+
+impl Ended {
+    pub(crate) const fn released(&self) -> Released {
+        Released { held_for: self.held_for, min_hold_lost: self.min_hold_lost }
+    }
+}
+
+/// A lock that was released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Released {
+    /// How long the lock was held, from the acquire to the release, also if different clients made them.
+    /// `None` if another Redlock library wrote the lock's key.
+    ///
+    /// This is measured by the nodes' clocks, to a few milliseconds. Use it for statistics only.
+    pub held_for: Option<Duration>,
+    /// Whether the release named a minimum hold, but the nodes had lost the lock with their data. Another owner can
+    /// then get it within that minimum.
+    pub min_hold_lost: bool,
+}
+
+/// A release that waits for its turn. If this is dropped, it is sent in the background.
+struct Unsent<'a>(&'a Keeper, Option<&'a LockRef>);
+
+impl Drop for Unsent<'_> {
+    fn drop(&mut self) {
+        if let Some(held) = self.1 {
+            self.0.release_in_background(held);
+        }
+    }
+}
+
+impl Keeper {
+    /// Releases a lock on all nodes in the background.
+    pub(crate) fn release_in_background(&self, held: &LockRef) {
+        let now = self.group.clock.now();
+        let present = self.group.tokens.lock().number_of_release(now);
+        let bounds = held.bounds(now, present);
+        let mut release = Release::new(self.group.nodes.len(), bounds, now, present);
+        if let Some(after_release) = self.prepare(held, &mut release, bounds.at_once) {
+            let op = release.op(&Caller { keeper: self, held }, bounds.at_once);
+            for node in 0..self.group.nodes.len() {
+                self.healer.cleanup.send(node, op.clone(), RETRY_FOR, None);
+            }
+            after_release();
+        }
+    }
+
+    /// Ends the validity, and looks for the next waiter of this process. `None` if another section of the process
+    /// has the lock, with the same owner id on the nodes.
+    fn prepare(&self, held: &LockRef, release: &mut Release, up_to: u64) -> Option<AfterRelease> {
+        // Another client may acquire the lock as soon as the release is sent.
+        if !held.end(up_to) {
+            return None;
+        }
+        if !held.min_hold.is_zero()
+            && let Some(time) = self.group.tokens.lock().nodes_time(self.group.clock.now())
+        {
+            release.nodes_time = time.as_micros();
+        }
+        self.freed_permits.record(held.hold());
+        self.healer.copies.cancel(held.hold(), held.follows);
+        let mut after_release: AfterRelease = Box::new(|| ());
+        if let Some(queue) = self.waiters.queue(&held.resource).filter(|_| release.publish) {
+            let op = release.op(&Caller { keeper: self, held }, up_to);
+            (release.publish, after_release) = queue.before_release(up_to, op);
+        }
+        Some(after_release)
+    }
+
+    async fn release_key(
+        self: &Arc<Self>,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let (min_hold, mut pass) = (held.min_hold, None);
+        let has_grant = held.validity().is_some();
+        let gate =
+            if has_grant { &self.group.gates.grant_releases } else { &self.group.gates.releases };
+        let bypass = if has_grant { gate.bypass() } else { None };
+        if bypass.is_none() {
+            let mut unsent = Unsent(self, Some(&held));
+            pass = gate.turn().await;
+            unsent.1.take();
+        }
+        let started = self.group.clock.now();
+        let present = self.group.tokens.lock().number(started);
+        let bounds = held.bounds(started, present);
+        let (operation, mut after_release) = {
+            let mut release = Release::new(self.group.nodes.len(), bounds, started, present);
+            let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
+                return Err(Error::NotHeld { report: Report::default() });
+            };
+            (Operation::new(self, held, release), Some(after_release))
+        };
+        let sent = move || after_release.take().map_or((), |then| then());
+        let (outcome, now) = operation.run(started, present, sent).await;
+        drop(bypass);
+        if let Some(mut pass) = pass {
+            pass.took = Some(now.saturating_since(started));
+            if has_grant && is_unanswered(&outcome) {
+                pass.record_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
+            }
+        }
+        let report = |outcome, acquired_at: Option<u64>| {
+            let held =
+                acquired_at.map(|acquired_at| age.unwrap_or_else(|| self.group.age(acquired_at)));
+            let took = now.saturating_since(started);
+            if !operation.held.is_reported {
+                self.group.event(&Event::Released { outcome: Some(outcome), held, took });
+            }
+            held
+        };
+        match outcome {
+            Outcome::Released { acquired_at, rest, has_met_shares, was_forgotten } => {
+                let held_for = report(HoldOutcome::Done, acquired_at);
+                let min_hold_lost = was_forgotten && age.unwrap_or_default() < min_hold;
+                if min_hold_lost {
+                    self.group.event(&Event::MinHoldLost);
+                }
+                Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
+            }
+            Outcome::Failed { why, acquired_at, replies } => {
+                let held = &operation.held;
+                if why == HoldOutcome::Unavailable
+                    && has_grant
+                    && Box::pin(self.confirm_after_own_fault(held, bounds, &replies, started)).await
+                {
+                    report(HoldOutcome::Done, acquired_at);
+                    return Ok(Ended { held_for: age, ..Ended::default() });
+                }
+                report(why, acquired_at);
+                Err(self.hold_error(why, &replies))
+            }
+            Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
+            Outcome::Unanswered(replies) => Err(self.group.unavailable(replies.votes())),
+        }
+    }
+
+    /// Repeats the release of a grant that began at `started`, if this process is to blame for the missing `replies`, and
+    /// not the nodes. Returns whether the lock is released.
+    async fn confirm_after_own_fault(
+        self: &Arc<Self>,
+        held: &LockRef,
+        bounds: Bounds,
+        replies: &Replies,
+        started: Moment,
+    ) -> bool {
+        let confirm = || self.confirm_release(held, bounds);
+        if self.group.is_cut_off(&self.group.unavailable(replies.votes())) {
+            self.group.repeat(confirm).await.is_ok()
+        } else {
+            self.group.repeat_in_backlog(started, confirm).await
+        }
+    }
+
+    /// Repeats the release of a grant. The first one may have deleted the lock, so it is no error if that is gone.
+    async fn confirm_release(
+        self: &Arc<Self>,
+        held: &LockRef,
+        bounds: Bounds,
+    ) -> Result<(), Error> {
+        let (present, now) = (self.group.number(), self.group.clock.now());
+        let mut release = Release::new(self.group.nodes.len(), bounds, now, present);
+        if let Some(time) = self.group.tokens.lock().nodes_time(now) {
+            release.nodes_time = time.as_micros();
+        }
+        match Operation::new(self, held.clone(), release).run(now, present, || ()).await.0 {
+            Outcome::Failed { why: HoldOutcome::Unavailable, replies, .. }
+            | Outcome::Unanswered(replies) => Err(self.group.unavailable(replies.votes())),
+            Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
+            Outcome::Released { .. } | Outcome::Failed { .. } => Ok(()),
+        }
+    }
+
+    /// The error of an extension or a release with this outcome.
+    pub(crate) fn hold_error(&self, outcome: HoldOutcome, replies: &Replies) -> Error {
+        let attempts = 0;
+        let report = self.group.report(replies.counted());
+        let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
+        match outcome {
+            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld
+                if is_holder_refused(replies.votes()) =>
+            {
+                Error::Revoked { report }
+            }
+            HoldOutcome::HeldByAnother => {
+                Error::HeldByAnother { retry_after: replies.free_in(), report }
+            }
+            HoldOutcome::NotHeld if usable < self.group.quorum() => {
+                Error::NotALock { attempts, report }
+            }
+            HoldOutcome::NotHeld => Error::NotHeld { report },
+            HoldOutcome::Done | HoldOutcome::Unavailable => Error::unavailable(report),
+        }
+    }
+
+    /// Passes a held lock on to the next section of this process, without a request to the nodes. Returns whether a section
+    /// has it now.
+    pub(crate) fn pass_on_locally(self: &Arc<Self>, grant: &Grant) -> bool {
+        self.waiters.queue(&grant.key).is_some_and(|queue| {
+            let keeper = Arc::clone(self);
+            queue.pass_on_locally(grant, move |held| keeper.release_in_background(held))
+        })
+    }
+}

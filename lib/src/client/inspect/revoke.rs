@@ -1,0 +1,228 @@
+//! Revokes the holders of a lock: reads them, stores a revocation for each, and reads them again.
+//!
+//! `protocol/stored/revocation.rs` has the rule of the nodes.
+//!
+//! Invariant: a revocation is confirmed only if a quorum of nodes refuses the holder until its lease ends there, or has
+//! no lock of that acquisition any more.
+
+mod minimum;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Inspector;
+use super::survey::{ListedHolder, of_lock};
+use crate::client::group::Group;
+use crate::client::hold::Holds;
+use crate::error::{ConfigError, Error};
+use crate::observer::Event;
+use crate::protocol::inspect::survey::{Acquisition, ListedKind, Owner, Seen, owners};
+use crate::protocol::names::Resource;
+use crate::protocol::op::Op;
+use crate::protocol::stored::revocation;
+use crate::protocol::stored::revocation::life;
+use crate::protocol::vote::{Report, Vote};
+
+/// A revocation is stored again if the holder has extended its lease meanwhile, at most this often.
+const MAX_ROUNDS: u32 = 3;
+/// The most revocations that are stored at once. A lock may have thousands of readers.
+const AT_ONCE: usize = 250;
+
+/// The result of [`Redlock::revoke`](crate::Redlock::revoke).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Revocation {
+    /// The revoked holders. Each keeps the lock until it releases it, or for its `remaining` time at most.
+    pub holders: Vec<ListedHolder>,
+}
+
+/// The revocation of one holder.
+struct Target<'a> {
+    owner: &'a str,
+    kind: ListedKind,
+    /// The lowest and the highest `acquired_at` of the acquisition.
+    acquired_at: u64,
+    number: u64,
+    /// The rest of its lease, by the last reading.
+    remaining: Duration,
+    is_confirmed: bool,
+    /// Whether the caller has named the acquisition, so that no later one may be revoked.
+    is_named: bool,
+}
+
+/// A lock on the nodes that vote.
+struct Reading<'a> {
+    group: &'a Group,
+    key: Resource,
+    voters: Vec<usize>,
+    /// No holder relies on a lock for longer. `None` until the client has read the cluster's settings.
+    longest_validity: Option<Duration>,
+    answers: Vec<Vec<Seen>>,
+}
+
+impl Inspector {
+    /// Revokes the holders of a lock, and the same owners under a `second` name.
+    pub(crate) async fn revoke_names(
+        &self,
+        name: &Resource,
+        second: Option<&Resource>,
+        acquisition: Option<Acquisition>,
+    ) -> Result<Revocation, Error> {
+        let reading = self.read_holders(name).await?;
+        let mut chosen = reading.owners();
+        let (retry_after, report) = (chosen.first().map(Owner::remaining), Report::default());
+        let Some(retry_after) = retry_after else { return Err(Error::NotHeld { report }) };
+        chosen.retain(|owner| acquisition.is_none_or(|it| owner.numbers().any(|one| one == it.0)));
+        if chosen.is_empty() {
+            return Err(Error::HeldByAnother { retry_after, report });
+        }
+        chosen.retain(|owner| owner.numbers().next().is_some());
+        if chosen.is_empty() {
+            return Err(ConfigError::ForeignLock.into());
+        }
+        let second = match second {
+            Some(name) => Some(self.read_holders(name).await?),
+            None => None,
+        };
+        let holders = reading.revoke(&self.holds, &chosen, acquisition.is_some()).await?;
+        if let Some(second) = &second {
+            let mut same = second.owners();
+            same.retain(|owner| chosen.iter().any(|first| first.id == owner.id));
+            second.revoke(&self.holds, &same, acquisition.is_some()).await?;
+        }
+        Ok(Revocation { holders })
+    }
+
+    async fn read_holders(&self, name: &Resource) -> Result<Reading<'_>, Error> {
+        let (group, key) = self.find(name)?;
+        let (voters, markers): (_, Vec<_>) = group.voters().await?.into_iter().unzip();
+        group.learn_time().await?;
+        let longest_validity = minimum::longest_validity(&markers);
+        Ok(Reading { longest_validity, ..Reading::of(group, key, voters).await? })
+    }
+}
+
+impl<'a> Reading<'a> {
+    async fn of(group: &'a Group, key: Resource, voters: Vec<usize>) -> Result<Self, Error> {
+        let keys = Arc::from([key.clone()]);
+        let (answers, failures) = group.survey(&voters, &keys, group.settings.node_timeout).await;
+        if answers.len() < group.quorum() {
+            return Err(group.too_few(failures));
+        }
+        Ok(Self { group, key, voters, longest_validity: None, answers })
+    }
+
+    fn owners(&self) -> Vec<Owner<'_>> {
+        owners(&of_lock(&self.answers, 0), self.group.nodes.len())
+    }
+
+    /// Revokes the acquisitions that this reading has shown of these owners.
+    async fn revoke(
+        &self,
+        holds: &Holds,
+        owners: &[Owner<'_>],
+        is_named: bool,
+    ) -> Result<Vec<ListedHolder>, Error> {
+        let (group, now) = (self.group, self.group.number());
+        let mut targets: Vec<_> = owners.iter().map(|owner| Target::of(owner, is_named)).collect();
+        for Target { acquired_at, .. } in &targets {
+            group.event(&Event::Revoking {
+                acquisition: Acquisition(*acquired_at),
+                held: group.age(*acquired_at),
+            });
+        }
+        for some in targets.chunks_mut(AT_ONCE) {
+            let mut rounds = 1;
+            while let Some(report) = self.round(some).await? {
+                if rounds == MAX_ROUNDS {
+                    return Err(Error::unavailable(report));
+                }
+                rounds += 1;
+            }
+        }
+        for target in &mut targets {
+            self.end_minimum(holds, target).await?;
+        }
+        let holder = |(owner, target): (&Owner<'_>, &Target<'_>)| ListedHolder {
+            remaining: Some(target.remaining),
+            is_revoked: true,
+            ..ListedHolder::of(owner, now)
+        };
+        Ok(owners.iter().zip(&targets).map(holder).collect())
+    }
+
+    /// Stores the revocations that are not confirmed, and reads the lock again. If any is left, returns the responses
+    /// to it.
+    async fn round(&self, targets: &mut [Target<'_>]) -> Result<Option<Report>, Error> {
+        let (group, started) = (self.group, self.group.clock.now());
+        let open: Vec<_> = targets.iter_mut().filter(|target| !target.is_confirmed).collect();
+        let ops: Vec<_> = open.iter().map(|target| target.op(&self.key)).collect();
+        let replies = join_all(ops.iter().map(|op| group.ask(op))).await;
+        let after = Self::of(group, self.key.clone(), self.voters.clone()).await?;
+        let present: HashMap<_, _> = after.owners().into_iter().map(|it| (it.id, it)).collect();
+        let mut report = None;
+        for (target, replies) in open.into_iter().zip(replies) {
+            let stored = replies.iter().filter(|reply| reply.vote == Vote::Granted).count();
+            let lasts_for = group.remaining(started + life(target.remaining));
+            let left =
+                present.get(target.owner).map(|owner| target.follow(owner)).transpose()?.flatten();
+            target.remaining = left.and_then(Owner::remaining).unwrap_or_default();
+            target.is_confirmed = left.is_none_or(|left| {
+                let refusing = left.copies.iter().filter(|copy| copy.is_revoked).count();
+                stored.min(refusing) >= group.quorum() && lasts_for > target.remaining
+            });
+            if !target.is_confirmed {
+                report = Some(group.report(replies.iter().map(|it| Some(&it.vote))));
+            }
+        }
+        Ok(report)
+    }
+}
+
+impl<'a> Target<'a> {
+    fn of(owner: &Owner<'a>, is_named: bool) -> Self {
+        let kind = owner.copies[0].kind;
+        Self {
+            owner: owner.id,
+            kind,
+            acquired_at: owner.numbers().min().unwrap_or_default(),
+            number: owner.numbers().max().unwrap_or_default(),
+            remaining: owner.remaining().unwrap_or_default(),
+            // A finished job extends nothing.
+            is_confirmed: kind == ListedKind::Finished,
+            is_named,
+        }
+    }
+
+    /// The `present` lock of its owner, unless that is a later acquisition. A conversion may have come before the
+    /// revocation. It is revoked instead, or is an error if the acquisition was named.
+    fn follow<'b>(&mut self, present: &'b Owner<'b>) -> Result<Option<&'b Owner<'b>>, Error> {
+        if present.numbers().min() <= Some(self.number) {
+            return Ok(Some(present));
+        }
+        let kind = present.copies[0].kind;
+        if kind == self.kind || kind == ListedKind::Finished {
+            return Ok(None);
+        }
+        if self.is_named {
+            let (retry_after, report) = (present.remaining(), Report::default());
+            return Err(Error::HeldByAnother { retry_after, report });
+        }
+        (self.kind, self.number) = (kind, present.numbers().max().unwrap_or(self.number));
+        Ok(Some(present))
+    }
+
+    /// The operation that stores the revocation.
+    fn op(&self, lock: &Resource) -> Op {
+        let key = revocation::key(lock, self.owner);
+        Op::Revoke {
+            key,
+            number: self.number,
+            acquired_at: self.acquired_at,
+            life: life(self.remaining),
+        }
+    }
+}

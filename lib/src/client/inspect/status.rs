@@ -1,0 +1,219 @@
+//! The state of a lock without acquiring it, and the progress of rebuilds.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Inspector;
+use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
+use crate::client::group::Group;
+use crate::error::Error;
+use crate::protocol::inspect::lock_state::LockState;
+use crate::protocol::inspect::share_state::ShareHolder;
+use crate::protocol::inspect::survey::{ListedKind, Seen, is_blocked, owners, placeholders};
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::names::{NodeId, Resource, note};
+use crate::protocol::op::Op;
+use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::vote::{Reply, Vote};
+
+/// The state of a lock at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockStatus {
+    /// The holder; `None` if the lock is free, or shared by readers or permits. If placeholders
+    /// [block](Self::is_blocked) it, this stands for them.
+    pub holder: Option<Holder>,
+    /// The number of requests that wait with [`fifo`](crate::AcquireOptions::fifo). Other waiters are not counted.
+    pub queue_length: u32,
+    /// The number of owners that hold the lock with [`permits`](crate::AcquireOptions::permits) or
+    /// [`shared`](crate::AcquireOptions::shared).
+    pub permits_held: u32,
+    /// These owners, the one that has held the lock longest first.
+    pub holders: Vec<Holder>,
+    /// The number of writers that wait for them, and keep new readers and permits out. Of the waiters of one client,
+    /// only the first is counted.
+    pub writers_waiting: u32,
+    /// What nodes have of the lock besides the values of its holders.
+    pub leftovers: Vec<Leftover>,
+    /// Whether no owner holds the lock, but so many nodes have leftovers that no writer can get it.
+    pub is_blocked: bool,
+    /// For how long new locks are paused, since the nodes are new or may have lost data. **The lock may then have a holder
+    /// that this status does not show.**
+    pub paused_for: Option<Duration>,
+}
+
+/// The holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holder {
+    /// The holder's [note](crate::OwnerId::with_note).
+    pub note: Option<String>,
+    /// The time since the lock was acquired, by the clocks of the nodes; `None` if another client wrote the key.
+    pub held_for: Option<Duration>,
+    /// The time until the lock is free, unless it is extended or released; `None` if it never expires.
+    pub remaining: Option<Duration>,
+    /// The numbers of its permits; empty if it holds the lock alone.
+    pub permits: Vec<u32>,
+    /// Whether the holder has released the lock, which stays for its [`min_hold`](crate::AcquireOptions::min_hold).
+    pub finished: bool,
+    /// Whether the holder is [revoked](crate::Redlock::revoke).
+    pub is_revoked: bool,
+}
+
+impl Inspector {
+    pub(crate) async fn status_of(&self, name: Resource) -> Result<LockStatus, Error> {
+        let (group, resource) = self.find(&name)?;
+        let inspect = Op::Inspect { lock: resource.clone() };
+        let (nodes, keys): (Vec<_>, _) =
+            ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
+        let (replies, queue_length, (answers, _), paused_for) = tokio::join!(
+            group.ask(&inspect),
+            self.count_tickets(&name),
+            group.survey(&nodes, &keys, group.settings.node_timeout),
+            paused_for(group,)
+        );
+        let seen = of_lock(&answers, 0);
+        let possible = owners(&seen, nodes.len());
+        let revoked = possible.iter().filter(|owner| owner.is_revoked());
+        let revoked = revoked.map(|owner| owner.id.to_owned()).collect();
+        let has_placeholders = seen.len() >= group.quorum() && placeholders(&seen).is_some();
+        let votes = || replies.iter().map(|reply| &reply.vote);
+        let report = || group.report(votes().map(Some));
+        if votes().filter(|vote| **vote != Vote::NotALock).count() < group.quorum() {
+            return Err(Error::NotALock { attempts: 0, report: report() });
+        }
+        let is_shared =
+            has_placeholders || votes().any(|vote| vote.found() == Some(Blocker::Shares));
+        let (mut holders, writers_waiting) = if is_shared {
+            tokio::join!(
+                holders_of_shared(group, &resource, &revoked),
+                writers_waiting(group, &resource)
+            )
+        } else {
+            (Vec::new(), 0)
+        };
+        let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
+        let holder = match LockState::of(votes()) {
+            LockState::Held { since: Some(acquired_at), .. }
+                if Blocker::of(acquired_at) == Blocker::Shares =>
+            {
+                upgraded
+            }
+            _ if has_placeholders => upgraded.or_else(|| beside_placeholders(group, &seen)),
+            LockState::Unknown => return Err(Error::unavailable(report())),
+            state => holder_of(group, state, Vec::new(), &revoked),
+        };
+        holders.sort_by_key(|holder| Reverse(holder.held_for));
+        let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
+        let leftovers = lasting_leftovers(group, &nodes, &keys, &answers).await.concat();
+        let is_held = !possible.is_empty() || !holders.is_empty();
+        Ok(LockStatus {
+            is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
+            leftovers,
+            paused_for,
+            holder,
+            queue_length: queue_length?,
+            permits_held,
+            holders,
+            writers_waiting,
+        })
+    }
+
+    /// The number of tickets in the queue of a lock.
+    pub(crate) async fn count_tickets(&self, name: &Resource) -> Result<u32, Error> {
+        let (group, resource) = self.find(name)?;
+        let replies = group.ask(&Op::CountQueue { lock: resource }).await;
+        let lengths = replies.iter().filter_map(|reply| match reply.vote {
+            Vote::Queue { length } => Some(length),
+            _ => None,
+        });
+        if lengths.clone().count() < group.quorum() {
+            let votes = replies.iter().map(|reply| Some(&reply.vote));
+            let report = group.report(votes);
+            return Err(Error::unavailable(report));
+        }
+        Ok(lengths.max().unwrap_or_default())
+    }
+
+    /// Asks each node for the holder of a lock. A node that does not respond has the vote [`Vote::Failed`].
+    pub(crate) async fn votes_on(&self, name: &Resource) -> Result<Vec<(NodeId, Vote)>, Error> {
+        let (group, lock) = self.find(name)?;
+        let votes = group.ask(&Op::Inspect { lock }).await.into_iter().map(|reply| reply.vote);
+        Ok(group.nodes.iter().map(|node| node.id().clone()).zip(votes).collect())
+    }
+}
+
+/// The rest of the pause. If no client has noticed the loss of data yet, the whole recovery wait is still to come.
+async fn paused_for(group: &Group) -> Option<Duration> {
+    let whole = || {
+        group
+            .maintenance
+            .settings()
+            .map_or_else(|| group.cluster_max_lease(), |it| it.recovery_wait)
+    };
+    let mut votes: Vec<_> =
+        group.ask(&Op::Ping).await.into_iter().map(|reply| reply.vote).collect();
+    for vote in &mut votes {
+        if let Vote::Guarded { remaining, .. } = vote {
+            remaining.get_or_insert_with(whole);
+        }
+    }
+    group.report(votes.iter().map(Some)).votes_in()
+}
+
+pub(crate) async fn rebuild_of(group: &Group, node: usize) -> Option<(NodeId, u64)> {
+    let marked = group.reader(node, group.settings.node_timeout).mark(Change::READ).await.ok()?;
+    let claim = marked.recovery()?.claim(marked.time).filter(|it| it.until > marked.time)?;
+    Some((group.nodes[node].id().clone(), claim.copied))
+}
+
+fn holder_of(
+    group: &Group,
+    state: LockState,
+    permits: Vec<u32>,
+    revoked: &HashSet<String>,
+) -> Option<Holder> {
+    let LockState::Held { owner, since: acquired_at, remaining } = state else { return None };
+    Some(Holder {
+        // Other clients may use `#` in secrets.
+        note: acquired_at.and_then(|_| note(&owner)).map(str::to_owned),
+        held_for: acquired_at.map(|acquired_at| group.age(acquired_at)),
+        remaining,
+        finished: StoredOwner::is_finished(&owner),
+        is_revoked: revoked.contains(&*owner),
+        permits,
+    })
+}
+
+/// The holder that a list shows if some nodes have placeholders, which stand for any owner.
+fn beside_placeholders(group: &Group, seen: &[&Seen]) -> Option<Holder> {
+    let blocking = || placeholders(seen).filter(|_| is_blocked(seen, group.nodes.len()));
+    let owner = owners(seen, group.nodes.len()).into_iter().next().or_else(blocking)?;
+    let kind = owner.copies[0].kind;
+    let ListedHolder { note, held_for, remaining, is_revoked, .. } =
+        ListedHolder::of(&owner, group.number());
+    let finished = kind == ListedKind::Finished;
+    let holder = Holder { note, held_for, remaining, permits: Vec::new(), finished, is_revoked };
+    (finished || kind == ListedKind::Exclusive).then_some(holder)
+}
+
+async fn holders_of_shared(
+    group: &Group,
+    key: &Resource,
+    revoked: &HashSet<String>,
+) -> Vec<Holder> {
+    let holder = |ShareHolder { owner, permits, acquired_at, remaining }| {
+        let state = LockState::Held { owner, since: Some(acquired_at), remaining: Some(remaining) };
+        holder_of(group, state, permits.numbers.into_iter().map(u32::from).collect(), revoked)
+    };
+    group.share_holders(key).await.into_iter().filter_map(holder).collect()
+}
+
+/// The highest number of reservations of writers on any node. The lock must be a shared one.
+pub(crate) async fn writers_waiting(group: &Group, key: &Resource) -> u32 {
+    let replies = group.ask(&Op::CountReservations { lock: key.clone() }).await;
+    let length = |reply: Reply| if let Vote::Queue { length } = reply.vote { length } else { 0 };
+    replies.into_iter().map(length).max().unwrap_or_default()
+}

@@ -1,0 +1,250 @@
+//! The queues of this client's waiters, one for each contended lock.
+//!
+//! Here, a *process* is one client: two clients in one process share a lock like two processes.
+//!
+//! A request joins the lock's queue if its first attempt failed, or if others wait already. From then on,
+//! `protocol/wait/wait_queue.rs` decides when it tries, and one background task for each queue waits for the replies.
+//!
+//! Invariant: a waiter's future always uses a timeout when it waits for the task.
+//!
+//! An uncontended lock has no queue. Between processes, each Redis node keeps a waiting list (`protocol/wait/list.rs`).
+//! With FIFO, each node also has a queue of tickets (`protocol/node_state/ticket_queue.rs`),
+//! whose order it enforces. The queue here has the same order, and only decides which request of
+//! this process tries next.
+
+mod list;
+mod outage_retry;
+mod queue;
+mod reservation;
+mod retry;
+mod task;
+
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use self::list::Way;
+pub(super) use self::queue::AfterRelease;
+use self::queue::{Action, Event, WaitQueue};
+use self::reservation::Reservation;
+use super::attempt::request::{MAX_ROUNDS, Request};
+use super::attempt::ticket::Ticket;
+use super::attempt::{Acquired, Proposer};
+use super::group::Group;
+use super::heal::ReleaseListener;
+use crate::error::Error;
+use crate::protocol::names::Resource;
+use crate::protocol::wait::outage_retry::Rests;
+use crate::protocol::wait::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position, RENEW_EVERY};
+
+/// The requests for locks on one group of nodes, from their first attempt to their last.
+pub(crate) struct Waiters {
+    pub(crate) proposer: Arc<Proposer>,
+    queues: Mutex<HashMap<Resource, Arc<WaitQueue>>>,
+    ways: OnceLock<Vec<Arc<Way>>>,
+    /// When the client has last been without requests for long.
+    rests: Mutex<Rests>,
+}
+
+impl ReleaseListener for Waiters {
+    fn published_to(self: Arc<Self>, key: &Resource, node: usize, subscribers: u32) {
+        with_queue(&self, key, Arc::clone).published_to(node, subscribers);
+    }
+}
+
+impl Waiters {
+    /// `proposer` gets a reference to the result, which the healer reports to.
+    pub(crate) fn new(proposer: impl FnOnce(Weak<Self>) -> Arc<Proposer>) -> Arc<Self> {
+        Arc::new_cyclic(|waiters: &Weak<Self>| {
+            let (proposer, waiters) = (proposer(waiters.clone()), waiters.clone());
+            let is_cancelling = move || waiters.upgrade().is_some_and(|it| it.is_cancelling());
+            proposer.group.background.wait_while(is_cancelling);
+            let rests = Rests::new(proposer.group.now()).into();
+            Self { proposer, queues: Mutex::default(), ways: OnceLock::new(), rests }
+        })
+    }
+
+    pub(crate) fn group(&self) -> &Group {
+        &self.proposer.group
+    }
+
+    fn ways(&self) -> &[Arc<Way>] {
+        self.ways.get_or_init(|| Way::to_all(&self.group().nodes))
+    }
+
+    /// The queue of a lock, if it has one.
+    pub(super) fn queue(&self, key: &Resource) -> Option<Arc<WaitQueue>> {
+        self.queues.lock().get(key).cloned()
+    }
+
+    /// Whether requests of this client wait for the lock.
+    fn has_waiters(&self, key: &Resource) -> bool {
+        self.queue(key).is_some_and(|queue| queue.state.lock().has_waiters())
+    }
+
+    /// How long a new request must leave the lock to other processes, and whether it must then ask the waiting list.
+    fn before_request(&self, request: &Request) -> (Duration, bool) {
+        let Some(queue) = self.queue(&request.key) else { return (Duration::ZERO, false) };
+        let (state, now) = (queue.state.lock(), request.group().clock.now());
+        // Tickets have their own order. But a lone waiter with `fifo` would always overtake those without one.
+        let backs_off = !request.spec.fifo || state.has_rivals(now) && !state.has_waiters();
+        let until = if backs_off { state.backs_off_until(request.spec.want) } else { now };
+        (until.saturating_since(now), state.gives_way(now) && request.may_give_way())
+    }
+
+    /// Records an attempt that was made without the queue's task.
+    fn tried(&self, request: &Request, acquired: Option<&Acquired>) {
+        if let Some(queue) = self.queue(&request.key) {
+            acquired.inspect(|lock| queue.note_holder(lock));
+            queue.handle(Event::TriedAlone {
+                want: request.spec.want,
+                acquired: acquired.is_some(),
+            });
+        }
+    }
+
+    /// Whether an attempt is under way for a request whose future was dropped.
+    pub(super) fn is_cancelling(&self) -> bool {
+        self.queues.lock().values().any(|queue| queue.state.lock().is_cancelling())
+    }
+}
+
+/// A request's place in a queue. When it is dropped, the request leaves the queue.
+struct Place {
+    queue: Arc<WaitQueue>,
+    position: Position,
+}
+
+/// Uses the queue of a lock. It is created if there is none.
+fn with_queue<T>(
+    waiters: &Arc<Waiters>,
+    key: &Resource,
+    use_queue: impl FnOnce(&Arc<WaitQueue>) -> T,
+) -> T {
+    let mut is_new = false;
+    let mut queues = waiters.queues.lock();
+    let queue = queues.entry(key.clone()).or_insert_with(|| {
+        is_new = true;
+        Arc::new(WaitQueue::new(waiters, key))
+    });
+    let queue = Arc::clone(queue);
+    let result = use_queue(&queue);
+    drop(queues);
+    if is_new {
+        task::start(waiters, &queue);
+    }
+    result
+}
+
+impl Place {
+    fn join(waiters: &Arc<Waiters>, request: &Arc<Request>, ticket: Option<&Arc<Ticket>>) -> Self {
+        with_queue(waiters, &request.key, |queue| Self {
+            queue: Arc::clone(queue),
+            position: queue.add(request, ticket),
+        })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.queue.leave(self.position);
+    }
+}
+
+/// Is dropped after the request's place, so that a shutdown waits for the undo of its attempt.
+struct Leaving<'a>(&'a Request);
+
+impl Drop for Leaving<'_> {
+    fn drop(&mut self) {
+        self.0.group().background.wait_at_end_for_attempts();
+    }
+}
+
+/// Waits until the queue's task has acquired the lock, or the retry plan is over. Returns `None` if the request must
+/// begin again, since its future was not polled in time to take the lock.
+async fn wait(
+    waiters: &Arc<Waiters>,
+    request: &Arc<Request>,
+    ticket: Option<&Arc<Ticket>>,
+) -> Option<Result<Acquired, Error>> {
+    let _leaving = Leaving(request);
+    let mut place = Place::join(waiters, request, ticket);
+    let group = request.group();
+    // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
+    let longest =
+        request.spec.wait.jitter + group.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
+    // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
+    let quiet = group.settings.node_timeout.min(RENEW_EVERY / 2);
+    let is_ending = || request.spec.place.is_some() && group.remaining(request.end()) <= quiet;
+    let (mut overdue, mut reservation) = (None, None);
+    loop {
+        let left = group.remaining(request.end());
+        // That time begins when the request sees the end of its plan: the process may have been suspended.
+        overdue = left.is_zero().then(|| overdue.unwrap_or_else(|| group.clock.now() + longest));
+        let deadline = match overdue {
+            None => Deadline::Ahead,
+            Some(overdue) if group.remaining(overdue).is_zero() => Deadline::Overdue,
+            Some(_) => Deadline::Reached,
+        };
+        let polled = Event::Polled { position: place.position, deadline };
+        if let Some(Action::Return(exit)) = place.queue.handle(polled) {
+            if let ControlFlow::Break(result) = result_of(exit, request) {
+                return result;
+            }
+            // Both places have the same position, so the old one must end first.
+            drop(place);
+            place = Place::join(waiters, request, ticket);
+            continue;
+        }
+        if request.is_revoked.load(Ordering::Relaxed) {
+            // No later attempt can succeed.
+            return Some(Err(request.give_up()));
+        }
+        // The task makes the last attempt at the end of the plan, and responds after that.
+        let mut time = if left.is_zero() { RENEW_EVERY } else { left };
+        if ticket.is_some() {
+            time = time.min(RENEW_EVERY);
+        }
+        reservation = reservation.or_else(|| Reservation::of(request, place.position.0));
+        if let Some(reservation) = &mut reservation {
+            reservation.keep().await;
+            let due =
+                if left.is_zero() { reservation.due } else { reservation.due.min(request.end()) };
+            time = time.min(group.remaining(due));
+        }
+        let changed = tokio::time::timeout(time, request.changed.notified()).await;
+        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending())
+            && let Some(pass) = request.pass_to_remind().await
+            && !is_ending()
+        {
+            ticket.renew(pass);
+            place.queue.handle(Event::TicketRenewed);
+        }
+    }
+}
+
+/// The result of [`wait`], unless the request must join the queue again.
+fn result_of(
+    exit: Exit<Acquired>,
+    request: &Request,
+) -> ControlFlow<Option<Result<Acquired, Error>>> {
+    let is_refused =
+        matches!(exit, Exit::Refused(_)) || request.has_missed_turn.load(Ordering::Relaxed);
+    ControlFlow::Break(match exit {
+        Exit::Rejoin(progress) => {
+            *request.progress.lock() = progress;
+            return ControlFlow::Continue(());
+        }
+        Exit::Acquired(acquired) => Some(acquired).filter(Acquired::is_valid).map(Ok),
+        Exit::Refused(progress) | Exit::Dismissed(progress) => {
+            if let Some(progress) = progress {
+                *request.progress.lock() = progress;
+            }
+            (is_refused || request.next_attempt().is_none()).then(|| Err(request.give_up()))
+        }
+    })
+}

@@ -1,0 +1,101 @@
+//! Continues a request that has got no decision, for as long as `protocol/wait/outage_retry.rs` says.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::Waiters;
+use super::reservation::EarlierReservation;
+use crate::client::attempt::Acquired;
+use crate::client::attempt::request::{Names, Request};
+use crate::client::spec::Spec;
+use crate::clock::Moment;
+use crate::entropy::roll;
+use crate::error::Error;
+use crate::protocol::wait::outage_retry::{Obstacle, OutageRetry, Outlasts};
+
+impl Waiters {
+    /// Acquires one key, or an entry of it. It follows the retry plan, and goes on if that ends without a decision.
+    pub(crate) fn acquire(
+        self: &Arc<Self>,
+        names: Names,
+        spec: Spec,
+    ) -> impl Future<Output = Result<Acquired, Error>> {
+        let request = Request::new(&self.proposer, names, spec);
+        self.rests.lock().note_request(request.began);
+        async move {
+            self.group().require_thread()?;
+            let _reservation = EarlierReservation::of(&request);
+            let retrying = match self.retry(&request).await {
+                Err(error) if obstacle(&request, &error).is_some() => {
+                    Box::pin(self.retry_through_outage(&request, error))
+                }
+                decided => return decided,
+            };
+            retrying.await
+        }
+    }
+
+    fn outage_retry(&self, request: &Request) -> OutageRetry {
+        let settings = &self.group().settings;
+        if request.spec.wait.is_single_try() {
+            let patient_until = request.began + settings.given_patience.unwrap_or_default();
+            let reconnects = request.spec.caller.outlasts() == Outlasts::Everything
+                || self.rests.lock().precede(request.began)
+                || self.group().background.has_outlived_runtime();
+            return OutageRetry::of_single_try(
+                patient_until,
+                reconnects.then(|| self.group().clock.now()),
+            );
+        }
+        OutageRetry::Wait {
+            outlasts_pause: settings.given_patience.is_none(),
+            outlasts_full_queue: request.spec.caller.outlasts() == Outlasts::Everything,
+            paused_until: Moment::default(),
+        }
+    }
+
+    async fn retry_through_outage(
+        self: &Arc<Self>,
+        request: &Arc<Request>,
+        mut error: Error,
+    ) -> Result<Acquired, Error> {
+        let (group, mut outage_retry) = (self.group(), self.outage_retry(request));
+        while let Some(cause) = obstacle(request, &error) {
+            let since = request.progress.lock().last_failure.since;
+            let (now, roll) = (group.clock.now(), roll(&*group.entropy));
+            let Some(next) = outage_retry.next(cause, (since, request.end()), now, roll) else {
+                break;
+            };
+            request.report_waiting();
+            tokio::time::sleep(group.remaining(next)).await;
+            request.progress.lock().schedule.begin_turn();
+            request.has_missed_turn.store(false, Ordering::Relaxed);
+            match self.retry(request).await {
+                Ok(acquired) => return Ok(acquired),
+                Err(again) => error = again,
+            }
+        }
+        Err(error)
+    }
+}
+
+/// What has caused this error, if the request may go on after it.
+fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
+    match error {
+        // A conversion must end within the validity of its lock.
+        _ if request.spec.caller.outlasts() == Outlasts::Nothing
+            || request.spec.want.is_conversion() =>
+        {
+            None
+        }
+        Error::Unavailable { report, .. } if !error.is_overloaded() => Some(
+            request
+                .group()
+                .freezes
+                .lock()
+                .correct(Obstacle::of(report), request.group().clock.now()),
+        ),
+        Error::QueueFull { .. } => Some(Obstacle::FullQueue),
+        _ => None,
+    }
+}

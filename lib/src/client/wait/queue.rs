@@ -1,0 +1,397 @@
+//! The queue of one lock: it passes events to the state machine, and carries out the actions.
+//!
+//! Invariant: the state is not locked while commands are sent, nor while a value is dropped whose `Drop`
+//! sends commands. In-memory nodes publish releases within that call, which locks the state again.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::Waiters;
+use crate::client::attempt::request::Request;
+use crate::client::attempt::round::{Kind, Round, next_event_index};
+use crate::client::attempt::ticket::{Ticket, requests_ahead};
+use crate::client::attempt::{Acquired, First};
+use crate::client::grant::Grant;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::group::gate::{Gate, InLine, Pass};
+use crate::clock::{Clock, Moment};
+use crate::entropy::roll;
+use crate::node::{Node, Subscription};
+use crate::protocol::names::Resource;
+use crate::protocol::op::Op;
+use crate::protocol::token::FencingToken;
+use crate::protocol::wait::progress::Progress;
+use crate::protocol::wait::standing::{Standing, Update};
+use crate::protocol::wait::wait_queue;
+use crate::protocol::wait::wait_queue::{Position, Profile};
+
+pub(super) type Event = wait_queue::Event<Waiter, Acquired>;
+pub(super) type Action = wait_queue::Action<Waiter, Acquired>;
+type Actions = wait_queue::Actions<Waiter, Acquired>;
+
+/// To be called after a release was sent.
+pub(crate) type AfterRelease = Box<dyn FnOnce() + Send>;
+
+/// The queue of one lock.
+pub(crate) struct WaitQueue {
+    pub(super) key: Resource,
+    clock: Arc<dyn Clock>,
+    gate: Arc<Gate>,
+    pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
+    /// Attempts that have begun, and that the task has not taken yet.
+    pub(super) sent: Mutex<Vec<Attempt>>,
+    /// The update of the waiting list that the task has not taken yet.
+    pub(super) update: Mutex<Option<Update>>,
+    /// The last lock that this client has won while others waited.
+    contested: Mutex<Option<Grant>>,
+    subscriptions: Mutex<Subscriptions>,
+    /// Wakes the queue's task.
+    pub(super) changed: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Subscriptions {
+    /// One for each node, or none while the queue does not listen.
+    present: Vec<Subscription>,
+    /// For each node, whether it has subscriptions at all.
+    are_supported: Vec<bool>,
+}
+
+#[derive(Clone)]
+pub(super) struct Waiter {
+    request: Arc<Request>,
+    ticket: Option<Arc<Ticket>>,
+}
+
+impl Waiter {
+    fn send(&self, kind: Kind) -> Box<Round> {
+        let ticket = self.ticket.as_ref().filter(|_| !matches!(kind, Kind::WithoutRival { .. }));
+        Box::new(Round::send(&self.request, kind, ticket, self.request.group().clock.now()))
+    }
+
+    fn start(&self, kind: Kind) -> Start {
+        self.request.enter().map_or_else(Start::AtGate, |pass| Start::Sent(self.send(kind), pass))
+    }
+
+    /// The number of requests with earlier tickets, by the last attempt.
+    fn ahead(&self, progress: &Progress) -> u32 {
+        let votes = progress.last_failure.votes.as_deref().filter(|_| self.ticket.is_some());
+        votes.map_or(0, requests_ahead)
+    }
+}
+
+impl WaitQueue {
+    pub(super) fn new(waiters: &Waiters, key: &Resource) -> Self {
+        let (group, nodes) = (waiters.group(), waiters.ways().len());
+        let standing = Standing::new(nodes, if nodes > 0 { roll(&*group.entropy) } else { 0.0 });
+        Self {
+            key: key.clone(),
+            clock: Arc::clone(&group.clock),
+            gate: Arc::clone(&group.gates.attempts),
+            state: Mutex::new(wait_queue::WaitQueue::new(
+                group.quorum(),
+                standing,
+                group.clock.now(),
+            )),
+            sent: Mutex::default(),
+            update: Mutex::default(),
+            contested: Mutex::default(),
+            subscriptions: Mutex::default(),
+            changed: Arc::default(),
+        }
+    }
+
+    /// Handles an event. Returns the action that is for the caller, if there is one.
+    pub(super) fn handle(self: &Arc<Self>, event: Event) -> Option<Action> {
+        let actions = self.state.lock().handle(event, self.clock.now());
+        self.perform(actions, None, false)
+    }
+
+    /// Carries out actions, and returns the one that is for the caller. Attempts propose tokens above `above`,
+    /// and have no known rival if `is_alone` is true.
+    fn perform(
+        self: &Arc<Self>,
+        actions: Actions,
+        above: Option<FencingToken>,
+        is_alone: bool,
+    ) -> Option<Action> {
+        let mut answer = None;
+        for action in actions {
+            match action {
+                Action::Attempt { position, waiter, progress } => {
+                    *waiter.request.progress.lock() = progress;
+                    let kind =
+                        if is_alone { Kind::WithoutRival { above } } else { Kind::First { above } };
+                    let Request { proposer, spec, .. } = &*waiter.request;
+                    let start = if let Some(rest) = proposer.pace.rest_before(spec.want.access()) {
+                        Start::AfterRest(rest)
+                    } else if proposer.group.due_look_ups(None).is_some() {
+                        Start::AfterLookUps
+                    } else {
+                        waiter.start(kind)
+                    };
+                    let report = AttemptReporter { queue: Arc::downgrade(self), position, waiter };
+                    self.sent.lock().push(Attempt { start, above, report });
+                    self.changed.notify_one();
+                }
+                Action::Wake(waiter) => waiter.request.changed.notify_one(),
+                Action::WakeTask => self.changed.notify_one(),
+                Action::UpdateList(update) => *self.update.lock() = Some(update),
+                Action::Undo(acquired) => drop(acquired),
+                Action::ReportRelease { try_at } => drop(self.handle(Event::Released { try_at })),
+                Action::Withhold
+                | Action::Publish(_)
+                | Action::Return(_)
+                | Action::Sleep(_)
+                | Action::End => answer = Some(action),
+            }
+        }
+        answer
+    }
+
+    pub(super) fn note_holder(&self, lock: &Acquired) {
+        if self.state.lock().has_rivals(self.clock.now()) {
+            *self.contested.lock() = Some(lock.grant().clone());
+        }
+    }
+
+    /// Whether the queue must stay without waiters. After a dropped guard, the next request can come before the reply to the
+    /// release, and only the queue knows that it must give way.
+    pub(super) fn has_holder_with_rivals(&self) -> bool {
+        self.contested.lock().as_ref().is_some_and(Grant::is_valid)
+    }
+
+    /// Adds a waiter.
+    pub(super) fn add(
+        self: &Arc<Self>,
+        request: &Arc<Request>,
+        ticket: Option<&Arc<Ticket>>,
+    ) -> Position {
+        let spec = &request.spec;
+        let profile = Profile {
+            want: spec.want,
+            joined: next_event_index(),
+            has_ticket: ticket.is_some(),
+            lease: spec.lease,
+            longest_delay: spec.wait.delay + spec.wait.jitter,
+        };
+        let turn = ticket.and_then(|ticket| ticket.accepted());
+        let position = (request.priority(turn), request.id);
+        let waiter = Waiter { request: Arc::clone(request), ticket: ticket.cloned() };
+        let progress = request.progress.lock().clone();
+        let ahead = waiter.ahead(&progress);
+        self.handle(Event::Joined { position, waiter, profile, progress, ahead });
+        position
+    }
+
+    /// Removes a waiter. If it was given the lock, that is undone. So is a round that was sent for it, unless the task
+    /// waits for the replies.
+    pub(super) fn leave(self: &Arc<Self>, position: Position) {
+        self.handle(Event::Left { position });
+        let mut sent = self.sent.lock();
+        let index = sent.iter().position(|attempt| attempt.report.position == position);
+        let attempt = index.map(|index| sent.remove(index));
+        drop(sent);
+        drop(attempt);
+    }
+
+    /// Subscribes or unsubscribes, as the waiters need it. Returns when to call it again, at the latest.
+    pub(super) fn listen(self: &Arc<Self>, nodes: &[Arc<dyn Node>]) -> Option<Moment> {
+        let until = self.state.lock().listens_until();
+        if until.is_some_and(|until| until <= self.clock.now()) {
+            let last = std::mem::take(&mut self.subscriptions.lock().present);
+            drop(last);
+            return None;
+        }
+        if self.subscriptions.lock().present.is_empty() {
+            self.subscribe(nodes);
+        }
+        until
+    }
+
+    /// Subscribes to the lock's releases.
+    pub(super) fn subscribe(self: &Arc<Self>, nodes: &[Arc<dyn Node>]) {
+        let subscribe = |(node, source): (usize, &Arc<dyn Node>)| {
+            let queue = Arc::downgrade(self);
+            let on_release = move |release| {
+                if let Some(queue) = Weak::upgrade(&queue) {
+                    let event_index = next_event_index();
+                    queue.handle(Event::Published { node, release, event_index });
+                }
+            };
+            source.subscribe(&self.key, Arc::new(on_release))
+        };
+        let present: Vec<_> = nodes.iter().enumerate().map(subscribe).collect();
+        let are_supported = present.iter().map(Subscription::is_active).collect();
+        let subscriptions = Subscriptions { present, are_supported };
+        let last = std::mem::replace(&mut *self.subscriptions.lock(), subscriptions);
+        drop(last);
+    }
+
+    /// Records how many subscribers received a release of this client from a node.
+    pub(super) fn published_to(self: &Arc<Self>, node: usize, subscribers: u32) {
+        let own = self.subscriptions.lock();
+        // If this process can't subscribe, others may wait without a subscription, too.
+        if own.are_supported.get(node) != Some(&false) {
+            // The event counts this process.
+            let subscribers = subscribers.saturating_add(own.present.is_empty().into());
+            drop(own);
+            self.handle(Event::PublishedTo { subscribers });
+        }
+    }
+
+    /// Prepares for this `release` with the sequence number `up_to`, which is about to be sent. Returns whether the
+    /// nodes must publish it, and a function to call once it was sent.
+    pub(crate) fn before_release(self: Arc<Self>, up_to: u64, release: Op) -> (bool, AfterRelease) {
+        let event = Event::Releasing { number: up_to, release, event_index: next_event_index() };
+        let mut state = self.state.lock();
+        let (actions, is_alone) = (state.handle(event, self.clock.now()), state.is_alone());
+        drop(state);
+        if actions.is_empty() {
+            return (true, Box::new(|| ()));
+        }
+        // While the next attempt waits for its turn, other processes can use the lock.
+        let is_published = !actions.iter().any(|action| matches!(action, Action::Withhold))
+            || !self.gate.is_open();
+        // Nodes that did not have the lock accept only higher tokens after the release.
+        let above = Some(FencingToken::new(up_to));
+        (
+            is_published,
+            Box::new(move || drop(self.perform(actions, above, is_alone && !is_published))),
+        )
+    }
+
+    /// Passes a held lock on to the next section of this process, without a request to the nodes. Returns
+    /// whether a section has it now. If that does not take the lock, `release` gets it.
+    pub(crate) fn pass_on_locally(
+        self: &Arc<Self>,
+        grant: &Grant,
+        release: impl FnOnce(&LockRef) + Send + Sync + 'static,
+    ) -> bool {
+        let now = self.clock.now();
+        let mut state = self.state.lock();
+        let Some((position, Waiter { request, .. }, asked)) = state.next_section(now) else {
+            return false;
+        };
+        let next = || grant.passed_on(&request.spec, request.attempts(), asked);
+        let Some(grant) = request.is_section().then(next).flatten() else {
+            return false;
+        };
+        let (lock, roll) =
+            (Acquired::passed_on(request, grant, release), roll(&*request.group().entropy));
+        let actions = state.handle(Event::PassedOn { position, lock, roll }, now);
+        drop(state);
+        self.perform(actions, None, false);
+        true
+    }
+}
+
+/// An attempt for a waiter. If it is dropped, its round is undone first, and then the queue learns of it.
+pub(super) struct Attempt {
+    start: Start,
+    above: Option<FencingToken>,
+    report: AttemptReporter,
+}
+
+/// The first round of an attempt, or what it waits for.
+enum Start {
+    /// The nodes rest after a request for very many permits.
+    AfterRest(CancellationToken),
+    /// The waiter has slept for so long that its client was idle.
+    AfterLookUps,
+    AtGate(InLine),
+    Sent(Box<Round>, Pass),
+}
+
+/// Reports the end of an attempt to its queue, also if the attempt is dropped.
+struct AttemptReporter {
+    /// Empty once the end was reported.
+    queue: Weak<WaitQueue>,
+    position: Position,
+    waiter: Waiter,
+}
+
+impl Attempt {
+    /// Waits for the end of the attempt.
+    pub(super) async fn run(self) {
+        let Self { mut start, above, mut report } = self;
+        let (round, pass) = loop {
+            start = match start {
+                Start::AfterRest(rest) => {
+                    rest.cancelled().await;
+                    Start::AfterLookUps
+                }
+                Start::AfterLookUps => {
+                    if let Some(look_ups) = report.waiter.request.group().due_look_ups(None) {
+                        look_ups.await;
+                    }
+                    if !report.is_wanted() {
+                        return;
+                    }
+                    report.waiter.start(Kind::First { above })
+                }
+                Start::AtGate(place) => match Box::pin(report.await_pass(place)).await {
+                    Some(pass) => Start::Sent(report.waiter.send(Kind::First { above }), pass),
+                    None => return,
+                },
+                Start::Sent(round, pass) => break (round, pass),
+            };
+        };
+        let (was_oldest, mut is_abandoned) = (pass.was_oldest(), false);
+        let has_left = || {
+            is_abandoned = !report.is_wanted();
+            is_abandoned
+        };
+        let acquired = report.waiter.request.attempt(First::Sent(round), pass, has_left).await;
+        if was_oldest && !report.is_wanted() {
+            report.waiter.request.group().gates.attempts.record_waste();
+        }
+        if is_abandoned {
+            return;
+        }
+        let Some(queue) = std::mem::take(&mut report.queue).upgrade() else { return };
+        let (position, request) = (report.position, &report.waiter.request);
+        let group = request.group();
+        let event = if let Some(lock) = acquired {
+            queue.note_holder(&lock);
+            Event::Won { position, free: None, lock, roll: roll(&*group.entropy) }
+        } else {
+            let progress = request.progress.lock().clone();
+            Event::Failed { position, ahead: report.waiter.ahead(&progress), progress }
+        };
+        if let Some(Action::Publish(release)) = queue.handle(event) {
+            group.broadcast().send(&group.nodes, &release);
+        }
+    }
+}
+
+impl AttemptReporter {
+    /// Waits for the attempt's turn. `None` if the waiter has left, or must leave now.
+    async fn await_pass(&self, place: InLine) -> Option<Pass> {
+        let request = &self.waiter.request;
+        let pass = request.await_pass(place).await;
+        let queue = self.queue.upgrade()?;
+        if pass.is_none() {
+            queue.handle(Event::Left { position: self.position });
+            request.changed.notify_one();
+        }
+        pass.filter(|_| self.is_wanted())
+    }
+
+    /// Whether the waiter is still in the queue.
+    fn is_wanted(&self) -> bool {
+        self.queue.upgrade().is_some_and(|queue| queue.state.lock().has_waiter(self.position))
+    }
+}
+
+impl Drop for AttemptReporter {
+    fn drop(&mut self) {
+        if let Some(queue) = self.queue.upgrade() {
+            let progress = self.waiter.request.progress.lock().clone();
+            queue.handle(Event::Abandoned { position: self.position, progress });
+        }
+    }
+}

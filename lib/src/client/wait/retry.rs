@@ -1,0 +1,99 @@
+//! The retries of a request: another [attempt](Request::attempt) after the delay and a random part of the jitter, as
+//! `protocol/wait/schedule.rs` plans them.
+//!
+//! The first attempt is made in the caller's future, unless other requests or processes are known to wait for the
+//! lock. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
+//! `waiting.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
+//! Each attempt needs a pass of the client's gate (`gate.rs`).
+
+use std::sync::Arc;
+
+use tokio::time::sleep;
+
+use super::{Waiters, wait};
+use crate::client::attempt::request::Request;
+use crate::client::attempt::ticket::Ticket;
+use crate::client::attempt::{Acquired, First};
+use crate::error::Error;
+
+impl Waiters {
+    /// Makes attempts until one acquires the lock, or the retry plan is over.
+    pub(super) async fn retry(self: &Arc<Self>, request: &Arc<Request>) -> Result<Acquired, Error> {
+        let (group, spec, pace) = (self.group(), &request.spec, &self.proposer.pace);
+        if !group.knows_time() {
+            Box::pin(request.await_time()).await?;
+        }
+        let (left_to_others, mut gives_way) = self.before_request(request);
+        if spec.wait.most_retries() > 0 && !left_to_others.is_zero() {
+            request.report_waiting();
+            sleep(left_to_others.min(group.remaining(request.end()))).await;
+        }
+        // A request with a given owner id may hold the lock already, so it must ask the nodes first.
+        let may_join = spec.owner.is_none() && !spec.fifo && spec.wait.most_retries() > 0;
+        let must_join = || may_join && self.has_waiters(&request.key);
+        let (mut must_try, mut ticket, mut collisions) =
+            (!(must_join() || may_join && gives_way), None, 0);
+        gives_way &= !may_join;
+        loop {
+            if must_try {
+                if let Some(look_ups) = group.due_look_ups(None) {
+                    look_ups.await;
+                }
+                let turn = pace.turn(spec.want.access()).await;
+                let mut pass = match request.enter() {
+                    Ok(pass) => pass,
+                    Err(place) => match Box::pin(request.await_pass(place)).await {
+                        None => return Err(request.give_up()),
+                        Some(_) if must_join() => {
+                            must_try = false;
+                            continue;
+                        }
+                        Some(pass) => pass,
+                    },
+                };
+                if std::mem::take(&mut gives_way)
+                    && Box::pin(request.holds_nothing(&mut pass)).await
+                {
+                    must_try = false;
+                    continue;
+                }
+                if spec.fifo && ticket.is_none() {
+                    ticket = Some(Ticket::new(request));
+                }
+                let (started, first) = (group.clock.now(), First::New(ticket.as_ref()));
+                // A request that waits does not need the memory of an attempt.
+                let acquired = Box::pin(request.attempt(first, pass, || false)).await;
+                if let Some(turn) = turn {
+                    pace.end(turn, group.clock.now().saturating_since(started));
+                }
+                self.tried(request, acquired.as_ref());
+                if let Some(acquired) = acquired {
+                    return Ok(acquired);
+                }
+                if let Some(back_off) = request.back_off_after_collision(collisions, started) {
+                    collisions += 1;
+                    sleep(back_off).await;
+                    continue;
+                }
+                // This time has the delay and the jitter.
+                let Some(next) = request.next_attempt() else { return Err(request.give_up()) };
+                if ticket.as_ref().is_some_and(|ticket| ticket.accepted().is_none()) {
+                    if request.full_queue().is_some() {
+                        return Err(request.give_up());
+                    }
+                    // Meanwhile, the refused ticket must not delay others.
+                    ticket = None;
+                    request.report_waiting();
+                    sleep(group.remaining(next)).await;
+                    continue;
+                }
+            }
+            // The queue tries at that time, and sooner if the lock is released.
+            request.report_waiting();
+            if let Some(result) = wait(self, request, ticket.as_ref()).await {
+                return result;
+            }
+            must_try = spec.fifo || !self.has_waiters(&request.key);
+        }
+    }
+}
