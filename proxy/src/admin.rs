@@ -30,15 +30,14 @@ use self::events::{Events, Stream};
 use self::inspect::{Inspection, Subject};
 use self::locks::Locks;
 use crate::app::App;
-use crate::body;
-use crate::config::{Settings, ShownSetting};
-use crate::connections::{ConnectionPermit, Service};
 use crate::handlers::{health, pause};
-use crate::metrics;
-use crate::middleware::catch_panics;
-use crate::middleware::headers;
+use crate::http::body;
+use crate::http::connections::{ConnectionPermit, Service};
+use crate::http::middleware::{catch_panics, headers};
+use crate::http::server::Server;
 use crate::problem::{Answer, Code, Handled, Problem};
-use crate::server::Server;
+use crate::settings::{Settings, ShownSetting};
+use crate::telemetry::metrics;
 
 /// Open connections. Further ones get responses to health checks only.
 pub(crate) const MAX_CONNECTIONS: usize = 64;

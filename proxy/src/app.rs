@@ -16,11 +16,11 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::config::{AuthMode, Limits, Settings};
 use crate::identity::{Authenticator, Identity, IdentityLimits, Storage, StorageLimit};
 use crate::insights::Insights;
-use crate::metrics::Metrics;
 use crate::problem::{Code, Problem};
+use crate::settings::{AuthMode, Limits, Settings};
+use crate::telemetry::metrics::Metrics;
 use crate::telemetry::{Events, log_overload};
 
 /// Nodes in memory for development. A small cluster in production has as many.

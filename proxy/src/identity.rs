@@ -36,7 +36,7 @@ pub(crate) use self::usage::reindex::reindex;
 
 use std::sync::Arc;
 
-use crate::config::is_word;
+use crate::settings::is_word;
 
 /// The owner of locks: 1 to 64 of `A-Z a-z 0-9 _ -`. It is the second segment of their keys on the nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

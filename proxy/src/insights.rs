@@ -7,6 +7,7 @@
 //! microseconds.
 
 mod activity;
+pub(crate) mod advisor;
 mod busiest;
 mod group_name;
 mod groups;
@@ -29,13 +30,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::activity::{Activity, Counts};
+use self::advisor::{Group, Setting};
 use self::busiest::Busiest;
 use self::groups::{Groups, group_of};
 use self::long_waits::LongWaits;
 use self::occupancy::Occupancy;
 use self::samples::Window;
 use self::troubles::Troubles;
-use crate::advisor::{Group, Setting};
 use crate::millis::millis;
 
 /// The load is that of the last one or two of these periods.

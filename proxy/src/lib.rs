@@ -2,8 +2,8 @@
 //!
 //! **This crate has no public interface for Rust.** Any release may change each of its items.
 //!
-//! The binary `everlock` only calls [`cli::run`]. Tests and benchmarks run the server in their own
-//! process: [`server::run`] takes an [`App`], a listener, and a future that completes to stop it.
+//! The binary `everlock` only calls [`command::run`]. Tests and benchmarks run the server in their own
+//! process: [`http::server::run`] takes an [`App`], a listener, and a future that completes to stop it.
 //!
 //! A module imports only from the layers below its own:
 //!
@@ -28,33 +28,27 @@
 //! not a lock.
 
 pub mod admin;
-mod advisor;
 mod api;
 mod app;
-mod body;
-pub mod cli;
-pub mod config;
-mod connections;
+pub mod command;
 mod handlers;
+pub mod http;
 mod http_client;
 mod identity;
 mod insights;
-mod metrics;
-mod middleware;
 mod millis;
-mod openapi;
 mod printable;
 mod problem;
 mod routes;
-pub mod server;
+pub mod settings;
 mod telemetry;
 
 pub use app::{App, Recorders, connect};
 pub use identity::Authenticator;
 pub use insights::{BusyKey, Highest, Insights, Report, Samples, Suggestion};
-pub use metrics::Metrics;
 #[cfg(feature = "test-util")]
 use serde_json::json;
+pub use telemetry::metrics::Metrics;
 
 /// Checks the body of a request to `/lock/acquire`, `extend` or `release`, for the fuzz target `requests`.
 /// Leases and waits take up to five minutes. Returns the options, or the message of the error.
@@ -65,13 +59,13 @@ pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, Str
     let longest = std::time::Duration::from_mins(5);
     let held = |held: api::Held| json!({"key": held.key, "uuid": held.owner.as_str()});
     let checked = match operation {
-        "acquire" => body::parse::<api::AcquireRequest>(body)
+        "acquire" => http::body::parse::<api::AcquireRequest>(body)
             .and_then(|request| request.check(longest, longest, longest))
             .map(|(config, _)| json!(config)),
-        "extend" => body::parse::<api::ExtendRequest>(body)
+        "extend" => http::body::parse::<api::ExtendRequest>(body)
             .and_then(|request| request.check(longest, SystemClock.now()))
             .map(|(lock, _)| held(lock)),
-        _ => body::parse(body).and_then(api::ReleaseRequest::check).map(held),
+        _ => http::body::parse(body).and_then(api::ReleaseRequest::check).map(held),
     };
     checked.map_err(|problem| problem.message.into_owned())
 }
@@ -88,16 +82,22 @@ pub async fn serve_body(app: &App, path: &str, bytes: &[u8]) -> (u16, Vec<u8>) {
         match operation {
             Some(Operation::Acquire) => {
                 let attempts = everlock::internal::AttemptCounter::default();
-                handlers::acquire(app, caller, body::parse(bytes)?, &attempts).await
+                handlers::acquire(app, caller, http::body::parse(bytes)?, &attempts).await
             }
-            Some(Operation::Extend) => handlers::extend(app, caller, body::parse(bytes)?).await,
-            Some(Operation::Release) => handlers::release(app, caller, body::parse(bytes)?).await,
-            Some(Operation::Status) => handlers::status(app, caller, body::parse(bytes)?).await,
+            Some(Operation::Extend) => {
+                handlers::extend(app, caller, http::body::parse(bytes)?).await
+            }
+            Some(Operation::Release) => {
+                handlers::release(app, caller, http::body::parse(bytes)?).await
+            }
+            Some(Operation::Status) => {
+                handlers::status(app, caller, http::body::parse(bytes)?).await
+            }
             Some(Operation::List) => {
-                handlers::listing::list(app, caller, body::parse(bytes)?).await
+                handlers::listing::list(app, caller, http::body::parse(bytes)?).await
             }
             Some(Operation::Revoke) => {
-                handlers::listing::revoke(app, caller, body::parse(bytes)?).await
+                handlers::listing::revoke(app, caller, http::body::parse(bytes)?).await
             }
             _ => Err(problem::Problem::no_such_path()),
         }

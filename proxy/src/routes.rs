@@ -3,6 +3,8 @@
 //! Invariant: it is the only list of paths and methods. The dispatch of requests, the header `Allow`, the
 //! labels of metrics and the OpenAPI document are derived from it.
 
+pub(crate) mod openapi;
+
 use std::borrow::Cow;
 
 use hyper::Method;

@@ -5,6 +5,7 @@
 //! contains a key, a uuid or a secret.
 
 mod exporter;
+pub(crate) mod metrics;
 mod span_counts;
 mod spans;
 
@@ -33,9 +34,9 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt};
 
-use crate::config::LogFormat;
 use crate::millis::millis;
 use crate::printable;
+use crate::settings::LogFormat;
 
 /// The shortest time between two log lines about events that may occur with every request.
 const REPEATED_EVERY: Duration = Duration::from_secs(1);

@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::advisor::{Goals, Group, advise};
 use crate::app::App;
 use crate::identity::Identity;
+use crate::insights::advisor::{Goals, Group, advise};
 use crate::insights::{BusyKey, Insights, Report};
 use crate::millis::millis;
 
@@ -93,7 +93,7 @@ mod tests {
     use everlock::internal::AttemptCounter;
 
     use super::*;
-    use crate::advisor::Setting;
+    use crate::insights::advisor::Setting;
 
     #[test]
     fn the_least_busy_groups_are_left_out_of_a_large_response() {

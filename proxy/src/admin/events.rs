@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 
 use super::MAX_CONNECTIONS;
-use crate::advisor::shown;
 use crate::app::App;
 use crate::handlers::health;
+use crate::insights::advisor::shown;
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
 
@@ -99,7 +99,7 @@ impl Events {
             "forceRelease": self.force_release,
             "seen": app.insights.recent(),
             "instance": {
-                "version": crate::metrics::VERSION,
+                "version": crate::telemetry::metrics::VERSION,
                 "uptimeMs": millis(SystemClock.now().saturating_since(self.started)),
                 "draining": app.leaving.is_cancelled(),
                 "facts": [

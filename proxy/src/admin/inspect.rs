@@ -12,11 +12,11 @@ use everlock::protocol::Vote;
 use everlock::{NodeId, Resource};
 use serde::{Deserialize, Serialize};
 
-use crate::advisor::shown;
 use crate::api::{MAX_KEY_BYTES, check_length};
 use crate::app::App;
 use crate::handlers::listing::fingerprint;
 use crate::identity::Identity;
+use crate::insights::advisor::shown;
 use crate::millis::millis_up;
 use crate::problem::Problem;
 

@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 use super::{
     MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer, lease_time,
 };
-use crate::advisor::Setting;
+use crate::insights::advisor::Setting;
 use crate::millis::millis;
 use crate::problem::Problem;
 

@@ -18,8 +18,8 @@ use super::links::{Link, Links};
 use super::revocations::Revocations;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, report};
-use crate::config::{AuthMode, MaxStored, Settings};
 use crate::problem::{Code, Problem};
+use crate::settings::{AuthMode, MaxStored, Settings};
 
 /// Verifies API keys, if they are required.
 pub struct Authenticator {

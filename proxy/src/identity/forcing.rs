@@ -4,8 +4,8 @@
 
 use subtle::ConstantTimeEq as _;
 
-use crate::config::Settings;
 use crate::problem::{Code, Problem};
+use crate::settings::Settings;
 
 pub(crate) enum Forcing {
     /// None may, for this reason.

@@ -17,8 +17,8 @@ use self::file::LicenceFile;
 use self::polar::Polar;
 use super::Identity;
 use super::endings::Endings;
-use crate::config::{Auth, Period};
 use crate::problem::{Code, Problem};
+use crate::settings::{Auth, Period};
 
 /// The source of licences.
 pub(crate) enum Licences {

@@ -35,7 +35,7 @@ async fn search(node: &Node, suffix: &str) -> Option<String> {
         // The name of a client's lock may have the same end, but has a colon before it.
         let mut prefixes =
             keys.iter().filter_map(|key| key.strip_prefix(&start)?.strip_suffix(suffix));
-        let prefix = prefixes.find_map(|prefix| crate::config::global_prefix(prefix).ok());
+        let prefix = prefixes.find_map(|prefix| crate::settings::global_prefix(prefix).ok());
         if prefix.is_some() || next == "0" {
             return prefix;
         }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use serde::Serialize;
 
+use super::advisor::Histogram;
 use super::busiest::Busiest;
 use super::troubles::Trouble;
 use super::{EndedAcquire, Insights, Key, MAX_KEYS, Outcome, REPORTED_KEYS};
-use crate::advisor::Histogram;
 use crate::millis::millis;
 
 const SECONDS: u64 = 60;
@@ -186,7 +186,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::advisor::Setting;
+    use crate::insights::advisor::Setting;
 
     #[test]
     fn the_minute_has_the_last_sixty_whole_seconds() {

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use everlock::clock::Moment;
 
+use super::advisor::{Group, Histogram, Samples, Used};
 use super::busiest::Busiest;
 use super::group_name::group_name;
 use super::{EndedAcquire, KEY_PERIOD, MAX_KEYS, Name, Outcome};
-use crate::advisor::{Group, Histogram, Samples, Used};
 use crate::millis::millis_up;
 
 /// The keys of a group whose hold times are kept apart. Only the busiest one is reported.
@@ -232,7 +232,7 @@ impl Period {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::advisor::Setting;
+    use crate::insights::advisor::Setting;
 
     fn name(key: &str) -> Name {
         ("a".into(), key.into())

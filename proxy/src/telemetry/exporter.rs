@@ -100,7 +100,7 @@ fn exporter_variable(name: &str) -> Option<String> {
 /// The client of the exporter's thread.
 fn client() -> Result<Client, String> {
     let ca = exporter_variable("CERTIFICATE")
-        .map(|path| crate::config::text::read_file(path.as_ref()))
+        .map(|path| crate::settings::text::read_file(path.as_ref()))
         .transpose();
     let tls = ca
         .map_err(|error| error.to_string())

@@ -19,7 +19,7 @@ use opentelemetry_sdk::trace::{
 };
 use prost::Message as _;
 
-use crate::metrics::{SpanCounts, span_counts};
+use super::metrics::{SpanCounts, span_counts};
 
 /// The state that the three wrappers share.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use everlock::Redlock;
-use everlock_proxy::config::{Limits, Settings, Sources};
+use everlock_proxy::settings::{Limits, Settings, Sources};
 use everlock_proxy::{App, Authenticator, Recorders};
 use everlock_testkit::TokioClock;
 use everlock_testkit::simulated::Setup;

@@ -10,7 +10,7 @@ use everlock::internal::{
     MAX_DRIFT_FACTOR, MAX_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT,
 };
 use everlock::testing::prelude::*;
-use everlock_proxy::config::{Listen, Problems, Settings, Sources, names};
+use everlock_proxy::settings::{Listen, Problems, Settings, Sources, names};
 
 /// Separates flags and variables from the file.
 const SEPARATOR: &str = "\n---\n";

@@ -20,8 +20,8 @@ use tokio_util::task::AbortOnDropHandle;
 use toml::value::{Datetime, Offset};
 
 use super::{Licence, LicenceLimits, Period, Unlicensed, parse_time};
-use crate::config::{any_duration, months_warning, text, toml_problem};
 use crate::identity::Identity;
+use crate::settings::{any_duration, months_warning, text, toml_problem};
 
 const READ_EVERY: Duration = Duration::from_secs(2);
 /// The digits of a hash that are the reference of its licence. API keys contain them.

@@ -23,10 +23,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Licence, LicenceLimits, Unlicensed, UsageEvent, parse_time};
-use crate::config::{Auth, Period};
 use crate::http_client::{HttpClient, HttpResponse};
 use crate::identity::endings::Endings;
 use crate::identity::{Identity, is_name};
+use crate::settings::{Auth, Period};
 
 /// The timeout of a request. A client of the proxy waits for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);

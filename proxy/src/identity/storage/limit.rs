@@ -3,7 +3,7 @@
 use everlock::Redlock;
 use everlock::internal::prelude::*;
 
-use crate::config::{MIN_MAX_STORED, MaxStored};
+use crate::settings::{MIN_MAX_STORED, MaxStored};
 
 /// The limit of each identity.
 pub(crate) enum StorageLimit {

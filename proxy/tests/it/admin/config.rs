@@ -1,6 +1,6 @@
 //! `/config` shows every setting with its source, and no secret.
 
-use everlock_proxy::config;
+use everlock_proxy::settings;
 use everlock_testkit::RedisCluster;
 
 use super::{TOKEN, admin_of};
@@ -31,7 +31,7 @@ async fn every_setting_is_shown_with_its_source_and_no_secret() {
             .map(|field| setting[field].as_str().unwrap_or_default().to_owned())
             .into()
     };
-    for (flag, _) in config::names() {
+    for (flag, _) in settings::names() {
         of(flag);
     }
     let hosts: Vec<_> = nodes

@@ -15,7 +15,7 @@ mod pause;
 
 use std::net::SocketAddr;
 
-use everlock_proxy::config::{Settings, Sources};
+use everlock_proxy::settings::{Settings, Sources};
 
 use crate::support::{Client, Proxy, SOON};
 

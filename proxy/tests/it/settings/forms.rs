@@ -3,8 +3,8 @@
 use std::net::TcpStream;
 use std::path::Path;
 
-use everlock_proxy::config::{Listen, Settings, Sources};
-use everlock_proxy::server::Listeners;
+use everlock_proxy::http::server::Listeners;
+use everlock_proxy::settings::{Listen, Settings, Sources};
 use everlock_testkit::{RedisCluster, ReservedPort, TempDir, TlsFiles};
 
 use crate::support::{Proxy, cluster, run, words};

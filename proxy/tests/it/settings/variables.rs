@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use everlock_proxy::config::{self, Settings, Sources};
+use everlock_proxy::settings::{self, Settings, Sources};
 use everlock_testkit::TempDir;
 
 use crate::support::{Proxy, run, words};
@@ -57,7 +57,7 @@ fn names(text: &str) -> BTreeSet<String> {
 fn every_variable_is_documented() {
     let sources = SOURCES.iter().flat_map(|path| texts(&root().join(path)));
     let mut read: BTreeSet<_> = sources.flat_map(|text| names(&text)).collect();
-    for (_, variable) in config::names() {
+    for (_, variable) in settings::names() {
         read.remove(variable);
     }
     for name in OF_DEVELOPMENT {
@@ -90,7 +90,7 @@ async fn text_in_the_log_stays_within_its_line() {
 
 #[tokio::test]
 async fn client_variables_and_empty_variables_are_ignored() {
-    let mut env: Vec<_> = config::names().map(|(_, name)| (name, "")).collect();
+    let mut env: Vec<_> = settings::names().map(|(_, name)| (name, "")).collect();
     env.extend([
         ("EVERLOCK_PREFIX", ""),
         ("EVERLOCK_GLOBAL_PREFIX", "Evermind"),

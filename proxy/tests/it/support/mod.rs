@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::Redlock;
-use everlock_proxy::config::{Listen, Settings, Sources};
-use everlock_proxy::server::{self, Listeners};
+use everlock_proxy::http::server::{self, Listeners};
+use everlock_proxy::settings::{Listen, Settings, Sources};
 use everlock_proxy::{App, Authenticator, Insights, Recorders, connect};
 use everlock_testkit::{ProcessUnderTest, RedisCluster};
 use tokio::sync::oneshot;

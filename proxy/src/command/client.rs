@@ -1,0 +1,367 @@
+//! The lock client of the commands. It uses the Redis nodes directly, through the library, or a proxy. The
+//! requests, responses and errors are those of the HTTP API in both cases.
+//!
+//! Invariant: a validity never ends later than on the nodes. The clock also counts the time during which
+//! the machine is suspended.
+
+mod args;
+mod listing;
+mod messages;
+mod nodes;
+mod owner;
+mod place;
+mod policy;
+mod proxy;
+mod releasing;
+mod response;
+
+use std::time::Duration;
+
+use clap::Args;
+use everlock::Redlock;
+use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::internal::prelude::*;
+use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE};
+use serde_json::{Value, json};
+
+pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
+pub(super) use self::listing::ListClient;
+pub(super) use self::owner::{Owner, explain_step, step};
+use self::place::Place;
+use self::policy::{Failed, Next, Policy};
+use self::proxy::Proxy;
+use self::response::Granted;
+use super::output::{Failure, Result, print_stderr};
+use crate::api::{AcquireResponse, StatusResponse};
+use crate::millis::{millis, millis_up};
+use crate::settings::{duration, number};
+
+/// The field of a response with the number of attempts.
+const ATTEMPTS: &str = "lockAcquisitionAttempts";
+/// Proxies and nodes that restart are back within this time.
+const DEFAULT_PATIENCE: Duration = Duration::from_secs(5);
+/// The highest `--patience`.
+const MAX_PATIENCE: Duration = Duration::from_hours(1);
+/// How long an error waits for the state of the lock.
+const EXPLAIN_WITHIN: Duration = Duration::from_secs(2);
+/// How long a command within its minimum hold waits to learn of a revocation.
+const ASK_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct Lock {
+    /// The key in the HTTP API, with the client's prefix.
+    pub(super) key: String,
+    /// More keys that are locked together with it.
+    also: Vec<String>,
+    permits: Option<u32>,
+    /// The length of the client's prefix in each key.
+    prefix: usize,
+    pub(super) owner: Owner,
+}
+
+pub(super) struct Options {
+    pub(super) lease: Duration,
+    /// Whether a shorter lease will do if this one is not allowed. A lock that is renewed may also get a longer one.
+    pub(super) is_default_lease: bool,
+    /// Whether this process renews the lock, and relies on the validity of the grant.
+    pub(super) is_renewed: bool,
+    pub(super) min_hold: Duration,
+    /// How long to wait while another owner holds the lock.
+    pub(super) wait: Duration,
+    pub(super) retry: RetryArgs,
+}
+
+#[derive(Args)]
+pub(super) struct RetryArgs {
+    /// Wait in a queue: first in, first out, among all clients that use --fifo
+    #[arg(long)]
+    fifo: bool,
+    /// Acquire the lock as a writer; a plain lock also waits for all readers. Limits
+    /// --min-hold to the maximum lease
+    #[arg(long, conflicts_with_all = ["also", "permits", "shared"])]
+    exclusive: bool,
+    /// How many of the --permits to take, all or none [default: 1]
+    #[arg(long, value_name = "NUMBER", requires = "permits")]
+    #[arg(value_parser = number(1, MAX_PERMITS))]
+    take: Option<u32>,
+    /// The field that `everlock acquire` sets for an upgrade or a downgrade.
+    #[arg(skip)]
+    pub(super) conversion: Option<&'static str>,
+    /// Time between two attempts. A release is noticed sooner
+    #[arg(long, value_name = "TIME", default_value = "500ms")]
+    #[arg(value_parser = duration(Duration::ZERO, MAX_DELAY))]
+    retry_delay: Duration,
+    /// Add a random time up to this to each delay
+    #[arg(long, value_name = "TIME", default_value = "100ms")]
+    #[arg(value_parser = duration(Duration::ZERO, MAX_DELAY))]
+    retry_jitter: Duration,
+    /// How long to retry while the proxy, or a quorum of the nodes, does not answer, or while new locks
+    /// are paused [default: until --wait ends, at least 5s]
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_PATIENCE))]
+    patience: Option<Duration>,
+}
+
+impl RetryArgs {
+    /// The time after which an outage is reported. Without `--patience`, the wait continues after that.
+    pub(super) fn patience(&self) -> Duration {
+        self.patience.unwrap_or(DEFAULT_PATIENCE)
+    }
+}
+
+impl Options {
+    /// The body of a request to acquire the lock. Without a lease, the proxy uses its own default.
+    fn request(&self, lock: &Lock, lease: Option<Duration>, wait: Duration) -> Value {
+        let mut body = lock.request();
+        body["lease"] = json!(lease.map(millis));
+        if self.is_default_lease && self.is_renewed {
+            body["leaseUpTo"] = json!(millis(LONGEST_MAX_LEASE));
+        }
+        body["wait"] = json!(millis(wait));
+        body["retryDelay"] = json!(millis(self.retry.retry_delay));
+        body["retryJitter"] = json!(millis(self.retry.retry_jitter));
+        body["fifo"] = json!(self.retry.fifo);
+        body["exclusive"] = json!(self.retry.exclusive);
+        if let Some(take) = self.retry.take {
+            body["take"] = json!(take);
+        }
+        if let Some(field) = self.retry.conversion {
+            body[field] = json!(true);
+        }
+        if !self.min_hold.is_zero() {
+            body["minHold"] = json!(millis_up(self.min_hold));
+        }
+        body
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Acquired {
+    /// The response of the HTTP API, without `config`.
+    pub(super) answer: Granted,
+    pub(super) lease: Duration,
+    /// The minimum hold that the nodes keep. If it is zero, the lease covers the one that was asked for.
+    pub(super) min_hold: Duration,
+    pub(super) valid_until: Moment,
+}
+
+#[derive(Debug)]
+pub(super) struct Extended {
+    pub(super) valid_until: Moment,
+    /// `renewWithin` of the HTTP API.
+    pub(super) renew_within: Option<Duration>,
+    pub(super) step: Option<String>,
+}
+
+/// The client for one lock.
+pub(super) struct LockClient {
+    pub(super) lock: Lock,
+    server: Server,
+}
+
+enum Server {
+    Nodes(Redlock),
+    Proxy(Proxy),
+}
+
+impl LockClient {
+    /// Acquires the lock. If the future is dropped, the lock may be held: call [`LockClient::abandon`].
+    /// Later requests name its step.
+    pub(super) async fn acquire(&self, options: &Options) -> Result<Acquired> {
+        let (lock, started) = (&self.lock, SystemClock.now());
+        let elapsed = || SystemClock.now().saturating_since(started);
+        let mut policy = match &self.server {
+            Server::Nodes(_) => Policy::on_nodes(options),
+            Server::Proxy(proxy) => Policy::on_proxies(options, proxy.0.all().len()),
+        };
+        let failure = loop {
+            let request = policy.next_request(elapsed());
+            let acquired = match &self.server {
+                Server::Nodes(redlock) => nodes::acquire(redlock, lock, options, request.wait)
+                    .await
+                    .map_err(Failed::OnNodes),
+                Server::Proxy(proxy) => {
+                    proxy.acquire(lock, options, &request, policy.place()).await
+                }
+            };
+            let failed = match acquired {
+                Ok(mut acquired) => {
+                    lock.record_grant(&mut acquired.answer.known, policy.attempts());
+                    return Ok(acquired);
+                }
+                Err(failed) => failed,
+            };
+            match policy.after(&request, failed, elapsed()) {
+                Next::Retry(Duration::ZERO) => {}
+                Next::Retry(pause) => tokio::time::sleep(pause).await,
+                Next::WarnAndRetry(outage, pause) => {
+                    print_stderr(&format!("{outage}; still waiting (--patience limits this)"));
+                    tokio::time::sleep(pause).await;
+                }
+                Next::GiveUp(failure) => break failure,
+            }
+        };
+        // Only now, since a delayed release could end the lock that a later request acquires.
+        if policy.may_hold() {
+            self.abandon().await;
+        }
+        let failure = messages::of_conversion(failure, options.retry.conversion);
+        let failure = messages::with_key(messages::with_flags(failure), &lock.key);
+        Err(failure.with(ATTEMPTS, policy.attempts()))
+    }
+
+    /// Extends the lock to at least `lease` from now. Can be repeated. `within` is the timeout of a request
+    /// to a proxy.
+    pub(super) async fn extend(&self, lease: Duration, within: Duration) -> Result<Extended> {
+        self.renew(lease, Duration::ZERO, None, within).await
+    }
+
+    /// Like [`LockClient::extend`], for a lock with the minimum hold in [`Acquired`]. A caller that gives
+    /// `valid_until` must ignore a success after it.
+    pub(super) async fn renew(
+        &self,
+        lease: Duration,
+        min_hold: Duration,
+        valid_until: Option<Moment>,
+        within: Duration,
+    ) -> Result<Extended> {
+        let extended = match &self.server {
+            Server::Nodes(redlock) => {
+                nodes::extend(redlock, &self.lock, lease, min_hold, valid_until).await?
+            }
+            Server::Proxy(proxy) => {
+                proxy.extend(&self.lock, lease, min_hold, valid_until, within).await?
+            }
+        };
+        self.lock.owner.set_step(extended.step.clone());
+        Ok(extended)
+    }
+
+    pub(super) const fn uses_proxy(&self) -> bool {
+        matches!(self.server, Server::Proxy(_))
+    }
+
+    /// Adds time to the lease. A repetition adds the time again.
+    pub(super) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Extended> {
+        match &self.server {
+            Server::Nodes(redlock) => nodes::extend_by(redlock, &self.lock, by).await,
+            Server::Proxy(proxy) => proxy.extend_by(&self.lock, by, within).await,
+        }
+    }
+
+    pub(super) async fn status(&self) -> Result<StatusResponse> {
+        match &self.server {
+            Server::Nodes(redlock) => Ok(redlock.status(self.lock.key.as_str()).await?.into()),
+            Server::Proxy(proxy) => proxy.status(&self.lock).await,
+        }
+    }
+
+    /// Explains the failure of an extension or a release for which the user has given the uuid.
+    pub(super) async fn explain(&self, failure: Failure) -> Failure {
+        let may_lack_note = matches!(failure.code(), "not_held" | "held_by_another")
+            && !self.lock.owner.uuid.as_str().contains('#');
+        if may_lack_note
+            && let Ok(Ok(status)) = tokio::time::timeout(EXPLAIN_WITHIN, self.status()).await
+        {
+            return messages::with_note(failure, &status);
+        }
+        messages::with_flags(explain_step(failure))
+    }
+
+    pub(super) async fn release(&self) -> Result<()> {
+        self.finish(Duration::ZERO).await
+    }
+
+    /// Releases the lock, which stays for the rest of the minimum hold in [`Acquired`].
+    pub(super) async fn finish(&self, min_hold: Duration) -> Result<()> {
+        match &self.server {
+            Server::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold).await,
+            Server::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
+        }
+    }
+
+    /// Leaves a lock whose lease covers its minimum hold, unless it was revoked after the last renewal. An extension
+    /// to the shortest lease shows that, and changes nothing. Fails unless the nodes confirm the lock.
+    pub(super) async fn release_if_revoked(&self) -> Result<()> {
+        match self.extend(MIN_LEASE, ASK_WITHIN).await {
+            Err(failure) if failure.code() == "revoked" => self.release().await,
+            extended => extended.map(drop),
+        }
+    }
+
+    /// Waits a moment for what a failed request has left to do on the nodes.
+    pub(super) async fn finish_clean_up(&self) {
+        if let Server::Nodes(redlock) = &self.server {
+            nodes::finish(redlock).await;
+        }
+    }
+
+    /// Finishes a small rebuild before the command exits, since no other client may run for long enough.
+    pub(super) async fn finish_rebuilds(&self) {
+        if let Server::Nodes(redlock) = &self.server {
+            redlock.finish_rebuilds(nodes::REBUILD_WITHIN).await;
+        }
+    }
+
+    /// Releases a lock that may have been acquired by a future that was dropped, unless the user has given its uuid.
+    pub(super) async fn abandon(&self) {
+        match &self.server {
+            Server::Nodes(redlock) => nodes::finish(redlock).await,
+            Server::Proxy(proxy) if self.lock.owner.is_own => proxy.abandon(&self.lock).await,
+            Server::Proxy(_) => {}
+        }
+    }
+}
+
+impl Lock {
+    /// All keys of the lock.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.key).chain(&self.also).map(String::as_str)
+    }
+
+    /// Whether several owners can hold the lock.
+    pub(super) fn is_shared(&self) -> bool {
+        self.permits.is_some_and(|permits| permits > 1)
+    }
+
+    /// The fields that all requests for the lock have.
+    fn request(&self) -> Value {
+        let mut body = json!({
+            "key": self.key,
+            "also": self.also,
+            "permits": self.permits.filter(|permits| *permits < MAX_PERMITS),
+            "shared": self.permits == Some(MAX_PERMITS),
+            "uuid": self.owner.uuid.as_str(),
+        });
+        if let Some(step) = self.owner.step() {
+            body["step"] = step.into();
+        }
+        body
+    }
+
+    /// The same for a lock whose minimum hold the nodes keep, unless it is zero.
+    fn request_with(&self, min_hold: Duration) -> Value {
+        let mut body = self.request();
+        if !min_hold.is_zero() {
+            body["minHold"] = json!(millis(min_hold));
+        }
+        body
+    }
+
+    /// Keeps the step and the receipt of a grant for later requests, and prepares the response for the user.
+    fn record_grant(&self, granted: &mut AcquireResponse, earlier_attempts: u64) {
+        let all = earlier_attempts + u64::from(granted.lock_acquisition_attempts.unwrap_or(0));
+        granted.lock_acquisition_attempts = Some(all.try_into().unwrap_or(u32::MAX));
+        self.owner.set_step(granted.step.clone());
+        self.owner.receipt.replace(granted.receipt.clone());
+        self.remove_prefix(granted);
+    }
+
+    /// Removes the client's prefix from the keys in a response.
+    fn remove_prefix(&self, granted: &mut AcquireResponse) {
+        if let Some(tokens) = &mut granted.fencing_tokens {
+            let own = std::mem::take(tokens).into_iter();
+            let own = own.filter_map(|(key, token)| Some((key.get(self.prefix..)?.into(), token)));
+            *tokens = own.collect();
+        }
+    }
+}

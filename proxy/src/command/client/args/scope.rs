@@ -1,0 +1,34 @@
+//! Tells the user whose locks a command sees. With another identity or prefix, the same name is another lock.
+
+use clap::ArgMatches;
+use everlock::internal::DEFAULT_IDENTITY;
+use everlock::internal::prelude::*;
+
+use super::{API_KEY_ENV, ClientArgs, first_of};
+use crate::command::output::Result;
+use crate::identity::Identity;
+
+impl ClientArgs {
+    /// The line that follows an empty answer.
+    pub(in crate::command) fn scope(&self, matches: &ArgMatches) -> Result<String> {
+        let prefix = match self.key_prefix()?.strip_suffix(':') {
+            Some(prefix) => format!("--prefix {prefix:?}"),
+            None => "no --prefix".to_owned(),
+        };
+        if !self.uses_nodes(matches)? {
+            let has_key = self.api.api_key_file.is_some() || first_of(&API_KEY_ENV).is_some();
+            let identity = if has_key { "that the proxy gives this API key" } else { "anonymous" };
+            return Ok(format!("looked under the identity {identity}, with {prefix}"));
+        }
+        let builder = self.direct.nodes.clone().checked()?.builder();
+        let of_url =
+            builder.prefix_of_url().map(|prefix| format!(" and the URL's prefix {prefix:?}"));
+        let identity = self.direct.identity.as_ref().map(Identity::as_str);
+        let identity = identity.or(builder.identity_of_url()).unwrap_or(DEFAULT_IDENTITY);
+        let under = match (identity, self.direct.global_prefix.as_str()) {
+            (_, "") => "no identity and no global prefix".to_owned(),
+            (identity, global) => format!("the identity {identity} and the global prefix {global}"),
+        };
+        Ok(format!("looked under {under}, with {prefix}{}", of_url.unwrap_or_default()))
+    }
+}

@@ -1,0 +1,366 @@
+//! Locks through a proxy, over the HTTP API.
+//!
+//! Invariant: only the API's own response shows the result of a request. Error pages of load balancers
+//! and cached responses to other clients don't count. Without a response, the request may have been
+//! executed. It is sent again with the same uuid. If that fails, too, a lock that may have been acquired
+//! is released, unless the user has given its uuid.
+//!
+//! After a failure of a proxy, the next request goes to the next one. A request that can't be repeated is sent
+//! once, to a proxy that is ready.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use everlock::clock::{Clock as _, Moment, SystemClock};
+use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::owner::step_of;
+use super::place::SHORTEST_WAIT;
+use super::policy::{Failed, Refused, Request};
+use super::releasing::follow_steps;
+use super::response::{Done, Granted};
+use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
+use crate::api::{ReleaseResponse, StatusResponse};
+use crate::command::endpoints::{Endpoints, PROBE_WITHIN};
+use crate::command::http::refusal;
+use crate::http_client::{HttpClient, HttpError, HttpResponse};
+use crate::millis::millis;
+use crate::routes::Operation;
+
+/// The timeout of an acquire, in addition to its wait.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
+/// How often `/healthz` is requested while an acquire waits. Otherwise a proxy that hangs would look
+/// like one whose lock is busy.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+const RELEASE_WITHIN: Duration = Duration::from_secs(5);
+const ABANDON_WITHIN: Duration = Duration::from_secs(2);
+/// The pause before a retry, unless `Retry-After` is longer.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The longest pause before a retry, also if `Retry-After` is longer.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
+/// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
+const OUTAGE_BACK_OFF: Duration = Duration::from_secs(1);
+
+pub(in crate::command) struct Proxy(pub(super) Endpoints);
+
+impl Refused {
+    /// A grant has expired on its way, or can't be renewed.
+    const fn of_grant(failure: Failure) -> Self {
+        Self {
+            failure,
+            retry_after: Some(RETRY_AFTER),
+            is_unclear: true,
+            is_of_proxy: false,
+            is_answer: true,
+            is_timeout: false,
+        }
+    }
+}
+
+impl From<HttpError> for Refused {
+    fn from(error: HttpError) -> Self {
+        let is_unclear = !error.is_unsent;
+        Self {
+            failure: error.into(),
+            retry_after: Some(RETRY_AFTER),
+            is_unclear,
+            is_of_proxy: true,
+            is_answer: false,
+            is_timeout: false,
+        }
+    }
+}
+
+impl Proxy {
+    /// Sends one request for the lock, and watches the proxy's health while the request waits.
+    pub(super) async fn acquire(
+        &self,
+        lock: &Lock,
+        options: &Options,
+        request: &Request,
+        place: &Place,
+    ) -> Result<Acquired, Failed> {
+        let mut body = options.request(lock, request.lease, request.wait);
+        place.add_to(&mut body, &options.retry, request.is_last);
+        let (proxy, is_served) = (self.0.current(), Cell::new(false));
+        let is_alone = self.0.all().len() == 1;
+        let may_hang_for = if is_alone { options.retry.patience() } else { Duration::ZERO };
+        let answered = tokio::select! {
+            acquired = self.send(proxy, Operation::Acquire, &body, request.slice + RESPONSE_WITHIN) => acquired,
+            late = until_unresponsive(proxy, may_hang_for, &is_served) => {
+                if is_alone {
+                    return Err(Failed::Unusable(late.into()));
+                }
+                self.0.avoid(proxy);
+                Err(Refused { is_unclear: true, ..Refused::from(late) })
+            }
+        };
+        let refused = match answered {
+            Ok(done) => match self.accept(lock, options, done).await {
+                Err(failure) if failure.is_outage() => Refused::of_grant(failure),
+                accepted => return accepted.map_err(Failed::Unusable),
+            },
+            Err(refused) => refused,
+        };
+        Err(Failed::Refused { refused, was_healthy: is_served.get() })
+    }
+
+    /// Reads a grant. Renews it if the response was slow, or did not say how long the proxy waited.
+    async fn accept(&self, lock: &Lock, options: &Options, done: Done) -> Result<Acquired> {
+        let mut answer: Granted = done.read()?;
+        let config = answer.known.config.take().expect("its uuid was checked");
+        let mut valid_until = done.valid_until(answer.known.validity);
+        let lease = Duration::from_millis(config.lease);
+        let min_hold = Duration::from_millis(config.min_hold.unwrap_or_default());
+        let is_late =
+            options.is_renewed && valid_until.saturating_since(SystemClock.now()) < lease * 2 / 3;
+        if is_late {
+            let extended = match self.extend(lock, lease, min_hold, None, RELEASE_WITHIN).await {
+                Err(failure) if failure.is_not_held() => {
+                    let message =
+                        "the lock has expired before its grant arrived: choose a longer --lease";
+                    return Err(Failure::new("unavailable", message));
+                }
+                extended => extended?,
+            };
+            valid_until = extended.valid_until;
+            answer.known.renew_within = extended.renew_within.map(millis);
+            answer.known.step = extended.step;
+        }
+        Ok(Acquired { answer, lease, min_hold, valid_until })
+    }
+
+    pub(super) async fn extend(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        min_hold: Duration,
+        valid_until: Option<Moment>,
+        within: Duration,
+    ) -> Result<Extended> {
+        let mut body = lock.request_with(min_hold);
+        body["lease"] = json!(millis(lease));
+        if let Some(receipt) = lock.owner.receipt.borrow().as_deref() {
+            body["receipt"] = receipt.into();
+        }
+        let body = || {
+            let mut body = body.clone();
+            if let Some(end) = valid_until {
+                body["validFor"] = json!(millis(end.saturating_since(SystemClock.now())));
+            }
+            body
+        };
+        let until = SystemClock.now() + within;
+        self.repeat(Operation::Extend, body, until, &mut false).await?.extended()
+    }
+
+    /// Sends one request, since a second one could add the time twice.
+    pub(super) async fn extend_by(
+        &self,
+        lock: &Lock,
+        by: Duration,
+        within: Duration,
+    ) -> Result<Extended> {
+        let mut body = lock.request();
+        body["extendBy"] = json!(millis(by));
+        let extended = self.send(self.0.ready().await, Operation::Extend, &body, within).await;
+        extended.map_err(|refused| refused.failure)?.extended()
+    }
+
+    pub(super) async fn release(&self, lock: &Lock, min_hold: Duration) -> Result<()> {
+        self.release_within(lock, min_hold, RELEASE_WITHIN).await
+    }
+
+    /// Repeats a release while its response has a step. If the user has given the uuid, it does so only once the
+    /// lock is free: a later step may be that of a repetition.
+    async fn release_within(
+        &self,
+        lock: &Lock,
+        min_hold: Duration,
+        within: Duration,
+    ) -> Result<()> {
+        let (mut body, until) = (lock.request_with(min_hold), SystemClock.now() + within);
+        let mut may_be_released = false;
+        follow_steps(async |step: Option<String>| {
+            if let Some(step) = step {
+                body["step"] = step.into();
+                may_be_released = true;
+            }
+            let released =
+                self.repeat(Operation::Release, || body.clone(), until, &mut may_be_released);
+            match released.await.and_then(|done| done.read()) {
+                Ok(ReleaseResponse { step, min_hold_lost, .. }) => {
+                    lock.owner.has_lost_minimum.set(min_hold_lost == Some(true));
+                    (Ok(()), step)
+                }
+                // An earlier request released the lock.
+                Err(failure) if may_be_released && failure.is_not_held() => (Ok(()), None),
+                Err(failure) => {
+                    let follows = lock.owner.is_own && failure.code() == "step_outdated";
+                    let step = step_of(&failure).filter(|_| follows);
+                    (Err(failure), step)
+                }
+            }
+        })
+        .await
+    }
+
+    pub(super) async fn status(&self, lock: &Lock) -> Result<StatusResponse> {
+        self.ask(Operation::Status, &json!({"key": lock.key})).await
+    }
+
+    /// Sends a request that changes nothing to each proxy in turn, until one serves it.
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        operation: Operation,
+        body: &Value,
+    ) -> Result<T> {
+        let (within, mut failures) = (self.0.share_of(RESPONSE_WITHIN), 0);
+        loop {
+            match self.send(self.0.current(), operation, body, within).await {
+                Err(refused) if refused.has_next_proxy(&mut failures, self.0.all().len()) => {}
+                response => return read(response),
+            }
+        }
+    }
+
+    /// Sends a request that can't be repeated.
+    pub(super) async fn ask_once<T: DeserializeOwned>(
+        &self,
+        operation: Operation,
+        body: &Value,
+    ) -> Result<T> {
+        read(self.send(self.0.ready().await, operation, body, RESPONSE_WITHIN).await)
+    }
+
+    /// Releases a lock that may have been acquired. Errors are ignored, since it may not have been.
+    pub(super) async fn abandon(&self, lock: &Lock) {
+        let _ = self.release_within(lock, Duration::ZERO, ABANDON_WITHIN).await;
+    }
+
+    /// Retries until the outcome is known. Sets `was_unclear` if an earlier request may have been executed.
+    /// Extensions to a lease and releases can be repeated.
+    async fn repeat(
+        &self,
+        operation: Operation,
+        body: impl Fn() -> Value,
+        until: Moment,
+        was_unclear: &mut bool,
+    ) -> Result<Done> {
+        let left = || until.saturating_since(SystemClock.now());
+        let (share, mut failures) = (self.0.share_of(left()), 0);
+        let mut outage = None;
+        loop {
+            let (proxy, within) = (self.0.current(), share.min(left()));
+            let refused = match self.send(proxy, operation, &body(), within).await {
+                Ok(done) => return Ok(done),
+                Err(refused) => refused,
+            };
+            match refused.retry_after {
+                _ if refused.has_next_proxy(&mut failures, self.0.all().len())
+                    && !left().is_zero() => {}
+                Some(back_off) if back_off < left() => tokio::time::sleep(back_off).await,
+                // The last try may have had only a moment, and must not hide the cause.
+                _ if refused.failure.code() == "timeout" => {
+                    return Err(outage.unwrap_or(refused.failure));
+                }
+                _ => return Err(refused.failure),
+            }
+            *was_unclear |= refused.is_unclear;
+            outage = Some(refused.failure).filter(|failure| failure.code() == "unavailable");
+        }
+    }
+
+    /// Sends one request. If the proxy fails, later requests go to the next one.
+    async fn send(
+        &self,
+        proxy: &HttpClient,
+        operation: Operation,
+        body: &Value,
+        within: Duration,
+    ) -> Result<Done, Refused> {
+        let sent = SystemClock.now();
+        let response = proxy.request(Method::POST, operation.path(), Some(body), within).await;
+        let response = response.inspect_err(|_| self.0.avoid(proxy))?;
+        let mut answer = response.json();
+        // A cache may repeat a response to another client.
+        let is_ours = operation != Operation::Acquire || answer["config"]["uuid"] == body["uuid"];
+        let is_done = match operation.outcome_field() {
+            Some(field) => answer[field] == true,
+            None => answer.is_object(),
+        };
+        if response.status == StatusCode::OK && is_done && is_ours {
+            return Ok(Done::new(sent, &response.headers, answer));
+        }
+        if let Some(answer) = answer.as_object_mut() {
+            answer.remove("config");
+        }
+        // The error of a gateway may have a code, too.
+        let is_passing =
+            response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS;
+        let is_answer = operation.outcome_field().is_none_or(|field| answer[field] == false);
+        let mut failure = refusal(proxy, &response, answer);
+        if is_passing && !is_answer && !failure.is_outage() {
+            failure = refusal(proxy, &response, Value::Null);
+        }
+        let is_of_proxy = response.status.is_server_error()
+            || matches!(failure.code(), "unexpected_response" | "request_timeout");
+        let asked = Duration::from_millis(body["wait"].as_u64().unwrap_or(0));
+        let is_cut = !is_answer
+            && (SHORTEST_WAIT..asked).contains(&SystemClock.now().saturating_since(sent));
+        if is_of_proxy && !is_cut {
+            self.0.avoid(proxy);
+        }
+        let is_temporary = is_of_proxy || failure.code() == "too_many_requests";
+        let back_off = response.retry_after().unwrap_or(RETRY_AFTER);
+        let most = match failure.code() {
+            // A holder has only seconds to reclaim its lock.
+            "unavailable" if operation == Operation::Extend => RETRY_AFTER,
+            "unavailable" => OUTAGE_BACK_OFF,
+            _ => MAX_RETRY_AFTER,
+        };
+        let back_off = back_off.clamp(RETRY_AFTER, most);
+        let retry_after = is_temporary.then_some(back_off);
+        Err(Refused {
+            failure,
+            retry_after,
+            is_unclear: is_temporary,
+            is_of_proxy,
+            is_answer,
+            is_timeout: response.status == StatusCode::GATEWAY_TIMEOUT,
+        })
+    }
+}
+
+/// Completes with an error when the proxy has not responded to health checks for this time. Sets `is_served`
+/// after a successful one.
+async fn until_unresponsive(
+    proxy: &HttpClient,
+    patience: Duration,
+    is_served: &Cell<bool>,
+) -> HttpError {
+    loop {
+        tokio::time::sleep(PROBE_EVERY).await;
+        let started = SystemClock.now();
+        loop {
+            let probe = proxy.request(Method::GET, "/healthz", None, PROBE_WITHIN);
+            let probe = probe.await;
+            let is_healthy = |response: &HttpResponse| response.status == StatusCode::OK;
+            is_served.set(is_served.get() || probe.as_ref().is_ok_and(is_healthy));
+            // A proxy that shuts down may refuse connections, but still responds to waiting
+            // requests. So only timeouts count.
+            let Some(late) = probe.err().filter(|error| error.code == "timeout") else {
+                break;
+            };
+            if SystemClock.now().saturating_since(started) >= patience {
+                return late;
+            }
+        }
+    }
+}
+
+fn read<T: DeserializeOwned>(response: Result<Done, Refused>) -> Result<T> {
+    response.map_err(|refused| refused.failure)?.read()
+}

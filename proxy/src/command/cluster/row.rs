@@ -1,0 +1,270 @@
+//! One row in the state of the nodes: a node, or a primary of a Redis Cluster with all its nodes.
+
+use everlock::cluster::{NodeOverview, Overview, Recovery};
+use everlock::internal::prelude::*;
+use everlock::internal::{NodeStatus, NotVoting, Primary, ServerFacts};
+use everlock::protocol::FaultKind;
+use serde::Serialize;
+
+use super::assessment::Assessment;
+use super::known_locks::KnownLocks;
+use crate::command::output::for_the_command;
+use crate::handlers::pause::PauseNotice;
+use crate::millis::{millis, millis_up};
+
+const VOTES: &str = "votes";
+const GUARDED: &str = "guarded";
+const SILENT: &str = "does not vote";
+const NEW: &str = "not initialised";
+/// [`DEFAULT_DRIFT_FACTOR`](everlock::internal::DEFAULT_DRIFT_FACTOR) in millionths.
+const COMPENSATED_PPM: u64 = 10_000;
+
+/// A row, as `--json` prints it. The table shows the same.
+#[derive(Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Row {
+    pub(super) node: String,
+    pub(super) state: &'static str,
+    pub(super) votes: bool,
+    /// Milliseconds until a guarded node votes.
+    votes_in: Option<u64>,
+    /// The reason if the node does not respond or vote.
+    pub(super) why: Option<String>,
+    /// Why a guarded node is not rebuilt, and what to do.
+    pub(super) remedy: Option<String>,
+    /// The number of locks that were copied so far, while a client rebuilds the node.
+    copied_locks: Option<u64>,
+    pub(super) format: Option<u32>,
+    recovery_wait: Option<u64>,
+    version: Option<String>,
+    role: Option<&'static str>,
+    persistence: Option<&'static str>,
+    eviction_policy: Option<String>,
+    /// Whether the server has evicted keys, and may go on.
+    #[serde(skip)]
+    pub(super) evicts: bool,
+    pub(super) cluster: Option<String>,
+    nodes: Option<usize>,
+    max_lease: Option<u64>,
+    clock_offset_micros: Option<i64>,
+    /// How far the clock is ahead of the other nodes' clocks.
+    clock_ahead_of_others_micros: Option<i64>,
+    /// The drift of the clock relative to the other nodes' clocks, in millionths.
+    clock_drift_ppm: Option<i64>,
+    /// The drift for which clients reserve a part of each lease by default, in millionths.
+    compensated_drift_ppm: u64,
+    pub(super) warnings: Vec<String>,
+    pub(super) replicas: Option<u64>,
+    /// The nodes on a primary of a Redis Cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slots: Option<Vec<Slot>>,
+    /// The same in all rows, since the output is a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deployment: Option<Assessment>,
+    /// During the pause, the same in all rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pause: Option<PauseNotice>,
+    /// Likewise, but only in `cluster status`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) known_locks: Option<KnownLocks>,
+}
+
+/// A node in a Redis Cluster.
+#[derive(Clone, Serialize)]
+struct Slot {
+    #[serde(rename = "slot")]
+    number: u16,
+    /// From 1 on.
+    group: usize,
+    state: &'static str,
+    votes: bool,
+}
+
+/// The slot of a node, the index of its group, and its own row if the nodes are initialised.
+pub(super) type Placed<'a> = (u16, usize, Option<&'a Row>);
+
+impl Row {
+    pub(super) fn of(status: &NodeStatus) -> Self {
+        let mut row = Self {
+            node: status.id.to_string(),
+            state: "down",
+            votes: status.votes(),
+            clock_offset_micros: status.clock_offset_us,
+            compensated_drift_ppm: COMPENSATED_PPM,
+            ..Self::default()
+        };
+        let (facts, state) = match &status.answer {
+            Ok((facts, clock)) => (facts, &clock.state),
+            // The node has another format.
+            Err(fault) if fault.kind == FaultKind::Unsuitable => {
+                (row.state, row.why) = ("refused", Some(fault.detail.to_string()));
+                return row;
+            }
+            Err(fault) => {
+                row.why = Some(for_the_command(&format!("it {}", fault.explained())));
+                return row;
+            }
+        };
+        (row.state, row.votes_in) = match state.not_voting() {
+            None => (if row.votes { VOTES } else { SILENT }, None),
+            Some(NotVoting::Unmarked) => (NEW, None),
+            Some(NotVoting::Prepared) => ("being opened", None),
+            Some(NotVoting::Guarded(left)) => (GUARDED, Some(millis_up(left))),
+            // The next check guards it.
+            Some(_) => (SILENT, None),
+        };
+        if status.refused.is_some() {
+            (row.state, row.votes_in) = ("refused", None);
+            row.why.clone_from(&status.refused);
+        }
+        if let Some(policy) = facts.evicts_any_key().filter(|_| row.state == NEW) {
+            row.why = Some(format!(
+                "if it was in use, {policy} has evicted its marker, so don't give `cluster init` --new"
+            ));
+        }
+        row.describe(facts);
+        if let Some(marker) = &state.marker {
+            let cause = marker.cause.filter(|_| row.state == GUARDED);
+            row.why = row.why.or(cause.map(|cause| cause.to_string()));
+            row.clock_ahead_of_others_micros = marker.clock.baseline.map(|known| known.offset);
+            row.clock_drift_ppm = marker.clock.drift_ppm();
+            row.cluster = Some(marker.cluster.id.clone());
+            row.nodes = Some(marker.cluster.nodes);
+            row.max_lease = Some(millis(marker.cluster.max_lease));
+        }
+        row
+    }
+
+    /// The row of a primary, or of the slots without one. It has the state of the first node that does not vote.
+    pub(super) fn of_primary(primary: Option<&Primary>, nodes: &[Placed<'_>]) -> Self {
+        let rows = nodes.iter().filter_map(|(_, _, row)| *row);
+        let worst = rows.min_by_key(|row| row.votes).cloned();
+        let mut row = worst.unwrap_or_else(|| {
+            let state = if nodes.is_empty() { "has no nodes" } else { NEW };
+            Self { state, compensated_drift_ppm: COMPENSATED_PPM, ..Self::default() }
+        });
+        primary.map_or("no primary", |primary| &primary.address).clone_into(&mut row.node);
+        match primary.map(|primary| &primary.facts) {
+            Some(Ok(facts)) => row.describe(facts),
+            Some(Err(fault)) if !row.votes => {
+                (row.state, row.why) = ("down", Some(fault.to_string()));
+            }
+            _ => {}
+        }
+        let slot = |(number, group, own): &Placed<'_>| Slot {
+            number: *number,
+            group: group + 1,
+            state: own.map_or(NEW, |own| own.state),
+            votes: own.is_some_and(|own| own.votes),
+        };
+        // Each group has an id of its own.
+        (row.cluster, row.slots) = (None, Some(nodes.iter().map(slot).collect()));
+        row
+    }
+
+    fn describe(&mut self, facts: &ServerFacts) {
+        self.version = Some(format!("{} {}", facts.product, facts.version));
+        self.role = Some(match (facts.cluster_mode, facts.replica) {
+            (true, _) => "cluster mode",
+            (false, true) => "replica",
+            (false, false) => "primary",
+        });
+        self.persistence = Some(match facts.durable {
+            Some(true) => "every write",
+            Some(false) => "not every write",
+            None => "unknown",
+        });
+        self.eviction_policy.clone_from(&facts.eviction);
+        self.warnings = facts.warnings();
+        self.replicas = Some(facts.replicas);
+    }
+
+    /// Whether it stands for nodes that don't vote.
+    pub(super) fn is_missing(&self) -> bool {
+        !self.votes && self.slots.as_ref().is_none_or(|slots| !slots.is_empty())
+    }
+
+    /// Adds what only the markers of all nodes together show.
+    pub(super) fn complete(&mut self, overview: &Overview, node: &NodeOverview) {
+        (self.format, self.evicts) = (node.format, node.evicts);
+        if node.format.is_some() {
+            self.max_lease = Some(millis(overview.max_lease));
+            self.recovery_wait = Some(millis(overview.recovery_wait));
+            let no_wait = "the recovery wait is zero, so a lock can get a second holder";
+            self.warnings.extend(overview.recovery_wait.is_zero().then(|| no_wait.to_owned()));
+        }
+        if node.recovery == Recovery::Votes || ![VOTES, GUARDED, SILENT].contains(&self.state) {
+            return;
+        }
+        (self.state, self.votes) = (GUARDED, false);
+        match &node.recovery {
+            Recovery::Rebuilding { copied, .. } => self.copied_locks = Some(*copied),
+            Recovery::Waiting { votes_in, reason, .. } => {
+                (self.votes_in, self.remedy) = (votes_in.map(millis_up), Some(reason.clone()));
+            }
+            Recovery::Away(fault) => (self.state, self.why) = (SILENT, Some(fault.to_string())),
+            _ => self.state = SILENT,
+        }
+    }
+
+    /// The titles and cells of the table.
+    pub(super) fn cells(&self) -> Vec<(&'static str, String)> {
+        let cell = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
+        let votes_in = self.votes_in.map(|left| left.div_ceil(1_000));
+        let rebuilding =
+            self.copied_locks.map(|locks| format!(", being rebuilt ({locks} locks so far)"));
+        let is_paused = self.state == GUARDED && self.pause.is_some();
+        let state = [
+            Some(if is_paused { "paused" } else { self.state }.to_owned()),
+            rebuilding.or_else(|| votes_in.map(|seconds| format!(" for {seconds} s"))),
+            self.why.as_ref().map(|why| format!(": {why}")),
+        ];
+        let lease = self.max_lease.map(|lease| format!("{lease} ms"));
+        let offset = self.clock_offset_micros.map(|micros| micros / 1_000);
+        let offset = offset.map(|millis| format!("{millis:+} ms"));
+        let drift = self.clock_drift_ppm;
+        let drift = drift.map(|ppm| format!("{ppm:+} of {COMPENSATED_PPM} ppm"));
+        let state = ("state", state.into_iter().flatten().collect());
+        let version = ("version", cell(self.version.clone()));
+        let persistence = ("persistence", cell(self.persistence.map(str::to_owned)));
+        let eviction = ("eviction", cell(self.eviction_policy.clone()));
+        if let Some(slots) = &self.slots {
+            let voting = slots.iter().filter(|slot| slot.votes).count();
+            return vec![
+                ("primary", self.node.clone()),
+                ("voting nodes", format!("{voting} of {}", slots.len())),
+                ("replicas", cell(self.replicas.map(|replicas| replicas.to_string()))),
+                version,
+                persistence,
+                eviction,
+                ("clock offset", cell(offset)),
+                state,
+            ];
+        }
+        vec![
+            ("node", self.node.clone()),
+            state,
+            version,
+            ("role", cell(self.role.map(str::to_owned))),
+            persistence,
+            eviction,
+            ("max lease", cell(lease)),
+            ("clock offset", cell(offset)),
+            ("drift", cell(drift)),
+            ("format", cell(self.format.map(|format| format.to_string()))),
+            ("recovery wait", cell(self.recovery_wait.map(|wait| format!("{wait} ms")))),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_compensated_drift_is_the_default_of_the_library() {
+        let lease = std::time::Duration::from_secs(1_000_000);
+        let of = lease.mul_f64(everlock::internal::DEFAULT_DRIFT_FACTOR);
+        assert_eq!(of.as_secs(), COMPENSATED_PPM);
+    }
+}

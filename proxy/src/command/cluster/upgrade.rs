@@ -1,0 +1,164 @@
+//! `everlock cluster upgrade`.
+//!
+//! It exits with 0 if no node is left, with 1 if some are, and with 2 if it has refused to begin.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use everlock::NodeId;
+use everlock::cluster::{NodeUpgrade, Upgrade};
+use everlock::internal::prelude::*;
+use everlock::protocol::{Fault, FaultKind};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::command::output::{JsonArg, Result, is_json, print_stderr};
+use crate::identity::{Store, reindex};
+use crate::millis::millis;
+use crate::settings::{NodeAccess, shown};
+
+#[derive(Args)]
+pub(in crate::command) struct UpgradeArgs {
+    #[command(flatten)]
+    nodes: NodeAccess,
+    /// The format to upgrade to. With 4, holders outlive most restarts of a single server
+    /// [default: 4 for a single server, otherwise 3]
+    #[arg(long, value_name = "N")]
+    format: Option<u32>,
+    /// Show what the upgrade would do, and upgrade nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    json: JsonArg,
+}
+
+impl UpgradeArgs {
+    pub(in crate::command) async fn run(self) -> Result<ExitCode> {
+        let nodes = self.nodes.checked()?;
+        let cluster = nodes.for_operator().cluster()?;
+        let upgrade = match (self.format, self.dry_run) {
+            (None, false) => cluster.upgrade().await?,
+            (None, true) => cluster.upgrade_dry_run().await?,
+            (Some(format), false) => cluster.upgrade_to(format).await?,
+            (Some(format), true) => cluster.upgrade_to_dry_run(format).await?,
+        };
+        print(&upgrade, self.dry_run, cluster.nodes().is_empty());
+        // Usage that lacks its index exists only beside later formats than the first.
+        let has_usage = |outcome: &NodeUpgrade| {
+            matches!(outcome, NodeUpgrade::Current | NodeUpgrade::Upgraded { from: 2.., .. })
+        };
+        if upgrade.nodes.iter().any(|(_, outcome)| has_usage(outcome))
+            && !self.dry_run
+            && reindex(&Store::new(cluster.data_nodes().await?)).await.is_err()
+        {
+            print_stderr(
+                &"warning: the nodes were not searched for unreported usage of release 0.1.0: \
+                  a quorum must answer, and allow SCAN",
+            );
+        }
+        Ok(ExitCode::from(u8::from(!upgrade.is_complete())))
+    }
+}
+
+/// One node, as `--json` prints it.
+#[derive(Default, Serialize)]
+struct Row {
+    node: String,
+    outcome: &'static str,
+    /// The earlier format of an upgraded node, and the numbers of its held locks and highest tokens.
+    from: Option<u32>,
+    locks: Option<u64>,
+    tokens: Option<u64>,
+    /// The reason if the node is not upgraded.
+    why: Option<String>,
+    #[serde(skip)]
+    text: String,
+}
+
+impl Row {
+    fn of(node: &NodeId, outcome: &NodeUpgrade, format: u32, dry_run: bool) -> Self {
+        let mut row = Self { node: node.to_string(), ..Self::default() };
+        (row.outcome, row.text) = match outcome {
+            // Tokens stay as they are, and only the upgrade itself counts the locks.
+            NodeUpgrade::Upgraded { from: 2, locks, .. } => {
+                (row.from, row.locks) = (Some(2), (!dry_run).then_some(*locks));
+                let done = |locks| format!("upgraded from format 2 (held locks: {locks})");
+                let planned = || "would be upgraded from format 2".to_owned();
+                ("upgraded", row.locks.map_or_else(planned, done))
+            }
+            NodeUpgrade::Upgraded { from: 3, .. } => {
+                row.from = Some(3);
+                let verb = if dry_run { "would be upgraded" } else { "upgraded" };
+                ("upgraded", format!("{verb} from format 3"))
+            }
+            NodeUpgrade::Upgraded { from, locks, tokens, .. } => {
+                (row.from, row.locks, row.tokens) = (Some(*from), Some(*locks), Some(*tokens));
+                let verb = if dry_run { "would be upgraded" } else { "upgraded" };
+                let kept = format!("held locks: {locks}, highest tokens: {tokens}");
+                ("upgraded", format!("{verb} from format {from} ({kept})"))
+            }
+            NodeUpgrade::Empty => {
+                ("empty", "has no data, and votes after a rebuild or the recovery wait".to_owned())
+            }
+            NodeUpgrade::Failed(fault) => {
+                row.why = Some(reason(fault));
+                ("failed", format!("is not upgraded: {}", reason(fault)))
+            }
+            _ => ("current", format!("has format {format} already")),
+        };
+        row
+    }
+}
+
+fn reason(fault: &Fault) -> String {
+    match fault.kind {
+        FaultKind::Unsuitable => fault.detail.to_string(),
+        _ => fault.to_string(),
+    }
+}
+
+/// What the operator of a single server must know about format 4.
+fn note(upgrade: &Upgrade) -> Option<&'static str> {
+    (upgrade.nodes.len() == 1 && upgrade.format == 3)
+        .then_some("with `--format 4`, holders keep their locks through most restarts")
+}
+
+fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
+    let format = upgrade.format;
+    let rows = upgrade.nodes.iter().map(|(node, outcome)| Row::of(node, outcome, format, dry_run));
+    let rows: Vec<_> = rows.collect();
+    let cluster = &upgrade.cluster;
+    let note = note(upgrade).filter(|_| !is_redis_cluster);
+    if is_json() {
+        let object = json!({
+            "cluster": cluster.id,
+            "maxLease": millis(cluster.max_lease),
+            "format": format,
+            "dryRun": dry_run,
+            "complete": upgrade.is_complete(),
+            "nodes": rows,
+            "notes": note.as_slice(),
+        });
+        println!("{object}");
+        return;
+    }
+    if is_redis_cluster {
+        println!("this Redis Cluster has format {format}: there is nothing to upgrade");
+        return;
+    }
+    for Row { node, text, .. } in &rows {
+        println!("node {node} {text}");
+    }
+    let state = match (dry_run, upgrade.is_complete()) {
+        (true, _) => "this dry run has upgraded nothing".to_owned(),
+        (false, true) => format!("it has format {format}"),
+        (false, false) => {
+            "some nodes are left: follow their advice above, and run this command again".to_owned()
+        }
+    };
+    let (id, count, lease) = (&cluster.id, cluster.nodes, shown(cluster.max_lease));
+    println!("cluster {id} of {count} nodes, with leases of up to {lease}: {state}");
+    if let Some(note) = note {
+        println!("note: {note}");
+    }
+}

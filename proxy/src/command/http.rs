@@ -1,0 +1,122 @@
+//! Requests to a running proxy: `everlock health`, and the functions for other commands.
+//!
+//! `health` sends one request, for health checks in container images without a shell. It exits with 0 only
+//! after a response with status 200.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use hyper::{Method, StatusCode};
+use serde_json::Value;
+
+use super::output::{Failure, Result, print_stderr};
+use crate::http_client::{HttpClient, HttpError, HttpResponse};
+use crate::settings::{self, is_blank};
+
+/// A lock may have 10,000 holders with notes, and a page of a list a thousand locks.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+/// A client for the URL that was given with `flag`. TLS trusts the authorities in the PEM, or the public
+/// ones.
+pub(super) fn client(flag: &str, url: &str, ca: Option<&[u8]>) -> Result<HttpClient> {
+    let mut client = HttpClient::new(url, ca).map_err(|problem| format!("--{flag}: {problem}"))?;
+    client.max_body = MAX_RESPONSE_BYTES;
+    Ok(client)
+}
+
+/// Adds a token to all requests, and warns if that is not safe.
+pub(super) fn set_token(clients: &mut [HttpClient], token: Option<&str>, name: &str) {
+    if token.is_some() {
+        warn_about_plain(clients, name);
+    }
+    for client in clients {
+        client.token = token.map(str::to_owned);
+    }
+}
+
+/// Prints a warning if this secret would be sent to another machine without TLS.
+pub(super) fn warn_about_plain(clients: &[HttpClient], secret: &str) {
+    if clients.iter().any(HttpClient::is_insecure) {
+        print_stderr(&format!("warning: {secret} is sent without TLS"));
+    }
+}
+
+impl From<HttpError> for Failure {
+    fn from(error: HttpError) -> Self {
+        Self::new(error.code, error)
+    }
+}
+
+/// The error in a response of the API. `answer` is its body.
+pub(super) fn refusal(client: &HttpClient, response: &HttpResponse, answer: Value) -> Failure {
+    let url = &client.url;
+    match (answer["code"].as_str(), answer["message"].as_str()) {
+        // The URL probably has a wrong path.
+        (Some("not_found"), Some(message)) => {
+            Failure::new("not_found", format!("{url}: {message}"))
+        }
+        (Some(_), Some(_)) => Failure(answer),
+        _ => {
+            let status = response.status.as_u16();
+            let problem = "and not from the lock API to this request";
+            let message = format!("unexpected response from {url}: status {status}, {problem}");
+            Failure::new("unexpected_response", client.with_forward_proxy(message))
+        }
+    }
+}
+
+/// Reads the file that was given with this flag.
+pub(super) fn read_file(flag: &str, path: Option<&PathBuf>) -> Result<Option<Vec<u8>>, Failure> {
+    let content = settings::read_file(&settings::text::read_file, path);
+    Ok(content.map_err(|problem| format!("--{flag}: {problem}"))?)
+}
+
+/// Service managers usually give a health check three seconds.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_URL: &str = "http://127.0.0.1:8080/healthz";
+
+#[derive(Args)]
+pub(super) struct HealthArgs {
+    /// URL to check. The default path is /healthz; use /readyz to check whether locks can be acquired. For a
+    /// Unix socket: unix:/path/to.sock or unix:/path/to.sock:/readyz. EVERLOCK_ENDPOINT is not used, since it
+    /// may be the address of a load balancer [default: http://127.0.0.1:8080/healthz]
+    #[arg(long, value_name = "URL", env = "EVERLOCK_HEALTH_URL")]
+    url: Option<String>,
+    /// Trust these authorities (PEM) for an https:// URL, instead of the public ones
+    #[arg(long, value_name = "FILE", env = "EVERLOCK_HEALTH_CA")]
+    ca: Option<PathBuf>,
+}
+
+impl HealthArgs {
+    pub(super) async fn run(self) -> Result<ExitCode> {
+        let has_endpoint = std::env::var_os("EVERLOCK_ENDPOINT").is_some_and(|url| !is_blank(&url));
+        if self.url.is_none() && has_endpoint {
+            print_stderr(&format!(
+                "warning: checking {DEFAULT_URL}, not EVERLOCK_ENDPOINT: use --url to check another \
+                 proxy"
+            ));
+        }
+        let url = self.url.unwrap_or_else(|| DEFAULT_URL.to_owned());
+        if self.ca.is_some() && !url.starts_with("https://") {
+            let problem = "--ca has an effect only with an https:// URL";
+            return Err(problem.to_owned().into());
+        }
+        let ca = read_file("ca", self.ca.as_ref())?;
+        // A base URL has no query, but the URL of a check may have one.
+        let (url, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+        let server = client("url", url, ca.as_deref())?;
+        let path = format!("{}{query}", if server.has_path() { "" } else { "/healthz" });
+        let checking = server.request(Method::GET, &path, None, CHECK_TIMEOUT);
+        let response = checking.await?;
+        if response.status == StatusCode::OK {
+            return Ok(ExitCode::SUCCESS);
+        }
+        let (status, body) = (response.status, String::from_utf8_lossy(&response.body));
+        let message = format!("{url} answers with status {status}: {body}");
+        let is_of_everlock = response.json().is_object();
+        let message = if is_of_everlock { message } else { server.with_forward_proxy(message) };
+        Err(Failure::new("unavailable", message))
+    }
+}

@@ -1,0 +1,229 @@
+//! `everlock lock KEY -- COMMAND`: runs a command while it holds a lock.
+//!
+//! Invariant: the command starts under a valid lock, and `supervise` ends it before the lock expires.
+
+mod descendants;
+mod held;
+mod job;
+mod leftovers;
+mod link;
+mod processes;
+mod schedule;
+mod supervise;
+mod warden;
+
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgMatches, Args, ValueEnum};
+use everlock::clock::{Clock as _, SystemClock};
+use everlock::internal::{LONGEST_MAX_LEASE, MAX_MIN_HOLD};
+use everlock::{Error, OwnerId};
+
+use self::held::HeldLock;
+use self::processes::Program;
+use self::supervise::supervise;
+pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
+use super::client::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, Options, Owner, RetryArgs, note};
+use super::nesting;
+use super::output::{Result, print_stderr};
+use super::signals::{OF_USERS, Signals, end_by};
+use super::waiting::wait_for;
+use crate::settings::{duration, shown};
+
+/// The library's default for a lock that renews itself replaces this one if it is longer.
+const DEFAULT_LEASE: Duration = Duration::from_secs(15);
+/// The shortest `--lease`. A shorter one leaves no time to end the command.
+const MIN_LEASE: Duration = Duration::from_secs(1);
+/// Service managers often use this time between SIGTERM and SIGKILL, too.
+const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(5);
+/// The bounds of `--max-hold`.
+const SHORTEST_MAX_HOLD: Duration = Duration::from_millis(1);
+const LONGEST_MAX_HOLD: Duration = Duration::from_hours(365 * 24);
+
+/// Variables of the command, and the fields of the HTTP API's response that they have.
+const VARIABLES: [(&str, &str); 3] = [
+    ("EVERLOCK_TOKEN", "fencingToken"),
+    ("EVERLOCK_TOKENS", "fencingTokens"),
+    ("EVERLOCK_PERMIT", "permit"),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum IfHeld {
+    /// Exit with 0 without running the command
+    Skip,
+    /// Exit with 75
+    Fail,
+}
+
+#[derive(Args)]
+pub(super) struct LockArgs {
+    #[command(flatten)]
+    keys: KeyArgs,
+    /// The command to run, with its arguments
+    #[arg(value_name = "COMMAND", trailing_var_arg = true, required = true)]
+    command: Vec<OsString>,
+    /// How long the lock stays if this machine dies. It is renewed while the command runs [default:
+    /// 30s on one primary, 60s under Sentinel, otherwise 15s; at most the maximum lease]
+    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
+    lease: Option<Duration>,
+    /// How long to wait while another owner holds the lock; 0s makes one attempt [default: no limit,
+    /// or 0s with --if-held]
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, super::MAX_WAIT))]
+    wait: Option<Duration>,
+    /// What to do if another owner still holds the lock after the wait [default: fail]
+    #[arg(long, value_name = "WHAT", ignore_case = true)]
+    if_held: Option<IfHeld>,
+    /// Time between SIGTERM and SIGKILL for the command if the lock can't be renewed; up to half of
+    /// the lease [default: 5s, or a third of the lease]
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE / 2))]
+    kill_after: Option<Duration>,
+    /// Hold the lock for at least this time, up to 31 days, also if the command ends earlier. With it, a
+    /// job that several machines start at about the same time runs once. Choose more than the spread of
+    /// their starts plus --patience, and at most half of the job's period
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_MIN_HOLD))]
+    min_hold: Option<Duration>,
+    /// End the command if it runs for longer than this time, and exit with 76 [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration(SHORTEST_MAX_HOLD, LONGEST_MAX_HOLD))]
+    max_hold: Option<Duration>,
+    /// Text for `everlock status` and `list` [default: HOST/COMMAND/pid-NUMBER]
+    #[arg(long, value_name = "TEXT", value_parser = note)]
+    note: Option<String>,
+    /// Show no host, command or process id to others
+    #[arg(long, conflicts_with = "note")]
+    no_note: bool,
+    #[command(flatten)]
+    retry: RetryArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl LockArgs {
+    /// The shortest lease that the lock may get. It must leave time to end the command.
+    fn checked_lease(&self) -> Result<Duration> {
+        let lease = self.lease.unwrap_or(DEFAULT_LEASE);
+        if let Some(kill_after) = self.kill_after.filter(|given| *given > lease / 2) {
+            let (given, most) = (shown(kill_after), shown(lease / 2));
+            let problem =
+                format!("--kill-after is {given}: it takes 0s to half of --lease, {most}");
+            return Err(problem.into());
+        }
+        Ok(lease)
+    }
+
+    pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
+        let lease = self.checked_lease()?;
+        let min_hold = self.min_hold.unwrap_or_default();
+        let note = self.note.unwrap_or_else(|| default_note(&self.command));
+        let uuid = if self.no_note {
+            OwnerId::fresh()
+        } else {
+            OwnerId::fresh().with_note(&note).map_err(Error::from)?
+        };
+        let no_wait = self.if_held.map(|_| Duration::ZERO);
+        let mut options = Options {
+            lease,
+            is_renewed: true,
+            is_default_lease: self.lease.is_none(),
+            min_hold,
+            wait: self.wait.or(no_wait).unwrap_or(Duration::MAX),
+            retry: self.retry,
+        };
+        let opening =
+            self.client.open_to_acquire(matches, &self.keys, Owner::own(uuid), &mut options);
+        let client = opening.await?;
+        let mut signals = Signals::listen()?;
+        signals.add(&OF_USERS)?;
+        let mut acquired = match wait_for(&client, &options, &mut signals).await {
+            Ok(Ok(acquired)) => acquired,
+            Ok(Err(failure)) if failure.is_contended() && self.if_held == Some(IfHeld::Skip) => {
+                client.finish_rebuilds().await;
+                return Ok(ExitCode::SUCCESS);
+            }
+            Ok(Err(failure)) => return Err(failure),
+            Err(signal) => return Ok(end_by(signal.as_raw())),
+        };
+        let acquired_at = SystemClock.now();
+        // Renewals need not cover the shortest time again.
+        let raised = Duration::from_millis(acquired.answer.known.renewal_lease.unwrap_or(0));
+        acquired.lease = acquired.lease.min(lease).max(raised);
+        let kill_after = self.kill_after.unwrap_or(DEFAULT_KILL_AFTER.min(acquired.lease / 3));
+        let kill_after = kill_after.min(acquired.lease / 2);
+        let mut variables = vec![
+            ("EVERLOCK_KEY", self.keys.key),
+            ("EVERLOCK_UUID", client.lock.owner.uuid.as_str().to_owned()),
+            (nesting::VARIABLE, nesting::with(&client.lock)),
+        ];
+        let answer = serde_json::json!(acquired.answer);
+        for (variable, field) in VARIABLES {
+            if let Some(value) = answer.get(field) {
+                variables.push((variable, value.to_string()));
+            }
+        }
+        let held = HeldLock::new(&client, &acquired, self.max_hold, kill_after);
+        let program = Program { command: self.command, variables };
+        let ended = supervise(program, &held, kill_after, &mut signals).await;
+        // A command that can't run here may run on another machine.
+        let has_run = match &ended {
+            Ok(status) => !matches!(status.code(), Some(126 | 127)),
+            Err(_) => held.has_started(),
+        };
+        let is_within_minimum = SystemClock.now().saturating_since(acquired_at) < min_hold;
+        let keeps_minimum = is_within_minimum && has_run && !held.is_revoked();
+        // Only the lease covers a minimum that the nodes don't keep.
+        let must_stay = keeps_minimum && acquired.min_hold.is_zero();
+        let released = if !has_run || held.is_revoked() {
+            client.release().await
+        } else if must_stay {
+            client.release_if_revoked().await
+        } else {
+            client.finish(acquired.min_hold).await
+        };
+        let (status, key) = (ended?, &client.lock.key);
+        match released {
+            Err(failure) if !failure.is_not_held() && must_stay => {
+                print_stderr(&format!(
+                    "warning: the minimum hold may be lost: {failure} (key {key:?})"
+                ));
+            }
+            Err(failure) if !failure.is_not_held() => {
+                let lease = shown(acquired.lease.max(min_hold));
+                print_stderr(&format!(
+                    "the lock could not be released, and ends within {lease}: {failure} (key {key:?})"
+                ));
+            }
+            _ if keeps_minimum
+                && (released.is_err() || client.lock.owner.has_lost_minimum.get()) =>
+            {
+                print_stderr(&format!(
+                    "warning: the minimum hold is lost, since the nodes no longer have the lock: the job {key:?} can run again"
+                ));
+            }
+            _ => {}
+        }
+        if status.signal().is_none() {
+            client.finish_rebuilds().await;
+        }
+        Ok(match (status.code(), status.signal()) {
+            (None, Some(signal)) => end_by(signal),
+            (code, _) => ExitCode::from(code.and_then(|code| code.try_into().ok()).unwrap_or(1)),
+        })
+    }
+}
+
+/// The names of this host and of the command, as far as they fit, and the id of this process. Without spaces, scripts
+/// need no quotes around the uuid.
+fn default_note(command: &[OsString]) -> String {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let program = command.first().map(Path::new).and_then(Path::file_name);
+    let program = program.unwrap_or_default();
+    let note = format!("{}/{}", host.to_string_lossy(), program.to_string_lossy());
+    let is_odd = |char: char| char.is_whitespace() || char.is_control();
+    let mut note = note.replace(is_odd, "_");
+    let process = format!("/pid-{}", std::process::id());
+    note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES - process.len()));
+    note + &process
+}

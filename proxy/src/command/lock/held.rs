@@ -1,0 +1,194 @@
+//! Renews the lock of a command.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use everlock::LossReason;
+use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::internal::{Renewal, Renewed};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+
+use super::schedule::Schedule;
+use super::warden::READ_CLOCK_EVERY;
+use crate::command::client::{Acquired, LockClient};
+use crate::command::output::Failure;
+use crate::settings::shown;
+
+/// The longest timeout of a renewal, which is also at most half of the remaining validity.
+const LONGEST_RENEWAL: Duration = Duration::from_secs(3);
+/// How long the release waits for a renewal in progress.
+const FINISH_RENEWAL_WITHIN: Duration = Duration::from_millis(500);
+
+/// A lock that is renewed while its command runs. Its validity follows from the last successful renewal. A
+/// failed renewal does not end it, and a renewal that succeeds after its end does not restore it.
+pub(super) struct HeldLock<'a> {
+    client: &'a LockClient,
+    lease: Duration,
+    min_hold: Duration,
+    /// `--max-hold`, and its end.
+    max_hold: Option<(Duration, Moment)>,
+    renewal: Renewal,
+    schedule: Cell<Schedule>,
+    /// The time of the next renewal. It counts from the last request, since a slow response leaves less of the lease.
+    due: Cell<Moment>,
+    /// The failure of the last renewal.
+    failure: RefCell<Option<Failure>>,
+    is_renewing: Cell<bool>,
+    has_started: Cell<bool>,
+}
+
+impl<'a> HeldLock<'a> {
+    pub(super) fn new(
+        client: &'a LockClient,
+        acquired: &Acquired,
+        max_hold: Option<Duration>,
+        kill_after: Duration,
+    ) -> Self {
+        let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
+        // The first lease may cover a minimum hold. That must not delay the news of a revocation or a loss.
+        let usable = acquired.lease.saturating_sub(kill_after);
+        let within = acquired.answer.known.renew_within.map(Duration::from_millis);
+        let schedule = Schedule { usable, within };
+        let renewal = Renewal::new(acquired.valid_until)
+            .not_after(max_hold.map(|(_, end)| end))
+            .interval(Duration::ZERO)
+            .retry_within(schedule.longest_retry());
+        let now = SystemClock.now();
+        let used = acquired.lease.saturating_sub(acquired.valid_until.saturating_since(now));
+        Self {
+            client,
+            lease: acquired.lease,
+            min_hold: acquired.min_hold,
+            max_hold,
+            renewal,
+            schedule: Cell::new(schedule),
+            due: Cell::new(now + schedule.interval().saturating_sub(used)),
+            failure: RefCell::default(),
+            is_renewing: Cell::new(false),
+            has_started: Cell::new(false),
+        }
+    }
+
+    /// The time after which a request that begins now is slow.
+    fn slow_after(&self) -> Duration {
+        self.schedule.get().in_silence(self.valid_until().saturating_since(SystemClock.now()))
+    }
+
+    pub(super) fn valid_until(&self) -> Moment {
+        self.renewal.valid_until()
+    }
+
+    pub(super) fn note_start(&self) {
+        self.has_started.set(true);
+    }
+
+    /// Whether the command was started.
+    pub(super) fn has_started(&self) -> bool {
+        self.has_started.get()
+    }
+
+    /// Whether the last renewal has found the lock revoked.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.failure.borrow().as_ref().is_some_and(|it| it.code() == "revoked")
+    }
+
+    /// Renews the lock until it is lost.
+    pub(super) async fn until_lost(&self) -> LossReason {
+        self.renewal.until_lost(&SystemClock, || self.renew()).await
+    }
+
+    /// A proxy that hangs must not use up the time. So a slow request stays open, while the next one may reach another
+    /// proxy behind the load balancer.
+    async fn renew(&self) -> Renewed {
+        self.until_due().await;
+        self.is_renewing.set(true);
+        let mut open = FuturesUnordered::from_iter([self.request()]);
+        let mut next = pin!(tokio::time::sleep(self.slow_after()));
+        let renewed = loop {
+            tokio::select! {
+                biased;
+                renewed = open.next() => match renewed {
+                    Some(Renewed::Unknown) => {}
+                    renewed => break renewed.unwrap_or(Renewed::Unknown),
+                },
+                () = &mut next, if self.client.uses_proxy() => {
+                    open.push(self.request());
+                    next.set(tokio::time::sleep(self.slow_after()));
+                }
+            }
+        };
+        self.is_renewing.set(false);
+        renewed
+    }
+
+    /// Timers don't run while the machine is suspended, so this reads the clock.
+    async fn until_due(&self) {
+        let left = || self.due.get().saturating_since(SystemClock.now());
+        while !left().is_zero() {
+            tokio::time::sleep(left().min(READ_CLOCK_EVERY)).await;
+        }
+    }
+
+    async fn request(&self) -> Renewed {
+        let (sent, end) = (SystemClock.now(), self.valid_until());
+        let schedule = self.schedule.get();
+        self.renewal.again_by(schedule.within.map(|_| sent + schedule.interval()));
+        let within = LONGEST_RENEWAL.min(end.saturating_since(sent) / 2);
+        let extended = self.client.renew(self.lease, self.min_hold, Some(end), within).await;
+        let renewed = match &extended {
+            Ok(extended) => {
+                let validity = extended.valid_until.saturating_since(sent);
+                let schedule = Schedule { within: extended.renew_within, ..schedule };
+                self.schedule.set(schedule);
+                self.due.set(sent + schedule.after_success(validity));
+                Renewed::Until(extended.valid_until)
+            }
+            Err(failure) if failure.is_not_held() => Renewed::Gone,
+            Err(_) => Renewed::Unknown,
+        };
+        self.failure.replace(extended.err());
+        renewed
+    }
+
+    /// Gives a renewal in progress a moment to end, so that the release follows it and names its step.
+    pub(super) async fn finish_renewal(
+        &self,
+        mut renewing: Pin<&mut impl Future<Output = LossReason>>,
+    ) {
+        let finished = poll_fn(|context| {
+            let waits = self.is_renewing.get()
+                && renewing.as_mut().poll(context).is_pending()
+                && self.is_renewing.get();
+            if waits { Poll::Pending } else { Poll::Ready(()) }
+        });
+        let _ = tokio::time::timeout(FINISH_RENEWAL_WITHIN, finished).await;
+    }
+
+    /// The reason to end the command now, if there is one. Ending it takes up to `kill_after`.
+    pub(super) fn why_to_stop(
+        &self,
+        kill_after: Duration,
+        lost: Option<LossReason>,
+    ) -> Option<String> {
+        let now = SystemClock.now();
+        let why = if lost == Some(LossReason::Gone) {
+            let why = if self.is_revoked() { "it was revoked" } else { "it is not held any more" };
+            return Some(why.to_owned());
+        } else if let Some((time, _)) = self.max_hold.filter(|(_, end)| now >= *end) {
+            return Some(format!("it was held for --max-hold, {}", shown(time)));
+        } else if now >= self.valid_until() {
+            "its validity ended"
+        } else if now + kill_after >= self.valid_until() {
+            "it can't be renewed"
+        } else {
+            return None;
+        };
+        let failure = self.failure.borrow();
+        let cause = failure.as_ref().map(|failure| format!(" ({failure})"));
+        Some(format!("{why}{}", cause.unwrap_or_default()))
+    }
+}

@@ -1,0 +1,299 @@
+//! Processes each request before and after its handler.
+//!
+//! Before the handler: request id, access log, checks of the headers, route, limit on connections, CORS,
+//! authentication, limits of the identity, body, limit on acquires. After the handler: the rest of an
+//! unread body, warnings, the log line, common response headers.
+//!
+//! These steps are functions, not tower layers. Most of them depend on the route, and functions need no
+//! boxed futures.
+//!
+//! Each connection keeps memory for the largest future of a request. An `async fn` stores its arguments twice, so
+//! functions with large ones return their future instead, and all handlers but that of acquires are boxed.
+
+pub(crate) mod headers;
+mod origins;
+mod overload;
+mod unknown_fields;
+
+use std::panic::{AssertUnwindSafe, PanicHookInfo};
+use std::sync::Once;
+
+use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::internal::AttemptCounter;
+use futures_util::FutureExt as _;
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Request, Response, StatusCode, Version};
+use tracing::{Instrument as _, Span};
+
+use self::overload::in_turn;
+use super::body;
+use super::connections::{ConnectionPermit, Service};
+use crate::app::App;
+use crate::millis::millis;
+use crate::problem::{Code, Handled, Problem};
+use crate::routes::{self, Operation, Route, openapi};
+use crate::telemetry::metrics::{Metrics, method_name};
+use crate::{handlers, telemetry};
+
+const TIMING: HeaderName = HeaderName::from_static("server-timing");
+
+impl Service for App {
+    type Body = Full<Bytes>;
+
+    fn serve(
+        &self,
+        request: Request<Incoming>,
+        tls: bool,
+        permit: &ConnectionPermit,
+    ) -> impl Future<Output = Response<Full<Bytes>>> {
+        let (mut parts, mut body) = request.into_parts();
+        let route = routes::find(parts.uri.path());
+        // Health checks would fill the collector, so they are traced only as part of a client's trace.
+        let is_probe = route.is_some_and(|route| route.operation.is_probe());
+        let span = if is_probe && !parts.headers.contains_key("traceparent") {
+            Span::none()
+        } else {
+            let method = method_name(&parts.method);
+            telemetry::request_span(&parts, method, route.map(|route| route.path), tls)
+        };
+        let responding = async move {
+            let _in_progress = self.requests.token();
+            let mut log = AccessLog {
+                method: method_name(&parts.method),
+                route,
+                id: headers::request_id(&parts.headers),
+                metrics: self.metrics.clone(),
+                started: SystemClock.now(),
+                attempts: AttemptCounter::default(),
+                status: None,
+            };
+            let origin = headers::allowed(&self.limits.allow_origin, &parts.headers);
+            let mut warnings = Vec::new();
+            let responding = respond(self, &mut parts, &mut body, permit, &log, &mut warnings);
+            let mut answer = match catch_panics(&log.id, responding).await {
+                Ok(answer) => answer,
+                Err(problem) => {
+                    body::discard(&mut body, &parts.headers).await;
+                    let outcome_field = route.and_then(|route| route.operation.outcome_field());
+                    problem.answer(outcome_field)
+                }
+            };
+            unknown_fields::attach(&warnings, &mut answer);
+            log.status = Some(answer.status);
+            // With this time, clients can compute the end of the validity without knowing the latency of
+            // the network. It is rounded down.
+            let valid_from = answer.valid_from;
+            let timing = valid_from.map(|from| millis(from.saturating_since(log.started)));
+            // The next request of a holder must not meet the end of a connection that is beyond the limit.
+            let is_extra = (permit.is_in_crowd
+                || route.is_some_and(|it| it.operation.is_of_holder()))
+                && !permit.is_within_limit();
+            let close = answer.close || is_extra || self.leaving.is_cancelled();
+            let mut response = answer.into_response();
+            let added = response.headers_mut();
+            added.insert(headers::REQUEST_ID, log.id.clone());
+            if let Some(millis) = timing {
+                let timing = HeaderValue::try_from(format!("everlock;dur={millis}"));
+                added.insert(TIMING, timing.expect("digits are visible ASCII"));
+            }
+            headers::expose(origin, added);
+            if close && parts.version < Version::HTTP_2 {
+                added.insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        };
+        responding.instrument(span)
+    }
+}
+
+async fn respond(
+    app: &App,
+    parts: &mut Parts,
+    body: &mut Incoming,
+    permit: &ConnectionPermit,
+    log: &AccessLog,
+    warnings: &mut Vec<String>,
+) -> Handled {
+    headers::check(parts, &app.limits)?;
+    let route = log
+        .route
+        .filter(|route| !route.operation.needs_licences() || app.authenticator.has_licences());
+    let route = route.ok_or_else(Problem::no_such_path)?;
+    let is_of_holder = route.operation.is_of_holder();
+    overload::check_connection(app, route.operation, permit)?;
+    let origins = &app.limits.allow_origin;
+    if let Some(answer) = headers::preflight(origins, parts, route) {
+        return Ok(answer);
+    }
+    let route = route.of_method(&parts.method)?;
+    origins::check(origins, app.authenticator.has_keys(), parts)?;
+    let (headers, limits) = (&parts.headers, &app.limits);
+    // Authenticates before the body is read.
+    let caller = async || {
+        let caller = app.authenticator.authenticate(headers::bearer(headers)).await?;
+        // Their handlers count these, since a lock that is held passes each limit.
+        if !is_of_holder {
+            app.identity_limits.request(&caller, false)?;
+        }
+        Ok::<_, Problem>(caller)
+    };
+    let mut lock_body = async || {
+        let bytes = body::bytes(headers, body, limits).await?;
+        *warnings = unknown_fields::warnings(route.operation, &bytes);
+        Ok::<_, Problem>(bytes)
+    };
+    match route.operation {
+        Operation::Acquire => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            // The header keeps the buffer into which it was read, and hyper allocates another one meanwhile.
+            (parts.headers, parts.uri) = Default::default();
+            let of_identity = app.identity_limits.acquire(&caller);
+            let is_impatient = overload::is_impatient(app, permit);
+            let answer = match of_identity.and_then(|own| Ok((own, app.begin_acquire()?))) {
+                Ok(_permits) => match handlers::acquire(app, &caller, request, &log.attempts).await
+                {
+                    Ok(answer) if answer.is_overload => answer,
+                    handled => return handled,
+                },
+                Err(problem) => problem.answer(route.operation.outcome_field()),
+            };
+            Ok(Box::pin(overload::refuse(app, permit, is_impatient, answer)).await)
+        }
+        Operation::Extend => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            let _open = permit.keep_open();
+            Box::pin(handlers::extend(app, &caller, request)).await
+        }
+        Operation::Release => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            let _open = permit.keep_open();
+            Box::pin(handlers::release(app, &caller, request)).await
+        }
+        Operation::Status => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            Box::pin(in_turn(&app.turns.reads, handlers::status(app, &caller, request))).await
+        }
+        Operation::List => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            Box::pin(in_turn(&app.turns.lists, handlers::listing::list(app, &caller, request)))
+                .await
+        }
+        Operation::Revoke => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            Box::pin(in_turn(&app.turns.endings, handlers::listing::revoke(app, &caller, request)))
+                .await
+        }
+        Operation::ForceRelease => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            Box::pin(in_turn(&app.turns.endings, handlers::force::release(app, &caller, request)))
+                .await
+        }
+        Operation::CreateApiKey => {
+            Box::pin(handlers::create_api_key(app, body::json(headers, body, limits).await?)).await
+        }
+        Operation::DeleteApiKey => {
+            Box::pin(handlers::delete_api_key(app, body::json(headers, body, limits).await?)).await
+        }
+        Operation::Usage => {
+            Box::pin(in_turn(&app.turns.reads, handlers::usage(app, &caller().await?))).await
+        }
+        Operation::Healthz => Ok(handlers::health::alive()),
+        Operation::Readyz => {
+            Ok(Box::pin(handlers::health::ready(app, false, parts.uri.query())).await)
+        }
+        Operation::Openapi => Ok(openapi::answer()),
+        Operation::Docs => Ok(openapi::page::answer()),
+    }
+}
+
+/// The status for a client that has disconnected, as in nginx.
+const CLIENT_GONE: u16 = 499;
+/// The route of requests with an unknown path. The path is not logged.
+const OTHER_ROUTE: &str = "other";
+
+/// Writes the log line of a request, records its metrics, and ends its span when it is dropped, also if the
+/// client disconnects. Log lines contain no keys and no uuids: a key may contain the name of a customer, and
+/// the uuid is enough to release the lock.
+struct AccessLog {
+    method: &'static str,
+    route: Option<&'static Route>,
+    id: HeaderValue,
+    metrics: Metrics,
+    /// The time at which the headers had arrived.
+    started: Moment,
+    /// Attempts of an acquire so far.
+    attempts: AttemptCounter,
+    /// The status of the response; `None` if the client has disconnected.
+    status: Option<StatusCode>,
+}
+
+impl Drop for AccessLog {
+    fn drop(&mut self) {
+        let trace_id = telemetry::end_request(self.status);
+        let status = self.status.map_or(CLIENT_GONE, |status| status.as_u16());
+        let took = SystemClock.now().saturating_since(self.started);
+        // Unknown paths and methods are not logged, since clients can send any text.
+        let route = self.route.map_or(OTHER_ROUTE, |route| route.path);
+        self.metrics.request(route, self.method, status, took);
+        if status < 500 && !tracing::event_enabled!(tracing::Level::DEBUG) {
+            return;
+        }
+        tracing::info!(
+            method = self.method,
+            route,
+            status,
+            micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
+            attempts = Some(self.attempts.made()).filter(|attempts| *attempts > 0),
+            request_id = self.id.to_str().unwrap_or_default(),
+            trace_id,
+            "request"
+        );
+    }
+}
+
+tokio::task_local! {
+    /// The id of the request that this task serves.
+    static REQUEST_ID: HeaderValue;
+}
+
+/// Runs the handler of the request with this id. If it panics, the panic is logged once with the id, and the
+/// response has status 500.
+pub(crate) fn catch_panics<T>(
+    request_id: &HeaderValue,
+    handler: impl Future<Output = Result<T, Problem>>,
+) -> impl Future<Output = Result<T, Problem>> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let before = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            if REQUEST_ID.try_with(|id| log_panic(panic, id)).is_err() {
+                before(panic);
+            }
+        }));
+    });
+    let handler = REQUEST_ID.scope(request_id.clone(), handler);
+    // The handler is dropped after a panic, so its state is not used again.
+    AssertUnwindSafe(handler).catch_unwind().map(|caught| {
+        let message = "the proxy failed: its log has the reason";
+        caught.unwrap_or_else(|_| Err(Problem::new(Code::Internal, message)))
+    })
+}
+
+fn log_panic(panic: &PanicHookInfo<'_>, request_id: &HeaderValue) {
+    tracing::error!(
+        request_id = request_id.to_str().unwrap_or_default(),
+        location = panic.location().map(tracing::field::display),
+        "a request handler panicked: {}",
+        panic.payload_as_str().unwrap_or_default()
+    );
+}
