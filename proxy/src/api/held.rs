@@ -123,7 +123,7 @@ pub(crate) struct Held {
     pub(crate) owner: OwnerId,
     min_hold: Duration,
     /// The end of the validity, if the client has stated it.
-    valid_until: Option<Moment>,
+    pub(crate) valid_until: Option<Moment>,
     pub(crate) receipt: Option<Receipt>,
     /// The step that the request follows, if the client has named it.
     pub(crate) step: Option<Step>,
@@ -147,7 +147,7 @@ impl ExtendRequest {
             return Err(Problem::invalid("lease and extendBy are missing: it takes one of them"));
         };
         let has_permits = self.permits.is_some() || self.shared == Some(true);
-        let held = ReleaseRequest {
+        let fields = HeldFields {
             key: self.key,
             uuid: self.uuid,
             soft_fail: self.soft_fail,
@@ -164,12 +164,47 @@ impl ExtendRequest {
         let problem = || Problem::invalid("receipt is not one from the response to an acquire");
         let receipt =
             self.receipt.map(|text| Receipt::parse(&text).ok_or_else(problem)).transpose()?;
-        Ok((Held { valid_until, receipt, ..held.check()? }, lease))
+        let mut held = fields.check()?;
+        (held.valid_until, held.receipt) = (valid_until, receipt);
+        Ok((held, lease))
     }
 }
 
 impl ReleaseRequest {
     /// Checks the request against the bounds of its fields.
+    pub(crate) fn check(self) -> Result<Held, Problem> {
+        let fields = HeldFields {
+            key: self.key,
+            uuid: self.uuid,
+            soft_fail: self.soft_fail,
+            also: self.also,
+            permits: self.permits,
+            shared: self.shared,
+            min_hold: self.min_hold,
+            step: self.step,
+            acquired: self.acquired,
+            extended: self.extended,
+        };
+        fields.check()
+    }
+}
+
+/// The fields with which an extension and a release name their lock, as the client has sent them.
+pub(crate) struct HeldFields {
+    pub(crate) key: String,
+    pub(crate) uuid: String,
+    pub(crate) soft_fail: Option<bool>,
+    pub(crate) also: Option<Vec<String>>,
+    pub(crate) permits: Option<Number>,
+    pub(crate) shared: Option<bool>,
+    pub(crate) min_hold: Option<Number>,
+    pub(crate) step: Option<String>,
+    pub(crate) acquired: Option<IgnoredAny>,
+    pub(crate) extended: Option<IgnoredAny>,
+}
+
+impl HeldFields {
+    /// Checks the fields against their bounds.
     pub(crate) fn check(self) -> Result<Held, Problem> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         check_length("uuid", &self.uuid, MAX_OWNER_BYTES)?;

@@ -358,10 +358,14 @@ impl Config {
         options
     }
 
+    /// The longest time between two attempts, in milliseconds.
+    fn retry_interval(&self) -> u64 {
+        (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY))
+    }
+
     /// The options for the advisor. `wait` counts as the number of retries that fit into it.
     pub(crate) fn setting(&self) -> Setting {
-        let step = (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY));
-        let within_wait = self.wait.map(|wait| wait.div_ceil(step));
+        let within_wait = self.wait.map(|wait| wait.div_ceil(self.retry_interval()));
         Setting {
             lease_ms: self.lease,
             delay_ms: self.retry_delay,
@@ -373,8 +377,8 @@ impl Config {
 
     /// The longest time that the request waits for the lock.
     pub(crate) fn longest_wait(&self) -> Duration {
-        let step = (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY));
-        let limits = [self.wait, self.retry_attempts.map(|retries| retries * step)];
+        let limits =
+            [self.wait, self.retry_attempts.map(|retries| retries * self.retry_interval())];
         Duration::from_millis(limits.into_iter().flatten().min().unwrap_or(0))
     }
 
@@ -383,9 +387,8 @@ impl Config {
         let (None, Some(retries)) = (self.wait, self.retry_attempts) else {
             return Ok(());
         };
-        let step = (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY));
         // This can't overflow, since both factors are within their bounds.
-        let (wait, most) = (retries * step, millis(max_wait));
+        let (wait, most) = (retries * self.retry_interval(), millis(max_wait));
         if wait <= most {
             return Ok(());
         }

@@ -21,7 +21,7 @@ use everlock::protocol::Step;
 use everlock::{AcquireOptions, Error, Extension, LockRef};
 
 use super::names::{Ended, Granted, Names};
-use crate::api::{Config, Held, receipt};
+use crate::api::{Held, receipt};
 
 /// How long a request waits for the user's name before it releases the customer's name and starts again.
 const TURN: Duration = Duration::from_millis(500);
@@ -35,11 +35,12 @@ pub(super) async fn acquire(
     customer: Names<'_>,
     user: Names<'_>,
     mut options: AcquireOptions,
-    config: &Config,
+    step: Option<&Step>,
+    longest_wait: Duration,
 ) -> Result<Granted, Error> {
-    let deadline = SystemClock.now() + config.longest_wait();
+    let deadline = SystemClock.now() + longest_wait;
     let left = || deadline.saturating_since(SystemClock.now());
-    let (steps, count) = (customer.split(config.step.as_ref()), customer.count());
+    let (steps, count) = (customer.split(step), customer.count());
     let acquire = async |half: usize, options| {
         let acquired =
             [customer, user][half].acquire_tentatively(options, steps[half].as_ref()).await;

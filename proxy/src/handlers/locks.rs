@@ -34,7 +34,8 @@ pub(super) fn acquire<'a>(
             own.under(customer),
             own.under(user),
             options,
-            config,
+            config.step.as_ref(),
+            config.longest_wait(),
         ))),
     }
 }
