@@ -30,12 +30,12 @@ use self::events::{Events, Stream};
 use self::inspect::{Inspection, Subject};
 use self::locks::Locks;
 use crate::app::App;
-use crate::handlers::{health, pause};
 use crate::http::body;
 use crate::http::connections::{ConnectionPermit, Service};
 use crate::http::middleware::{catch_panics, headers};
 use crate::http::server::Server;
 use crate::problem::{Answer, Code, Handled, Problem};
+use crate::routes::health;
 use crate::settings::{Settings, ShownSetting};
 use crate::telemetry::metrics;
 
@@ -190,7 +190,8 @@ impl AdminState {
         let body = body::bytes(&parts.headers, body, &app.limits).await?;
         match path {
             "/console/activity" => {
-                let (rebuilds, pause) = tokio::join!(app.redlock.rebuilds(), pause::current(app));
+                let (rebuilds, pause) =
+                    tokio::join!(app.redlock.rebuilds(), health::current_pause(app));
                 let rebuilds: Vec<_> = rebuilds
                     .iter()
                     .map(|(node, copied)| json!({"node": node.as_str(), "copiedLocks": copied}))

@@ -28,10 +28,8 @@
 //! not a lock.
 
 pub mod admin;
-mod api;
 mod app;
 pub mod command;
-mod handlers;
 pub mod http;
 mod http_client;
 mod identity;
@@ -57,15 +55,16 @@ pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, Str
     use everlock::clock::{Clock as _, SystemClock};
 
     let longest = std::time::Duration::from_mins(5);
-    let held = |held: api::Held| json!({"key": held.key, "uuid": held.owner.as_str()});
+    let held =
+        |held: routes::common::held::Held| json!({"key": held.key, "uuid": held.owner.as_str()});
     let checked = match operation {
-        "acquire" => http::body::parse::<api::AcquireRequest>(body)
+        "acquire" => http::body::parse::<routes::acquire::AcquireRequest>(body)
             .and_then(|request| request.check(longest, longest, longest))
             .map(|(config, _)| json!(config)),
-        "extend" => http::body::parse::<api::ExtendRequest>(body)
+        "extend" => http::body::parse::<routes::extend::ExtendRequest>(body)
             .and_then(|request| request.check(longest, SystemClock.now()))
             .map(|(lock, _)| held(lock)),
-        _ => http::body::parse(body).and_then(api::ReleaseRequest::check).map(held),
+        _ => http::body::parse(body).and_then(routes::release::ReleaseRequest::check).map(held),
     };
     checked.map_err(|problem| problem.message.into_owned())
 }
@@ -82,22 +81,22 @@ pub async fn serve_body(app: &App, path: &str, bytes: &[u8]) -> (u16, Vec<u8>) {
         match operation {
             Some(Operation::Acquire) => {
                 let attempts = everlock::internal::AttemptCounter::default();
-                handlers::acquire(app, caller, http::body::parse(bytes)?, &attempts).await
+                routes::acquire::handle(app, caller, http::body::parse(bytes)?, &attempts).await
             }
             Some(Operation::Extend) => {
-                handlers::extend(app, caller, http::body::parse(bytes)?).await
+                routes::extend::handle(app, caller, http::body::parse(bytes)?).await
             }
             Some(Operation::Release) => {
-                handlers::release(app, caller, http::body::parse(bytes)?).await
+                routes::release::handle(app, caller, http::body::parse(bytes)?).await
             }
             Some(Operation::Status) => {
-                handlers::status(app, caller, http::body::parse(bytes)?).await
+                routes::status::handle(app, caller, http::body::parse(bytes)?).await
             }
             Some(Operation::List) => {
-                handlers::listing::list(app, caller, http::body::parse(bytes)?).await
+                routes::list::handle(app, caller, http::body::parse(bytes)?).await
             }
             Some(Operation::Revoke) => {
-                handlers::listing::revoke(app, caller, http::body::parse(bytes)?).await
+                routes::revoke::handle(app, caller, http::body::parse(bytes)?).await
             }
             _ => Err(problem::Problem::no_such_path()),
         }

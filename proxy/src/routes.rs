@@ -1,9 +1,25 @@
-//! The table of the API's routes.
+//! The routes of the API. This file has their table, and each route has a module with its request, the checks of
+//! that request, its handler and its response.
 //!
-//! Invariant: it is the only list of paths and methods. The dispatch of requests, the header `Allow`, the
-//! labels of metrics and the OpenAPI document are derived from it.
+//! Invariants:
+//!
+//! - The table is the only list of paths and methods. The dispatch of requests, the header `Allow`, the labels of
+//!   metrics and the OpenAPI document are derived from it.
+//! - After `check`, all fields of a request are within their bounds. Times are milliseconds in JSON, and `Duration`
+//!   in the rest of the proxy.
 
+pub(crate) mod acquire;
+pub(crate) mod api_key;
+pub(crate) mod common;
+pub(crate) mod extend;
+pub(crate) mod force_release;
+pub(crate) mod health;
+pub(crate) mod list;
 pub(crate) mod openapi;
+pub(crate) mod release;
+pub(crate) mod revoke;
+pub(crate) mod status;
+pub(crate) mod usage;
 
 use std::borrow::Cow;
 
@@ -12,13 +28,16 @@ use strum::{EnumMessage, IntoStaticStr};
 use utoipa::ToSchema;
 use utoipa::openapi::{RefOr, Schema};
 
-use crate::api::{
-    AcquireRequest, AcquireResponse, ApiKeyResponse, CreateKeyRequest, DeleteKeyRequest,
-    ExtendRequest, ExtendResponse, ForceReleaseRequest, ForceReleaseResponse, ListRequest,
-    ListResponse, ReleaseRequest, ReleaseResponse, RevokeRequest, RevokeResponse, StatusRequest,
-    StatusResponse, UsageResponse,
-};
-use crate::handlers::health::{Health, Readiness};
+use self::acquire::{AcquireRequest, AcquireResponse};
+use self::api_key::{ApiKeyResponse, CreateKeyRequest, DeleteKeyRequest};
+use self::extend::{ExtendRequest, ExtendResponse};
+use self::force_release::{ForceReleaseRequest, ForceReleaseResponse};
+use self::health::{Health, Readiness};
+use self::list::{ListRequest, ListResponse};
+use self::release::{ReleaseRequest, ReleaseResponse};
+use self::revoke::{RevokeRequest, RevokeResponse};
+use self::status::{StatusRequest, StatusResponse};
+use self::usage::UsageResponse;
 use crate::problem::{Code, Problem};
 
 /// The operations of the API. The OpenAPI document contains these comments, and the names in camel case.

@@ -18,10 +18,10 @@ use tokio::sync::{Mutex, Semaphore};
 
 use super::MAX_CONNECTIONS;
 use crate::app::App;
-use crate::handlers::health;
 use crate::insights::advisor::shown;
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
+use crate::routes::health;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Streams share an event for this time.

@@ -13,13 +13,13 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::inspect::{Inspection, Subject, TOKEN_STEP};
-use crate::api::check_acquisition;
 use crate::app::App;
-use crate::handlers::force;
-use crate::handlers::listing::fingerprint;
 use crate::identity::Identity;
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Code, Handled, Problem};
+use crate::routes::common::fingerprint::fingerprint;
+use crate::routes::force_release;
+use crate::routes::revoke::check_acquisition;
 
 #[derive(Deserialize)]
 pub(super) struct Request {
@@ -90,8 +90,8 @@ pub(super) async fn release(app: &App, request: Request) -> Handled {
 /// Releases all that is on a name, unless an owner has acquired it after the `latest` acquisition.
 async fn free(app: &App, identity: &Identity, key: &str, latest: &str) -> Handled {
     let latest = Some(check_acquisition(latest)?);
-    let released = force::release_key(app, identity, key, latest, "the console").await;
-    released.map_err(|error| force::refusal(app, &error))?;
+    let released = force_release::release_key(app, identity, key, latest, "the console").await;
+    released.map_err(|error| force_release::refusal(app, &error))?;
     Ok(released_answer())
 }
 

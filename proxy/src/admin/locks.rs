@@ -11,12 +11,14 @@ use serde_json::json;
 use tokio::sync::Mutex;
 
 use super::inspect::Subject;
-use crate::api::{ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length};
 use crate::app::App;
-use crate::handlers::listing::revoke_key;
-use crate::handlers::{failure, pause};
 use crate::millis::millis;
 use crate::problem::{Answer, Handled, Problem};
+use crate::routes::common::failure::failure;
+use crate::routes::common::fields::{MAX_KEY_BYTES, check_length};
+use crate::routes::common::pause;
+use crate::routes::list::{ListResponse, ListedLock};
+use crate::routes::revoke::{check_acquisition, revoke_key};
 
 /// The locks in each table.
 const MAX_LOCKS: usize = 100;

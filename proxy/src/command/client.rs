@@ -32,8 +32,9 @@ use self::policy::{Failed, Next, Policy};
 use self::proxy::Proxy;
 use self::response::Granted;
 use super::output::{Failure, Result, print_stderr};
-use crate::api::{AcquireResponse, StatusResponse};
 use crate::millis::{millis, millis_up};
+use crate::routes::acquire::AcquireResponse;
+use crate::routes::status::StatusResponse;
 use crate::settings::{duration, number};
 
 /// The field of a response with the number of attempts.

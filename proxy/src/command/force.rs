@@ -12,8 +12,9 @@ use serde_json::json;
 use super::client::LockClient;
 use super::listing::{describe_leftover, rest, time};
 use super::output::{Failure, Result, print_stderr, show_result};
-use crate::api::{ForceReleaseResponse, ListedHolder};
 use crate::printable;
+use crate::routes::common::holders::ListedHolder;
+use crate::routes::force_release::ForceReleaseResponse;
 use crate::settings::{self, ADMIN_TOKEN_ENV};
 
 /// The most holders and leftovers that are shown.

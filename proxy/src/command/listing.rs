@@ -13,8 +13,9 @@ use serde_json::json;
 use super::client::{ClientArgs, KeyArgs, ListClient, Owner};
 use super::output::{JsonArg, Result, is_json, print, print_stderr, show_result};
 use super::table::{columns, line};
-use crate::api::{Leftover, ListedHolder, ListedLock, keep_first};
 use crate::printable;
+use crate::routes::common::holders::{Leftover, ListedHolder};
+use crate::routes::list::{ListedLock, keep_first};
 use crate::settings::{number, shown};
 
 /// How long the commands wait for a Redis Cluster that does not answer.

@@ -10,8 +10,8 @@ use serde_json::json;
 use super::client::{ClientArgs, KeyArgs, Owner};
 use super::listing::describe_leftover;
 use super::output::{JsonArg, Result, is_json, print_stderr, show_result};
-use crate::api::StatusResponse;
 use crate::printable;
+use crate::routes::status::StatusResponse;
 use crate::settings::shown;
 
 /// How long the command waits for nodes that do not answer.

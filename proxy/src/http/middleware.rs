@@ -35,8 +35,8 @@ use crate::app::App;
 use crate::millis::millis;
 use crate::problem::{Code, Handled, Problem};
 use crate::routes::{self, Operation, Route, openapi};
+use crate::telemetry;
 use crate::telemetry::metrics::{Metrics, method_name};
-use crate::{handlers, telemetry};
 
 const TIMING: HeaderName = HeaderName::from_static("server-timing");
 
@@ -154,11 +154,12 @@ async fn respond(
             let of_identity = app.identity_limits.acquire(&caller);
             let is_impatient = overload::is_impatient(app, permit);
             let answer = match of_identity.and_then(|own| Ok((own, app.begin_acquire()?))) {
-                Ok(_permits) => match handlers::acquire(app, &caller, request, &log.attempts).await
-                {
-                    Ok(answer) if answer.is_overload => answer,
-                    handled => return handled,
-                },
+                Ok(_permits) => {
+                    match routes::acquire::handle(app, &caller, request, &log.attempts).await {
+                        Ok(answer) if answer.is_overload => answer,
+                        handled => return handled,
+                    }
+                }
                 Err(problem) => problem.answer(route.operation.outcome_field()),
             };
             Ok(Box::pin(overload::refuse(app, permit, is_impatient, answer)).await)
@@ -167,49 +168,51 @@ async fn respond(
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
             let _open = permit.keep_open();
-            Box::pin(handlers::extend(app, &caller, request)).await
+            Box::pin(routes::extend::handle(app, &caller, request)).await
         }
         Operation::Release => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
             let _open = permit.keep_open();
-            Box::pin(handlers::release(app, &caller, request)).await
+            Box::pin(routes::release::handle(app, &caller, request)).await
         }
         Operation::Status => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(&app.turns.reads, handlers::status(app, &caller, request))).await
+            Box::pin(in_turn(&app.turns.reads, routes::status::handle(app, &caller, request))).await
         }
         Operation::List => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(&app.turns.lists, handlers::listing::list(app, &caller, request)))
-                .await
+            Box::pin(in_turn(&app.turns.lists, routes::list::handle(app, &caller, request))).await
         }
         Operation::Revoke => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(&app.turns.endings, handlers::listing::revoke(app, &caller, request)))
+            Box::pin(in_turn(&app.turns.endings, routes::revoke::handle(app, &caller, request)))
                 .await
         }
         Operation::ForceRelease => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(&app.turns.endings, handlers::force::release(app, &caller, request)))
-                .await
+            Box::pin(in_turn(
+                &app.turns.endings,
+                routes::force_release::handle(app, &caller, request),
+            ))
+            .await
         }
         Operation::CreateApiKey => {
-            Box::pin(handlers::create_api_key(app, body::json(headers, body, limits).await?)).await
+            Box::pin(routes::api_key::create(app, body::json(headers, body, limits).await?)).await
         }
         Operation::DeleteApiKey => {
-            Box::pin(handlers::delete_api_key(app, body::json(headers, body, limits).await?)).await
+            Box::pin(routes::api_key::delete(app, body::json(headers, body, limits).await?)).await
         }
         Operation::Usage => {
-            Box::pin(in_turn(&app.turns.reads, handlers::usage(app, &caller().await?))).await
+            Box::pin(in_turn(&app.turns.reads, routes::usage::handle(app, &caller().await?))).await
         }
-        Operation::Healthz => Ok(handlers::health::alive()),
+        Operation::Healthz => Ok(routes::health::alive()),
         Operation::Readyz => {
-            Ok(Box::pin(handlers::health::ready(app, false, parts.uri.query())).await)
+            Ok(Box::pin(routes::health::ready(app, false, parts.uri.query())).await)
         }
         Operation::Openapi => Ok(openapi::answer()),
         Operation::Docs => Ok(openapi::page::answer()),

@@ -18,11 +18,11 @@ use everlock::{ConfigError, Redlock, RedlockBuilder};
 use tokio::time::Instant;
 
 use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
-use crate::api::MAX_KEY_BYTES;
 use crate::command::endpoints::Endpoints;
 use crate::command::http::{read_file, set_token};
 use crate::command::output::print_stderr;
 use crate::identity::Identity;
+use crate::routes::common::fields::MAX_KEY_BYTES;
 use crate::settings::{self, ClientSettings, GLOBAL_PREFIX_ENV, NodeAccess, text};
 
 /// With a UUID and the mark before it, a note makes an owner id of the longest size.

@@ -5,12 +5,12 @@ use everlock::operator::Acquisition;
 use serde_json::json;
 
 use super::{Failure, LockClient, Result, Server, nodes};
-use crate::api::{ForceReleaseResponse, ListResponse, RevokeResponse};
 use crate::command::http::warn_about_plain;
-use crate::handlers::force::{HAS_CHANGED, IS_FREE};
-use crate::handlers::listing::{HAS_ENDED, NOT_HELD};
-use crate::handlers::pause::of_failed_list;
 use crate::routes::Operation;
+use crate::routes::common::pause::of_failed_list;
+use crate::routes::force_release::{ForceReleaseResponse, HAS_CHANGED, IS_FREE};
+use crate::routes::list::ListResponse;
+use crate::routes::revoke::{HAS_ENDED, NOT_HELD, RevokeResponse};
 
 /// The client for all locks whose keys have a prefix.
 pub(in crate::command) struct ListClient {

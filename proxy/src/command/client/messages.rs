@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Failure;
-use crate::api::StatusResponse;
+use crate::routes::status::StatusResponse;
 use crate::settings::shown;
 
 /// The fields for times that the maximum lease bounds, as errors name them, and their flags.

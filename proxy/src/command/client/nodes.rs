@@ -15,10 +15,11 @@ use serde_json::Map;
 use super::releasing::follow_steps;
 use super::response::Granted;
 use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, Options, Result};
-use crate::api::{AcquireRequest, AcquireResponse, receipt};
 use crate::command::MAX_WAIT;
 use crate::command::output::print_stderr;
 use crate::millis::millis;
+use crate::routes::acquire::{AcquireRequest, AcquireResponse};
+use crate::routes::common::held::receipt;
 use crate::settings::CertificateWarnings;
 
 /// How long to wait for the other nodes after a quorum has responded. A node that does not respond must

@@ -22,12 +22,13 @@ use super::policy::{Failed, Refused, Request};
 use super::releasing::follow_steps;
 use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
-use crate::api::{ReleaseResponse, StatusResponse};
 use crate::command::endpoints::{Endpoints, PROBE_WITHIN};
 use crate::command::http::refusal;
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
 use crate::millis::millis;
 use crate::routes::Operation;
+use crate::routes::release::ReleaseResponse;
+use crate::routes::status::StatusResponse;
 
 /// The timeout of an acquire, in addition to its wait.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);

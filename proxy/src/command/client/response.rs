@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{Extended, Failure, Result};
-use crate::api::{AcquireResponse, ExtendResponse};
+use crate::routes::acquire::AcquireResponse;
+use crate::routes::extend::ExtendResponse;
 
 /// The response to an acquire that has succeeded.
 #[derive(Debug, Deserialize, Serialize)]

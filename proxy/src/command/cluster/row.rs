@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::assessment::Assessment;
 use super::known_locks::KnownLocks;
 use crate::command::output::for_the_command;
-use crate::handlers::pause::PauseNotice;
 use crate::millis::{millis, millis_up};
+use crate::routes::common::pause::PauseNotice;
 
 const VOTES: &str = "votes";
 const GUARDED: &str = "guarded";

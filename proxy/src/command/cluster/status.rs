@@ -17,7 +17,7 @@ use super::known_locks::KnownLocks;
 use super::row::Row;
 use crate::command::output::{JsonArg, Result, is_json};
 use crate::command::table::columns;
-use crate::handlers::pause::PauseNotice;
+use crate::routes::common::pause::PauseNotice;
 use crate::settings::{NodeAccess, shown};
 
 /// The time for each answer of a node.

@@ -14,12 +14,15 @@ use serde::{Deserialize, Serialize as _};
 use utoipa::PartialSchema;
 use utoipa::openapi::{RefOr, Schema};
 
-use crate::api::{
-    AcquireRequest, ExtendRequest, ListRequest, ReleaseRequest, RevokeRequest, StatusRequest,
-};
 use crate::http::body::without_mark;
 use crate::problem::Answer;
 use crate::routes::Operation;
+use crate::routes::acquire::AcquireRequest;
+use crate::routes::extend::ExtendRequest;
+use crate::routes::list::ListRequest;
+use crate::routes::release::ReleaseRequest;
+use crate::routes::revoke::RevokeRequest;
+use crate::routes::status::StatusRequest;
 
 const MAX_WARNINGS: usize = 8;
 /// Longer names are cut off.

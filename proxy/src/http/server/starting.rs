@@ -11,11 +11,10 @@ use hyper::{Request, Response};
 use serde_json::json;
 
 use super::{CLOSE_TIME, Listeners, Server};
-use crate::handlers::health;
 use crate::http::body;
 use crate::http::connections::{ConnectionPermit, Service};
 use crate::problem::{Code, Problem};
-use crate::routes;
+use crate::routes::{self, health};
 use crate::settings::Limits;
 
 const MESSAGE: &str = "the Redis Cluster has not answered yet, or \

@@ -7,12 +7,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use everlock::clock::WallTime;
 use everlock::internal::Pause;
 use everlock::internal::prelude::*;
-use everlock::operator::Readiness;
 use everlock::{Error, Redlock};
 use serde::Serialize;
 
-use super::health::check_nodes;
-use crate::app::App;
 use crate::millis::millis_up;
 
 /// The pause, for people and for tools.
@@ -60,14 +57,6 @@ impl PauseNotice {
         let (groups, end) = (groups.unwrap_or_default(), humantime::format_rfc3339_seconds(end));
         format!("new locks are paused{groups} for {seconds} s, until {end}")
     }
-}
-
-/// The pause of a proxy's nodes, if there is one.
-pub(crate) async fn current(app: &App) -> Option<PauseNotice> {
-    if check_nodes(app).await.iter().all(Readiness::is_ready) {
-        return None;
-    }
-    app.redlock.current_pause().await.as_ref().map(PauseNotice::of)
 }
 
 /// The pause, if a request has failed because of it.

@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
-use super::{
-    MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer, lease_time,
-};
 use crate::insights::advisor::Setting;
 use crate::millis::millis;
 use crate::problem::Problem;
+use crate::routes::common::fields::{
+    MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer, lease_time,
+};
 
 /// Time for the attempts themselves, in addition to the delays between them.
 const ATTEMPTS_TIME: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! The handlers that list and revoke locks.
+//! `POST /lock/revoke`: keeps the holder of a lock from extending it.
 //!
 //! Invariant: the log records each revocation before it is sent, without key and uuid.
 
@@ -6,58 +6,50 @@ use everlock::Error;
 use everlock::internal::prelude::*;
 use everlock::operator::{Acquisition, Revocation};
 use hyper::StatusCode;
-use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use super::failure;
-use super::pause::of_failed_list;
-use crate::api::{ListRequest, ListResponse, RevokeRequest, RevokeResponse};
+use super::common::failure::failure;
+use super::common::fields::{MAX_KEY_BYTES, check_length};
+use super::common::fingerprint::fingerprint;
+use super::common::holders::ListedHolder;
+use super::common::locks::identities;
 use crate::app::App;
-use crate::identity::{Caller, Identity, Namespaces};
+use crate::identity::{Caller, Identity};
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Code, Handled, Problem};
 
-/// Enough to distinguish the holders of one lock.
-const FINGERPRINT_BYTES: usize = 6;
+/// The messages of a revocation that finds nothing to revoke.
+pub(crate) const NOT_HELD: &str = "no lock with this key is held, so nothing was revoked: a list shows the held ones, and \
+     `everlock release KEY --force` deletes placeholders and leftovers";
+pub(crate) const HAS_ENDED: &str = "this acquisition does not hold the lock, so nothing was revoked: a list shows the present holder";
 
-/// Stands for a key or a uuid, where these must not appear.
-pub(crate) fn fingerprint(text: &str) -> String {
-    data_encoding::HEXLOWER.encode(&digest(&SHA256, text.as_bytes()).as_ref()[..FINGERPRINT_BYTES])
+/// A request to revoke a lock.
+#[derive(Deserialize, ToSchema)]
+#[schema(example = json!({ "key": "orders:42" }))]
+pub(crate) struct RevokeRequest {
+    /// The resource that the lock is for: any text of 1 to 512 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 512)]
+    key: String,
+    /// The `acquisition` of a holder in a list. Only that one is revoked, and never a later holder. Without it, all
+    /// present holders are.
+    #[schema(pattern = "^[0-9]{16}$")]
+    acquisition: Option<String>,
 }
 
-/// The identity under which all locks of the client have their waiters, and a second one if they have two names.
-pub(super) async fn identities(app: &App, caller: &Caller) -> (Identity, Option<Identity>) {
-    match app.authenticator.namespaces(caller).await {
-        Namespaces::One => (caller.identity.clone(), None),
-        Namespaces::Two { customer, user } => (customer, Some(user)),
+impl RevokeRequest {
+    /// Checks the request against the bounds of its fields.
+    pub(crate) fn check(self) -> Result<(String, Option<Acquisition>), Problem> {
+        check_length("key", &self.key, MAX_KEY_BYTES)?;
+        Ok((self.key, self.acquisition.as_deref().map(check_acquisition).transpose()?))
     }
 }
 
-/// `POST /lock/list`
-pub(crate) async fn list(app: &App, caller: &Caller, request: ListRequest) -> Handled {
-    let with_leftovers = request.leftovers == Some(true);
-    let (prefix, cursor) = request.check()?;
-    let (identity, _) = identities(app, caller).await;
-    let start = app.resource(&identity, &prefix);
-    let page = if with_leftovers {
-        app.redlock.list_with_leftovers(start.as_str(), cursor.as_deref()).await
-    } else {
-        app.redlock.list(start.as_str(), cursor.as_deref()).await
-    };
-    let page = match page {
-        Ok(page) => page,
-        Err(error) => {
-            let mut problem = failure(app, "list", &error, false);
-            if let Some(message) = Box::pin(of_failed_list(&app.redlock, &error)).await {
-                problem.message = message.into();
-            }
-            return Err(problem);
-        }
-    };
-    Ok(Answer::json(StatusCode::OK, &ListResponse::of(page, start.as_str().len() - prefix.len())))
+pub(crate) fn check_acquisition(text: &str) -> Result<Acquisition, Problem> {
+    text.parse().map_err(|error: everlock::ConfigError| Problem::invalid(error.to_string()))
 }
 
-/// `POST /lock/revoke`
-pub(crate) async fn revoke(app: &App, caller: &Caller, request: RevokeRequest) -> Handled {
+pub(crate) async fn handle(app: &App, caller: &Caller, request: RevokeRequest) -> Handled {
     if !app.authenticator.allows_revoke {
         let message = "this proxy has --forbid-revoke: an operator can revoke the lock with \
                        `everlock revoke --node`, or in the console";
@@ -111,7 +103,17 @@ fn refusal(app: &App, error: &Error) -> Problem {
     }
 }
 
-/// The messages of a revocation that finds nothing to revoke.
-pub(crate) const NOT_HELD: &str = "no lock with this key is held, so nothing was revoked: a list shows the held ones, and \
-     `everlock release KEY --force` deletes placeholders and leftovers";
-pub(crate) const HAS_ENDED: &str = "this acquisition does not hold the lock, so nothing was revoked: a list shows the present holder";
+/// A lock was revoked.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct RevokeResponse {
+    /// Always true.
+    revoked: bool,
+    /// The revoked holders. Each keeps the lock until it releases it, or for its `remaining` time at most.
+    pub(crate) holders: Vec<ListedHolder>,
+}
+
+impl From<Revocation> for RevokeResponse {
+    fn from(revocation: Revocation) -> Self {
+        Self { revoked: true, holders: revocation.holders.into_iter().map(Into::into).collect() }
+    }
+}

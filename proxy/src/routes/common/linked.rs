@@ -20,8 +20,8 @@ use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{AcquireOptions, Error, Extension, LockRef};
 
+use super::held::{Held, receipt};
 use super::names::{Ended, Granted, Names};
-use crate::api::{Held, receipt};
 
 /// How long a request waits for the user's name before it releases the customer's name and starts again.
 const TURN: Duration = Duration::from_millis(500);
@@ -31,7 +31,7 @@ const fn is_free(status: &LockStatus) -> bool {
 }
 
 /// Acquires the customer's name, and then the user's name.
-pub(super) async fn acquire(
+pub(in crate::routes) async fn acquire(
     customer: Names<'_>,
     user: Names<'_>,
     mut options: AcquireOptions,
@@ -80,7 +80,7 @@ pub(super) async fn acquire(
 }
 
 /// Extends both names. If only the user's name is held, tries to acquire the customer's name, too.
-pub(super) async fn extend(
+pub(in crate::routes) async fn extend(
     customer: Names<'_>,
     user: Names<'_>,
     held: &Held,
@@ -117,7 +117,7 @@ pub(super) async fn extend(
 }
 
 /// Releases both names.
-pub(super) async fn release(
+pub(in crate::routes) async fn release(
     customer: Names<'_>,
     user: Names<'_>,
     held: &Held,
@@ -142,13 +142,16 @@ pub(super) async fn release(
 }
 
 /// The lock under both names.
-pub(super) fn locks(customer: Names<'_>, user: Names<'_>, held: &Held) -> Vec<LockRef> {
+pub(in crate::routes) fn locks(customer: Names<'_>, user: Names<'_>, held: &Held) -> Vec<LockRef> {
     let [first, second] = customer.split(held.step.as_ref());
     vec![customer.lock(held, first.as_ref()), user.lock(held, second.as_ref())]
 }
 
 /// The state of the customer's name, unless only the user's name is held.
-pub(super) async fn status(customer: Names<'_>, user: Names<'_>) -> Result<LockStatus, Error> {
+pub(in crate::routes) async fn status(
+    customer: Names<'_>,
+    user: Names<'_>,
+) -> Result<LockStatus, Error> {
     let (of_customer, of_user) = tokio::try_join!(customer.status(), user.status())?;
     Ok(if is_free(&of_customer) && !is_free(&of_user) { of_user } else { of_customer })
 }

@@ -20,6 +20,8 @@ use hyper::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::common::outage;
+use super::common::pause::PauseNotice;
 use crate::app::App;
 use crate::millis::millis_up;
 use crate::problem::{Answer, Code, Problem};
@@ -165,9 +167,7 @@ fn problem(app: &App, seen: &everlock::operator::Readiness) -> Option<Problem> {
         (Code::Unavailable, "the clocks of the nodes jumped apart")
     } else if !seen.is_ready() {
         let nodes = seen.nodes.iter().map(|(id, vote)| (id.clone(), Some(vote.clone())));
-        return Some(super::outage::problem(&everlock::protocol::Report {
-            nodes: nodes.collect(),
-        }));
+        return Some(outage::problem(&everlock::protocol::Report { nodes: nodes.collect() }));
     } else if !app.authenticator.is_ready() {
         (Code::AuthUnavailable, "API keys can't be checked")
     } else {
@@ -210,4 +210,12 @@ fn timed_out(
         Some(groups) => groups.iter().map(|seen| group(&seen.nodes, seen.quorum)).collect(),
         None => Arc::new([group(&[], majority(app.redlock.node_count()))]),
     }
+}
+
+/// The pause of a proxy's nodes, if there is one.
+pub(crate) async fn current_pause(app: &App) -> Option<PauseNotice> {
+    if check_nodes(app).await.iter().all(everlock::operator::Readiness::is_ready) {
+        return None;
+    }
+    app.redlock.current_pause().await.as_ref().map(PauseNotice::of)
 }

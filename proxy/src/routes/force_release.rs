@@ -1,14 +1,18 @@
-//! The handler that releases a lock by force.
+//! `POST /lock/force-release`: frees a key at once, whatever is on it.
 //!
 //! Invariant: the log records each release by force before it is sent, without key and uuid.
 
 use everlock::Error;
 use everlock::operator::{Acquisition, Occupants};
 use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use super::failure;
-use super::listing::{fingerprint, identities};
-use crate::api::{ForceReleaseRequest, ForceReleaseResponse};
+use super::common::failure::failure;
+use super::common::fields::{MAX_KEY_BYTES, check_length};
+use super::common::fingerprint::fingerprint;
+use super::common::holders::{Leftover, ListedHolder};
+use super::common::locks::identities;
 use crate::app::App;
 use crate::identity::{Caller, Identity};
 use crate::insights::TroubleKind;
@@ -19,8 +23,35 @@ pub(crate) const IS_FREE: &str = "no node that answers has this key, so nothing 
 pub(crate) const HAS_CHANGED: &str =
     "another owner has acquired the lock meanwhile, so nothing was released: look at it again";
 
-/// `POST /lock/force-release`
-pub(crate) async fn release(app: &App, caller: &Caller, request: ForceReleaseRequest) -> Handled {
+/// A request to release a lock by force.
+#[derive(Deserialize, ToSchema)]
+// A misspelt `dryRun` must not release the lock.
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(example = json!({ "key": "orders:42", "dryRun": true }))]
+pub(crate) struct ForceReleaseRequest {
+    /// The resource that the lock is for: any text of 1 to 512 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 512)]
+    pub(crate) key: String,
+    /// Only show what would be released.
+    #[schema(default = false)]
+    pub(crate) dry_run: Option<bool>,
+    /// `latest` in the response to a dry run. If an owner has acquired the lock since, nothing is released.
+    #[schema(pattern = "^[0-9]{16}$")]
+    latest: Option<String>,
+    /// The admin token, if the proxy has one.
+    pub(crate) admin_token: Option<String>,
+}
+
+impl ForceReleaseRequest {
+    /// Checks the request against the bounds of its fields. Returns the latest acquisition.
+    pub(crate) fn check(&self) -> Result<Option<Acquisition>, Problem> {
+        check_length("key", &self.key, MAX_KEY_BYTES)?;
+        let invalid = |_| Problem::invalid("latest is not valid: it takes the latest of a dry run");
+        self.latest.as_deref().map(|text| text.parse().map_err(invalid)).transpose()
+    }
+}
+
+pub(crate) async fn handle(app: &App, caller: &Caller, request: ForceReleaseRequest) -> Handled {
     app.authenticator.forcing.check(request.admin_token.as_deref())?;
     let (latest, is_real) = (request.check()?, request.dry_run != Some(true));
     let (identity, second) = identities(app, caller).await;
@@ -85,5 +116,35 @@ pub(crate) fn refusal(app: &App, error: &Error) -> Problem {
         Error::NotHeld { .. } => Problem::new(Code::NotHeld, IS_FREE),
         Error::HeldByAnother { .. } => Problem::new(Code::HeldByAnother, HAS_CHANGED),
         error => failure(app, "force-release", error, false),
+    }
+}
+
+/// What a release by force has ended, or would end.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ForceReleaseResponse {
+    /// False after a dry run.
+    pub(crate) released: bool,
+    /// How it was held, as in a list. It is `leftover` without holders.
+    pub(crate) kind: String,
+    /// The owners that may hold the lock. One that is alive works on until its next extension fails.
+    pub(crate) holders: Vec<ListedHolder>,
+    pub(crate) leftovers: Vec<Leftover>,
+    /// The latest of their acquisitions.
+    pub(crate) latest: String,
+    /// The number of nodes that did not answer. They may keep the lock: repeat the request when they are back.
+    pub(crate) silent_nodes: usize,
+}
+
+impl ForceReleaseResponse {
+    pub(crate) fn of(occupants: Occupants, released: bool) -> Self {
+        Self {
+            released,
+            kind: occupants.kind.to_string(),
+            holders: occupants.holders.into_iter().map(Into::into).collect(),
+            leftovers: occupants.leftovers.into_iter().map(Into::into).collect(),
+            latest: occupants.latest.to_string(),
+            silent_nodes: occupants.silent.len(),
+        }
     }
 }

@@ -4,44 +4,28 @@ use everlock::internal::prelude::*;
 use everlock::internal::{NewLease, Presence};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
-use everlock::{AcquireOptions, Error, Extension, LockRef};
-use futures_util::future::{Either, TryFutureExt as _, join_all};
+use everlock::{Error, Extension, LockRef};
+use futures_util::future::join_all;
 
+use super::held::Held;
 use super::linked;
-use super::names::{Ended, Granted, Names, after};
-use crate::api::{Config, Held, receipt};
+use super::names::{Ended, Names};
 use crate::app::App;
-use crate::identity::{Caller, Namespaces};
+use crate::identity::{Caller, Identity, Namespaces};
 
-/// Acquires a lock. If it has two names, the grant is that of the customer's name, and the rest that of both.
-pub(super) fn acquire<'a>(
-    app: &'a App,
-    caller: &'a Caller,
-    namespaces: &'a Namespaces,
-    config: &'a Config,
-    options: AcquireOptions,
-) -> impl Future<Output = Result<Granted, Error>> {
-    let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
-    // The boxes keep the future of other clients small.
-    match namespaces {
-        Namespaces::One => {
-            Either::Left(own.acquire(after(options, config.step.as_ref())).map_ok(|grant| {
-                let (step, receipt) = (grant.step(), receipt(&app.redlock, || grant.receipt()));
-                (grant, step, receipt)
-            }))
-        }
-        Namespaces::Two { customer, user } => Either::Right(Box::pin(linked::acquire(
-            own.under(customer),
-            own.under(user),
-            options,
-            config.step.as_ref(),
-            config.longest_wait(),
-        ))),
+/// The identity under which all locks of the client have their waiters, and a second one if they have two names.
+pub(in crate::routes) async fn identities(
+    app: &App,
+    caller: &Caller,
+) -> (Identity, Option<Identity>) {
+    match app.authenticator.namespaces(caller).await {
+        Namespaces::One => (caller.identity.clone(), None),
+        Namespaces::Two { customer, user } => (customer, Some(user)),
     }
 }
 
 /// Extends a lock under each name that it has.
-pub(super) async fn extend(
+pub(in crate::routes) async fn extend(
     app: &App,
     caller: &Caller,
     namespaces: Namespaces,
@@ -63,7 +47,11 @@ pub(super) async fn extend(
 }
 
 /// Releases a lock under each name that it has.
-pub(super) async fn release(app: &App, caller: &Caller, held: &Held) -> Result<Ended, Error> {
+pub(in crate::routes) async fn release(
+    app: &App,
+    caller: &Caller,
+    held: &Held,
+) -> Result<Ended, Error> {
     let own = Names::of_held(app, &caller.identity, held);
     match app.authenticator.namespaces(caller).await {
         Namespaces::One => own.release(held, held.step.as_ref()).await,
@@ -74,7 +62,7 @@ pub(super) async fn release(app: &App, caller: &Caller, held: &Held) -> Result<E
 }
 
 /// A lock under each name that it has.
-pub(super) async fn references(app: &App, caller: &Caller, held: &Held) -> Vec<LockRef> {
+pub(in crate::routes) async fn references(app: &App, caller: &Caller, held: &Held) -> Vec<LockRef> {
     let own = Names::of_held(app, &caller.identity, held);
     match app.authenticator.namespaces(caller).await {
         Namespaces::One => vec![own.lock(held, held.step.as_ref())],
@@ -85,7 +73,7 @@ pub(super) async fn references(app: &App, caller: &Caller, held: &Held) -> Vec<L
 }
 
 /// What the nodes have of a lock, under any of its names.
-pub(super) async fn presence(
+pub(in crate::routes) async fn presence(
     app: &App,
     caller: &Caller,
     held: &Held,
@@ -100,7 +88,11 @@ pub(super) async fn presence(
 }
 
 /// The state of a lock.
-pub(super) async fn status(app: &App, caller: &Caller, key: &str) -> Result<LockStatus, Error> {
+pub(in crate::routes) async fn status(
+    app: &App,
+    caller: &Caller,
+    key: &str,
+) -> Result<LockStatus, Error> {
     let own = Names { app, identity: &caller.identity, key, also: &[] };
     match app.authenticator.namespaces(caller).await {
         Namespaces::One => own.status().await,

@@ -1,4 +1,4 @@
-//! Applies the limits of an identity to acquires, extensions and releases.
+//! Applies the limits of an identity to extensions and releases.
 //!
 //! Invariant: no limit refuses the extension or the release of a lock that is held, whichever proxy has granted it.
 
@@ -11,18 +11,18 @@ use everlock::{Error, LockRef, Redlock};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::held::Held;
 use super::locks;
 use super::names::Ended;
-use crate::api::{Config, Held};
 use crate::app::App;
 use crate::identity::{Caller, Stored};
 use crate::problem::Problem;
 
 /// Keeps further requests that are over a limit from the nodes until it is dropped.
-pub(super) type Turn = Option<OwnedSemaphorePermit>;
+pub(in crate::routes) type Turn = Option<OwnedSemaphorePermit>;
 
 /// Lets a request pass in spite of a `refusal`, if its lock is held, or a single node may have forgotten it.
-pub(super) async fn if_held(
+pub(in crate::routes) async fn if_held(
     app: &App,
     caller: &Caller,
     held: &Held,
@@ -38,47 +38,15 @@ pub(super) async fn if_held(
     if may_be_held { Ok(Some(turn)) } else { Err(refusal) }
 }
 
-fn keys<'a>(key: &'a str, also: &'a [String]) -> impl Iterator<Item = &'a str> {
+pub(in crate::routes) fn keys<'a>(
+    key: &'a str,
+    also: &'a [String],
+) -> impl Iterator<Item = &'a str> {
     std::iter::once(key).chain(also.iter().map(String::as_str))
 }
 
-fn entry(config: &Config) -> Option<Stored<'_>> {
-    let permits = config.take.unwrap_or(1) as usize;
-    config.permits.map(|_| Stored::Entry { key: &config.key, owner: &config.uuid, permits })
-}
-
-/// Counts what an acquire will store. Returns an error if that is too much.
-pub(super) fn reserve(app: &App, caller: &Caller, config: &Config) -> Result<(), Problem> {
-    if !app.storage.has_limit() {
-        return Ok(());
-    }
-    let all: Vec<_> =
-        keys(&config.key, &config.also).map(Stored::Key).chain(entry(config)).collect();
-    app.storage.reserve(caller, &all, app.redlock.now(), config.longest_wait() + RESERVED)
-}
-
-/// What an acquire has reserved counts for this long after its wait, if its client disconnects.
-const RESERVED: Duration = Duration::from_secs(5);
-
-/// Replaces the reservation of an acquire that has ended.
-pub(super) fn acquired(app: &App, caller: &Caller, config: &Config, is_granted: bool) {
-    if !app.storage.has_limit() {
-        return;
-    }
-    let now = app.redlock.now();
-    if let Some(entry) = entry(config) {
-        app.storage.remove(caller, entry, now);
-    }
-    if is_granted {
-        let all: Vec<_> =
-            keys(&config.key, &config.also).map(Stored::Key).chain(entry(config)).collect();
-        let held = Duration::from_millis(config.lease.max(config.min_hold.unwrap_or(0)));
-        app.storage.add(caller, &all, now, held);
-    }
-}
-
 /// Counts a lock that is now held for this time.
-pub(super) fn extended(app: &App, caller: &Caller, held: &Held, time: Duration) {
+pub(in crate::routes) fn extended(app: &App, caller: &Caller, held: &Held, time: Duration) {
     if !app.storage.has_limit() {
         return;
     }
@@ -118,7 +86,7 @@ impl Drop for Unsent<'_> {
 ///
 /// A release that finds nothing leaves records, which stop an acquire that it has overtaken. After many of these, the
 /// proxy looks first. It still sends the release if any node has the key.
-pub(super) async fn release(
+pub(in crate::routes) async fn release(
     app: &App,
     caller: &Caller,
     held: &Held,

@@ -9,30 +9,30 @@ use everlock::protocol::Step;
 use everlock::{AcquireOptions, Error, Extension, Grant, LockRef, Receipt, Released};
 use futures_util::future::Either;
 
-use crate::api::Held;
+use super::held::Held;
 use crate::app::App;
 use crate::identity::Identity;
 
 /// The names of a lock under one identity.
 #[derive(Clone, Copy)]
-pub(super) struct Names<'a> {
-    pub(super) app: &'a App,
-    pub(super) identity: &'a Identity,
-    pub(super) key: &'a str,
-    pub(super) also: &'a [String],
+pub(in crate::routes) struct Names<'a> {
+    pub(in crate::routes) app: &'a App,
+    pub(in crate::routes) identity: &'a Identity,
+    pub(in crate::routes) key: &'a str,
+    pub(in crate::routes) also: &'a [String],
 }
 
 impl<'a> Names<'a> {
-    pub(super) fn of_held(app: &'a App, identity: &'a Identity, held: &'a Held) -> Self {
+    pub(in crate::routes) fn of_held(app: &'a App, identity: &'a Identity, held: &'a Held) -> Self {
         Self { app, identity, key: &held.key, also: &held.also }
     }
 
-    pub(super) fn resources(self) -> Vec<everlock::Resource> {
+    pub(in crate::routes) fn resources(self) -> Vec<everlock::Resource> {
         let keys = std::iter::once(self.key).chain(self.also.iter().map(String::as_str));
         keys.map(|key| self.app.resource(self.identity, key)).collect()
     }
 
-    pub(super) fn acquire(
+    pub(in crate::routes) fn acquire(
         self,
         options: AcquireOptions,
     ) -> impl Future<Output = Result<Grant, Error>> {
@@ -44,7 +44,7 @@ impl<'a> Names<'a> {
         }
     }
 
-    pub(super) fn lock(self, held: &Held, step: Option<&Step>) -> LockRef {
+    pub(in crate::routes) fn lock(self, held: &Held, step: Option<&Step>) -> LockRef {
         let lock = held.holding(|key| self.app.resource(self.identity, key));
         match step {
             Some(step) => lock.after(step),
@@ -52,7 +52,7 @@ impl<'a> Names<'a> {
         }
     }
 
-    pub(super) async fn extend(
+    pub(in crate::routes) async fn extend(
         self,
         held: &Held,
         (step, receipt): (Option<&Step>, Option<&Receipt>),
@@ -65,25 +65,29 @@ impl<'a> Names<'a> {
         }
     }
 
-    pub(super) async fn release(self, held: &Held, step: Option<&Step>) -> Result<Ended, Error> {
+    pub(in crate::routes) async fn release(
+        self,
+        held: &Held,
+        step: Option<&Step>,
+    ) -> Result<Ended, Error> {
         self.app.redlock.release_step(self.lock(held, step)).await
     }
 
     /// The state of the first key.
-    pub(super) async fn status(self) -> Result<LockStatus, Error> {
+    pub(in crate::routes) async fn status(self) -> Result<LockStatus, Error> {
         self.app.redlock.status(self.app.resource(self.identity, self.key)).await
     }
 
-    pub(super) const fn under(self, identity: &'a Identity) -> Self {
+    pub(in crate::routes) const fn under(self, identity: &'a Identity) -> Self {
         Self { identity, ..self }
     }
 
     /// The number of different keys.
-    pub(super) fn count(self) -> usize {
+    pub(in crate::routes) fn count(self) -> usize {
         self.also.iter().map(String::as_str).chain([self.key]).collect::<BTreeSet<_>>().len()
     }
 
-    pub(super) async fn acquire_tentatively(
+    pub(in crate::routes) async fn acquire_tentatively(
         self,
         options: AcquireOptions,
         step: Option<&Step>,
@@ -97,18 +101,18 @@ impl<'a> Names<'a> {
     }
 
     /// The parts of a step for the customer's name and the user's name.
-    pub(super) fn split(self, step: Option<&Step>) -> [Option<Step>; 2] {
+    pub(in crate::routes) fn split(self, step: Option<&Step>) -> [Option<Step>; 2] {
         step.map_or([None, None], |step| step.split(self.count()).map(Some))
     }
 }
 
 /// A release that has succeeded, and the step of what a minority of nodes has kept.
-pub(super) type Ended = (Released, Option<Step>);
+pub(in crate::routes) type Ended = (Released, Option<Step>);
 
 /// A grant, its step and its receipt.
-pub(super) type Granted = (Grant, Step, Option<String>);
+pub(in crate::routes) type Granted = (Grant, Step, Option<String>);
 
-pub(super) fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
+pub(in crate::routes) fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
     match step {
         Some(step) => options.after(step),
         None => options,

@@ -14,7 +14,7 @@ const NO_QUORUM: &str = "no quorum of nodes can grant locks";
 const BECAUSE: &str = "because Redis is new or may have lost data. Try again after the pause";
 
 /// The error for these responses. If a quorum depends on nodes that wait, it has the rest of their wait.
-pub(super) fn problem(report: &Report) -> Problem {
+pub(in crate::routes) fn problem(report: &Report) -> Problem {
     let Some(left) = report.votes_in() else {
         return Problem::new(Code::Unavailable, of_failures(report));
     };
@@ -55,7 +55,7 @@ fn advice(fault: &Fault) -> Option<String> {
 }
 
 /// The error for the holder of a lock. Failed nodes may return at any time, so it must keep trying.
-pub(super) fn problem_of_holder(report: &Report) -> Problem {
+pub(in crate::routes) fn problem_of_holder(report: &Report) -> Problem {
     let mut votes = report.nodes.iter().filter_map(|(_, vote)| vote.as_ref());
     let has_failures = votes.any(|vote| matches!(vote, Vote::Failed(_)));
     let problem = problem(report);
@@ -63,7 +63,7 @@ pub(super) fn problem_of_holder(report: &Report) -> Problem {
 }
 
 /// The error for an extension whose result came too late to rely on. It says nothing about the lock.
-pub(super) fn late_extension(soft_fail: bool) -> Problem {
+pub(in crate::routes) fn late_extension(soft_fail: bool) -> Problem {
     let message = "the extension took longer than its validFor or its lease: repeat it if the lock is \
                    still valid";
     Problem { soft_fail, ..Problem::new(Code::Unavailable, message) }

@@ -4,22 +4,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use everlock::internal::prelude::*;
-use everlock::{Grant, Receipt, Redlock, Resource};
+use everlock::{Grant, Redlock, Resource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Config;
+use super::request::Config;
 use crate::millis::millis;
 use crate::problem::Code;
-
-/// A longer receipt might not fit into the body of an extension. It takes hundreds of scattered permits.
-const MAX_RECEIPT_BYTES: usize = 4_096;
-
-/// The receipt for a response. Only a single node has reclaims, and it may be upgraded while the lock is held.
-pub(crate) fn receipt(redlock: &Redlock, of: impl FnOnce() -> Option<Receipt>) -> Option<String> {
-    let text = (redlock.node_count() == 1).then(of)??.to_string();
-    (text.len() <= MAX_RECEIPT_BYTES).then_some(text)
-}
 
 /// The response to an acquire; `acquired` says whether the lock is acquired.
 #[derive(Debug, Default, Deserialize, Serialize, ToSchema)]

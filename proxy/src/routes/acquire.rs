@@ -1,0 +1,177 @@
+//! `POST /lock/acquire`: waits for a lock, and acquires it.
+
+mod request;
+mod response;
+mod storage;
+
+pub(crate) use self::request::AcquireRequest;
+pub(crate) use self::response::AcquireResponse;
+
+use std::time::Duration;
+
+use everlock::clock::{Clock as _, SystemClock};
+use everlock::internal::prelude::*;
+use everlock::internal::{AttemptCounter, QueuePlace};
+use everlock::{AcquireOptions, Error};
+use futures_util::future::{Either, TryFutureExt as _};
+use hyper::StatusCode;
+
+use self::request::Config;
+use super::common::failure::failure;
+use super::common::held::receipt;
+use super::common::linked;
+use super::common::names::{Granted, Names, after};
+use crate::app::App;
+use crate::identity::{Caller, Namespaces};
+use crate::insights::Outcome;
+use crate::millis::millis;
+use crate::problem::{Answer, Code, Handled, Problem};
+use crate::telemetry;
+
+/// If the client disconnects, this future is dropped. The library then releases the lock if it was acquired.
+/// When the proxy shuts down, the wait ends in the same way, and the client gets a response.
+pub(crate) async fn handle(
+    app: &App,
+    caller: &Caller,
+    request: Box<AcquireRequest>,
+    attempts: &AttemptCounter,
+) -> Handled {
+    let (mut config, options) = check_acquire(app, caller, request)?;
+    if config.is_reader {
+        config.permits = Some(app.redlock.max_permits());
+    }
+    // Each further key counts like another request.
+    let more = config.also.len();
+    let _keys = (app.identity_limits.more_keys(caller, more)?, app.more_keys(more)?);
+    let message = "this proxy is shutting down: send the request again";
+    let soft_fail = config.soft_fail;
+    let draining = || Problem { soft_fail, ..Problem::new(Code::Draining, message) };
+    if app.draining.is_cancelled() {
+        return Err(draining());
+    }
+    storage::reserve(app, caller, &config)?;
+    // The attempts are counted until this is dropped, also if the client disconnects.
+    let _metered = app.authenticator.meter(caller, attempts).await?;
+    let namespaces = app.authenticator.namespaces_to_acquire(caller).await?;
+    let options = options.count_attempts(attempts.clone());
+    let (who, key) = (caller.identity.as_str(), &config.key);
+    let mut pending =
+        app.insights.begin_acquire(who, key, &config.uuid, config.setting(), attempts);
+    let acquiring = acquire_names(app, caller, &namespaces, &config, options);
+    let acquired = tokio::select! {
+        biased;
+        acquired = acquiring => acquired,
+        () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining(), None)),
+    };
+    storage::acquired(app, caller, &config, acquired.is_ok());
+    if let Some(pending) = &mut pending {
+        pending.outcome = match &acquired {
+            Ok(_) => Outcome::Acquired,
+            Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
+                Outcome::Contended
+            }
+            Err(Error::Unavailable { .. }) => Outcome::Unavailable,
+            Err(_) => Outcome::Cancelled,
+        };
+    }
+    match acquired {
+        Ok((grant, step, receipt)) => {
+            let valid_from = SystemClock.now();
+            let prefix = || grant.resource().as_str().len() - key.len();
+            let prefix = (!config.also.is_empty()).then(prefix);
+            let mut body = AcquireResponse::granted(&app.redlock, &grant, prefix);
+            // A proxy that has started in an outage may have learnt the default during this request.
+            body.renewal_lease = config.is_renewed.then(|| millis(renewal_lease(app, caller)));
+            (body.config, body.step, body.receipt) =
+                (Some(config), Some(step.to_string()), receipt);
+            let mut answer = Answer::json(StatusCode::OK, &body);
+            answer.valid_from = Some(valid_from);
+            Ok(answer)
+        }
+        Err(error) => refused(app, config, &error),
+    }
+}
+
+/// Takes the request in a box, so that its memory is free during the wait.
+#[allow(clippy::boxed_local, reason = "the box is freed here")]
+fn check_acquire(
+    app: &App,
+    caller: &Caller,
+    request: Box<AcquireRequest>,
+) -> Result<(Config, AcquireOptions), Problem> {
+    let max_wait = caller.max_wait(app.limits.max_wait);
+    request.check(max_wait, caller.max_lease(app.max_lease()), renewal_lease(app, caller))
+}
+
+/// The default lease of a lock that this caller renews.
+fn renewal_lease(app: &App, caller: &Caller) -> Duration {
+    app.redlock.default_lease().min(caller.max_lease(app.max_lease()))
+}
+
+/// Acquires a lock. If it has two names, the grant is that of the customer's name, and the rest that of both.
+fn acquire_names<'a>(
+    app: &'a App,
+    caller: &'a Caller,
+    namespaces: &'a Namespaces,
+    config: &'a Config,
+    options: AcquireOptions,
+) -> impl Future<Output = Result<Granted, Error>> {
+    let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
+    // The boxes keep the future of other clients small.
+    match namespaces {
+        Namespaces::One => {
+            Either::Left(own.acquire(after(options, config.step.as_ref())).map_ok(|grant| {
+                let (step, receipt) = (grant.step(), receipt(&app.redlock, || grant.receipt()));
+                (grant, step, receipt)
+            }))
+        }
+        Namespaces::Two { customer, user } => Either::Right(Box::pin(linked::acquire(
+            own.under(customer),
+            own.under(user),
+            options,
+            config.step.as_ref(),
+            config.longest_wait(),
+        ))),
+    }
+}
+
+fn refused(app: &App, config: Config, error: &Error) -> Handled {
+    // A downgrade may have changed the lock before, which status 429 would deny.
+    if error.is_overloaded() && !config.is_downgrade {
+        let message = "overloaded: this proxy has more acquires than it can send to the nodes within their wait";
+        telemetry::log_overload(message);
+        let problem =
+            Problem { soft_fail: config.soft_fail, ..Problem::new(Code::TooManyRequests, message) };
+        return Ok(Answer {
+            is_overload: true,
+            ..failed(config, error.attempts(), &problem, None)
+        });
+    }
+    let problem = failure(app, "acquire", error, config.soft_fail);
+    if matches!(problem.code, Code::InvalidRequest | Code::Internal) {
+        return Err(problem);
+    }
+    let position = match error {
+        // Without a position, only the holder is before this request.
+        Error::Contended { report, .. } if config.fifo => Some(report.position().unwrap_or(0)),
+        _ => None,
+    };
+    Ok(failed(config, error.attempts(), &problem, position))
+}
+
+fn failed(config: Config, attempts: u32, problem: &Problem, position: Option<u32>) -> Answer {
+    let body = AcquireResponse {
+        // The first attempt may have been dropped before it was counted.
+        lock_acquisition_attempts: Some(attempts.max(1)),
+        place: config.place.as_ref().filter(|_| config.fifo).and_then(QueuePlace::text),
+        precedence: config.place.as_ref().filter(|_| !config.fifo).and_then(QueuePlace::text),
+        config: Some(config),
+        code: Some(problem.code),
+        message: Some(problem.message.clone()),
+        retry_after: problem.free_in,
+        step: problem.step.as_deref().map(str::to_owned),
+        position,
+        ..AcquireResponse::default()
+    };
+    problem.with_body(&body)
+}

@@ -1,0 +1,106 @@
+//! Checks the fields that the requests of several routes have.
+
+use std::ops::RangeInclusive;
+
+use everlock::internal::prelude::*;
+use everlock::internal::{MAX_PERMITS, MAX_TOGETHER};
+use everlock::protocol::Step;
+use serde::de::IgnoredAny;
+use serde_json::Number;
+
+use crate::problem::Problem;
+
+/// The longest key, in bytes.
+pub(crate) const MAX_KEY_BYTES: usize = 512;
+
+/// Reads the `step` of a request.
+/// The step that a request names. A program that knows no steps may send the whole response to its acquire with each
+/// request, which the field `acquired` shows. That step is outdated after the first extension, so it is ignored, unless
+/// the program passes on the responses to its extensions, too.
+pub(in crate::routes) fn check_step(
+    text: Option<&str>,
+    acquired: Option<IgnoredAny>,
+    extended: Option<IgnoredAny>,
+) -> Result<Option<Step>, Problem> {
+    let text = text.filter(|_| acquired.is_none() || extended.is_some());
+    let invalid =
+        || Problem::invalid("step is not valid: it takes the step of an earlier response");
+    text.map(|text| Step::parse(text).ok_or_else(invalid)).transpose()
+}
+
+/// Returns an error if a string is empty or has more than `most` bytes.
+pub(crate) fn check_length(field: &str, text: &str, most: usize) -> Result<(), Problem> {
+    if (1..=most).contains(&text.len()) {
+        return Ok(());
+    }
+    let bytes = text.len();
+    Err(Problem::invalid(format!(
+        "{field} has {bytes} bytes: it takes a string of 1 to {most} bytes"
+    )))
+}
+
+/// Checks the keys that are locked together with another one.
+pub(in crate::routes) fn check_also(also: Option<Vec<String>>) -> Result<Vec<String>, Problem> {
+    let also = also.unwrap_or_default();
+    let (given, most) = (also.len(), MAX_TOGETHER - 1);
+    if given > most {
+        let message = format!("also has {given} keys: it takes up to {most}");
+        return Err(Problem::invalid(message));
+    }
+    for key in &also {
+        check_length("a key in also", key, MAX_KEY_BYTES)?;
+    }
+    Ok(also)
+}
+
+/// The number of permits, also of a lock that is `shared`.
+pub(in crate::routes) fn check_permits(
+    permits: Option<Number>,
+    shared: Option<bool>,
+) -> Result<Option<u32>, Problem> {
+    let permits = integer("permits", permits, 1..=MAX_PERMITS.into())?;
+    match (permits, shared.unwrap_or(false)) {
+        (Some(_), true) => Err(Problem::invalid("permits can't be combined with shared")),
+        (None, true) => Ok(Some(MAX_PERMITS)),
+        (permits, false) => Ok(permits.and_then(|permits| permits.try_into().ok())),
+    }
+}
+
+/// Reads an optional integer within bounds. Floats such as 5000.0 are accepted, too.
+pub(in crate::routes) fn integer(
+    field: &str,
+    given: Option<Number>,
+    bounds: RangeInclusive<u64>,
+) -> Result<Option<u64>, Problem> {
+    let Some(number) = given else {
+        return Ok(None);
+    };
+    let integer = number.as_u64().or_else(|| {
+        let float = number.as_f64().filter(|float| float.fract() == 0.0)?;
+        // Adding 0 makes -0.0 positive.
+        format!("{:.0}", float + 0.0).parse().ok()
+    });
+    match integer.filter(|integer| bounds.contains(integer)) {
+        Some(integer) => Ok(Some(integer)),
+        None => Err(Problem::invalid(format!(
+            "{field} is {number}: it takes a whole number from {} to {}",
+            bounds.start(),
+            bounds.end()
+        ))),
+    }
+}
+
+/// Like [`integer`] for a time that the maximum lease bounds. If it is too long, the error has the remedy.
+pub(in crate::routes) fn lease_time(
+    field: &str,
+    given: Option<Number>,
+    bounds: RangeInclusive<u64>,
+) -> Result<Option<u64>, Problem> {
+    let is_too_long = given.as_ref().and_then(Number::as_u64).is_some_and(|it| it > *bounds.end());
+    integer(field, given, bounds).map_err(|mut problem| {
+        if is_too_long {
+            problem.message += everlock::ConfigError::remedy_for_too_long(field);
+        }
+        problem
+    })
+}

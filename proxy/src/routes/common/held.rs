@@ -1,0 +1,105 @@
+//! How a client names a lock that it holds, in an extension or a release.
+
+use std::time::Duration;
+
+use everlock::clock::Moment;
+use everlock::internal::prelude::*;
+use everlock::internal::{MAX_MIN_HOLD, MAX_OWNER_BYTES};
+use everlock::protocol::Step;
+use everlock::{LockRef, OwnerId, Receipt, Redlock, Resource};
+use serde::de::IgnoredAny;
+use serde_json::Number;
+
+use super::fields::{MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer};
+use crate::millis::millis;
+use crate::problem::Problem;
+
+/// A longer receipt might not fit into the body of an extension. It takes hundreds of scattered permits.
+const MAX_RECEIPT_BYTES: usize = 4_096;
+
+/// The receipt for a response. Only a single node has reclaims, and it may be upgraded while the lock is held.
+pub(crate) fn receipt(redlock: &Redlock, of: impl FnOnce() -> Option<Receipt>) -> Option<String> {
+    let text = (redlock.node_count() == 1).then(of)??.to_string();
+    (text.len() <= MAX_RECEIPT_BYTES).then_some(text)
+}
+
+/// The fields with which an extension and a release name their lock, as the client has sent them.
+pub(crate) struct HeldFields {
+    pub(crate) key: String,
+    pub(crate) uuid: String,
+    pub(crate) soft_fail: Option<bool>,
+    pub(crate) also: Option<Vec<String>>,
+    pub(crate) permits: Option<Number>,
+    pub(crate) shared: Option<bool>,
+    pub(crate) min_hold: Option<Number>,
+    pub(crate) step: Option<String>,
+    pub(crate) acquired: Option<IgnoredAny>,
+    pub(crate) extended: Option<IgnoredAny>,
+}
+
+impl HeldFields {
+    /// Checks the fields against their bounds.
+    pub(crate) fn check(self) -> Result<Held, Problem> {
+        check_length("key", &self.key, MAX_KEY_BYTES)?;
+        check_length("uuid", &self.uuid, MAX_OWNER_BYTES)?;
+        let also = check_also(self.also)?;
+        let permits = check_permits(self.permits, self.shared)?;
+        if permits.is_some() && !also.is_empty() {
+            return Err(Problem::invalid("permits can't be combined with also"));
+        }
+        let min_hold = integer("minHold", self.min_hold, 0..=millis(MAX_MIN_HOLD))?.unwrap_or(0);
+        if permits.is_some() && min_hold > 0 {
+            let message = "minHold can't be combined with permits or shared here: the lease covers it, so \
+                           send no release before it is over";
+            return Err(Problem::invalid(message));
+        }
+        Ok(Held {
+            min_hold: Duration::from_millis(min_hold),
+            valid_until: None,
+            receipt: None,
+            step: check_step(self.step.as_deref(), self.acquired, self.extended)?,
+            key: self.key,
+            also,
+            permits,
+            owner: OwnerId::new(self.uuid).expect("its length was checked"),
+            soft_fail: self.soft_fail.unwrap_or(false),
+        })
+    }
+}
+
+/// The lock to extend or release. Its fields are within their bounds.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pub(crate) key: String,
+    pub(crate) also: Vec<String>,
+    pub(crate) permits: Option<u32>,
+    pub(crate) owner: OwnerId,
+    min_hold: Duration,
+    /// The end of the validity, if the client has stated it.
+    pub(crate) valid_until: Option<Moment>,
+    pub(crate) receipt: Option<Receipt>,
+    /// The step that the request follows, if the client has named it.
+    pub(crate) step: Option<Step>,
+    pub(crate) soft_fail: bool,
+}
+
+impl Held {
+    /// Whether the validity that the client has stated is over.
+    pub(crate) fn has_expired(&self, now: Moment) -> bool {
+        self.valid_until.is_some_and(|end| end <= now)
+    }
+
+    /// The lock for the library. `resource` translates keys to names.
+    pub(crate) fn holding(&self, resource: impl Fn(&str) -> Resource) -> LockRef {
+        let held = LockRef::from((&resource(&self.key), &self.owner));
+        let held = match self.permits {
+            Some(permits) => held.permits(permits),
+            None => held,
+        };
+        let held = match self.valid_until {
+            Some(end) => held.valid_until(end),
+            None => held,
+        };
+        held.also(self.also.iter().map(|key| resource(key))).min_hold(self.min_hold)
+    }
+}
