@@ -1,34 +1,30 @@
-//! The command line: the table of commands, and the code that all commands share.
+//! The command line: the table of commands, and a module for each subcommand.
 //!
-//! docs/reference/cli.md lists the exit codes, and links to the codes of errors. `output` defines them.
+//! docs/reference/cli.md lists the exit codes, and links to the codes of errors. `terminal::output` defines them.
 
 #![allow(clippy::doc_markdown, reason = "the help is made from the comments of arguments")]
 
 /// Replaces the standard macro in all commands. The standard one panics if the reader closes the pipe.
 macro_rules! println {
     ($($arg:tt)*) => {
-        $crate::command::output::show(format_args!($($arg)*))
+        $crate::terminal::output::show(format_args!($($arg)*))
     };
 }
 
-mod client;
+mod acquire;
 mod cluster;
-mod endpoints;
 mod examples;
-mod force;
-mod http;
+mod extend;
+mod health;
+mod held;
 mod keys;
-mod listing;
+mod list;
 mod lock;
-mod nesting;
-mod output;
+mod release;
+mod revoke;
 mod serve;
-mod signals;
 mod status;
-mod steps;
-mod table;
 mod tune;
-mod waiting;
 
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -38,8 +34,8 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 
-use self::output::Failure;
 use crate::settings;
+use crate::terminal::output::{self, Failure};
 
 const SERVE_AFTER: &str = "\
 Each setting is taken from its flag, else from its environment variable, else from the file of
@@ -101,8 +97,8 @@ shorter than the maximum lease protects only leases up to its length from a seco
 wait is the outage if no quorum is left. A shortened wait applies only after the old one has passed
 once, so give both flags when you raise the maximum lease.";
 
-/// The longest wait for a lock. Longer ones count as unlimited.
-const MAX_WAIT: Duration = Duration::from_hours(24 * 365 + 6);
+/// How long a command that does not acquire a lock waits for nodes that do not answer.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
 enum Commands {
@@ -111,21 +107,21 @@ enum Commands {
     Lock(Box<lock::LockArgs>),
     /// Acquire a lock and print its uuid; the lock ends with its lease or with `release`
     #[command(after_help = STEP_AFTER)]
-    Acquire(Box<steps::AcquireArgs>),
+    Acquire(Box<acquire::AcquireArgs>),
     /// Extend the lease of a lock
     #[command(after_help = STEP_AFTER)]
-    Extend(Box<steps::ExtendArgs>),
+    Extend(Box<extend::ExtendArgs>),
     /// Release a lock
     #[command(after_help = format!("{RELEASE_EXAMPLES}\n\n{STEP_AFTER}"))]
-    Release(Box<steps::ReleaseArgs>),
+    Release(Box<release::ReleaseArgs>),
     /// Show whether a lock is held, by which holder and for how long
     Status(Box<status::StatusArgs>),
     /// Show the held locks, with their holders and waiters
-    #[command(after_help = listing::LIST_AFTER)]
-    List(Box<listing::ListArgs>),
+    #[command(after_help = list::LIST_AFTER)]
+    List(Box<list::ListArgs>),
     /// End a lock whose holder is stuck: it can't be renewed any more
-    #[command(after_help = listing::REVOKE_AFTER)]
-    Revoke(Box<listing::RevokeArgs>),
+    #[command(after_help = revoke::REVOKE_AFTER)]
+    Revoke(Box<revoke::RevokeArgs>),
     /// Initialise the Redis nodes, show their state, repair them and change their limits
     #[command(subcommand)]
     Cluster(Box<ClusterCommands>),
@@ -133,7 +129,7 @@ enum Commands {
     #[command(subcommand)]
     Keys(KeysCommands),
     /// Check a running proxy; exits with 0 if it answers with status 200
-    Health(http::HealthArgs),
+    Health(health::HealthArgs),
     /// Suggest leases and retry delays for the busiest keys of a running proxy
     Tune(tune::TuneArgs),
     /// Print the OpenAPI 3.1 document of the HTTP API

@@ -29,6 +29,7 @@
 
 pub mod admin;
 mod app;
+mod client;
 pub mod command;
 pub mod http;
 mod http_client;
@@ -37,9 +38,11 @@ mod insights;
 mod millis;
 mod printable;
 mod problem;
+mod remote;
 mod routes;
 pub mod settings;
 mod telemetry;
+mod terminal;
 
 pub use app::{App, Recorders, connect};
 pub use identity::Authenticator;

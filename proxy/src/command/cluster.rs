@@ -4,9 +4,13 @@ mod assessment;
 mod init;
 mod known_locks;
 mod moving;
-mod operations;
 mod question;
+mod repair;
+mod report;
+mod restored;
+mod resume;
 mod row;
+mod set;
 mod status;
 mod upgrade;
 
@@ -17,11 +21,14 @@ use everlock::ConfigError;
 
 pub(super) use self::init::InitArgs;
 pub(super) use self::moving::MoveArgs;
-pub(super) use self::operations::{RepairArgs, RestoredArgs, ResumeArgs, SetArgs};
+pub(super) use self::repair::RepairArgs;
+pub(super) use self::restored::RestoredArgs;
+pub(super) use self::resume::ResumeArgs;
+pub(super) use self::set::SetArgs;
 pub(super) use self::status::StatusArgs;
 pub(super) use self::upgrade::UpgradeArgs;
-use super::output::{Failure, print_stderr};
 use crate::settings::{duration, shown};
+use crate::terminal::output::{Failure, print_stderr};
 
 /// The highest `--wait`.
 const MAX_WAIT: Duration = Duration::from_hours(24);

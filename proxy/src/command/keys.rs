@@ -19,13 +19,15 @@ use everlock::internal::prelude::*;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::client::ProxyArgs;
-use super::endpoints::Endpoints;
-use super::http::{refusal, warn_about_plain};
-use super::output::{FAILED, Failure, JsonArg, Result, is_json, print, print_stderr, show_result};
+use crate::client::ProxyArgs;
 use crate::http_client::{HttpClient, HttpResponse};
 use crate::identity::{Endings, Identity, Revocations, Secrets, Store, Verified, prefix_in_use};
+use crate::remote::endpoints::Endpoints;
+use crate::remote::{refusal, warn_about_plain};
 use crate::settings::{self, NodeAccess, SECRETS_ENV};
+use crate::terminal::output::{
+    FAILED, Failure, JsonArg, Result, is_json, print, print_stderr, show_result,
+};
 
 /// Reads an API key from the argument, or from standard input if that is `-`.
 fn read_key(mut key: String) -> Result<String> {

@@ -27,12 +27,13 @@ use self::held::HeldLock;
 use self::processes::Program;
 use self::supervise::supervise;
 pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
-use super::client::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, Options, Owner, RetryArgs, note};
-use super::nesting;
-use super::output::{Result, print_stderr};
-use super::signals::{OF_USERS, Signals, end_by};
-use super::waiting::wait_for;
+use crate::client::waiting::wait_for;
+use crate::client::{
+    ClientArgs, KeyArgs, MAX_NOTE_BYTES, MAX_WAIT, Options, Owner, RetryArgs, nesting, note,
+};
 use crate::settings::{duration, shown};
+use crate::terminal::output::{Result, print_stderr};
+use crate::terminal::signals::{OF_USERS, Signals, end_by};
 
 /// The library's default for a lock that renews itself replaces this one if it is longer.
 const DEFAULT_LEASE: Duration = Duration::from_secs(15);
@@ -72,7 +73,7 @@ pub(super) struct LockArgs {
     lease: Option<Duration>,
     /// How long to wait while another owner holds the lock; 0s makes one attempt [default: no limit,
     /// or 0s with --if-held]
-    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, super::MAX_WAIT))]
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_WAIT))]
     wait: Option<Duration>,
     /// What to do if another owner still holds the lock after the wait [default: fail]
     #[arg(long, value_name = "WHAT", ignore_case = true)]

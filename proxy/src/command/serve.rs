@@ -15,13 +15,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::output::{Failure, Result};
 use crate::admin::{self, AdminState};
 use crate::http::connections::{FEWEST_EXTRA, most_extra};
 use crate::http::server::starting::answer_during;
 use crate::http::server::{self, Listeners};
 use crate::settings::{AuthMode, Listen, Settings, Sources};
 use crate::telemetry::Telemetry;
+use crate::terminal::output::{Failure, Result};
 use crate::{App, Authenticator, Insights, Metrics, Recorders, connect};
 
 /// The pause between two attempts to reach a Redis Cluster.

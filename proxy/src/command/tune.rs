@@ -13,12 +13,12 @@ use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::http::{client, set_token};
-use super::output::{Failure, JsonArg, Result, is_json};
 use crate::insights::BusyKey;
 use crate::insights::advisor::{DEFAULT_FAILURE, Goals, Group, Samples, advise};
 use crate::millis::millis_up;
+use crate::remote::{client, set_token};
 use crate::settings::{self, ADMIN_TOKEN_ENV};
+use crate::terminal::output::{Failure, JsonArg, Result, is_json};
 
 /// Time for the proxy's response.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use super::assessment::{Assessment, counted};
 use super::status::State;
 use super::{WaitArg, Waiting, no_wait, notes, question};
-use crate::command::output::{Failure, JsonArg, Result, is_json, print_stderr, show_result};
 use crate::millis::{millis, millis_up};
 use crate::settings::{NodeAccess, shown};
+use crate::terminal::output::{Failure, JsonArg, Result, is_json, print_stderr, show_result};
 
 const FIRST_PAUSE: &str = "the nodes begin with the pause, since new servers look like ones that have lost their data; \
     under an allkeys- policy, they do so even with --new. If no lock has ever been held on them, `everlock cluster resume` \

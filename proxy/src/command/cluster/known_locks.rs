@@ -7,8 +7,8 @@ use std::time::Duration;
 use everlock::internal::Pause;
 use serde::Serialize;
 
-use crate::command::listing::table;
 use crate::routes::list::{ListResponse, ListedLock, keep_first};
+use crate::terminal::locks::table;
 
 const MAX_LOCKS: usize = 50;
 /// The longest time by which the search delays a command.

@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 use super::assessment::counted;
 use super::failure;
-use crate::command::output::{Failure, JsonArg, Result, print_stderr, show_result};
 use crate::identity::{Store, Transfer};
 use crate::millis::{millis, millis_up};
 use crate::settings::NodeAccess;
+use crate::terminal::output::{Failure, JsonArg, Result, print_stderr, show_result};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 const REMEDY: &str = "a quorum of the old nodes must allow SCAN, and they and all new nodes the keys of \

@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use super::assessment::Assessment;
 use super::known_locks::KnownLocks;
-use crate::command::output::for_the_command;
 use crate::millis::{millis, millis_up};
 use crate::routes::common::pause::PauseNotice;
+use crate::terminal::output::for_the_command;
 
 const VOTES: &str = "votes";
 const GUARDED: &str = "guarded";

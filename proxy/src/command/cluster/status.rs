@@ -15,10 +15,10 @@ use everlock::internal::{
 use super::assessment::{Assessment, Deployment, HashSlots, Move, Server};
 use super::known_locks::KnownLocks;
 use super::row::Row;
-use crate::command::output::{JsonArg, Result, is_json};
-use crate::command::table::columns;
 use crate::routes::common::pause::PauseNotice;
 use crate::settings::{NodeAccess, shown};
+use crate::terminal::output::{JsonArg, Result, is_json};
+use crate::terminal::table::columns;
 
 /// The time for each answer of a node.
 const NODE_TIME: Duration = Duration::from_secs(2);

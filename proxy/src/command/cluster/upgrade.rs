@@ -12,10 +12,10 @@ use everlock::protocol::{Fault, FaultKind};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::command::output::{JsonArg, Result, is_json, print_stderr};
 use crate::identity::{Store, reindex};
 use crate::millis::millis;
 use crate::settings::{NodeAccess, shown};
+use crate::terminal::output::{JsonArg, Result, is_json, print_stderr};
 
 #[derive(Args)]
 pub(in crate::command) struct UpgradeArgs {

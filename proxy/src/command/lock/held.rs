@@ -14,9 +14,9 @@ use futures_util::stream::FuturesUnordered;
 
 use super::schedule::Schedule;
 use super::warden::READ_CLOCK_EVERY;
-use crate::command::client::{Acquired, LockClient};
-use crate::command::output::Failure;
+use crate::client::{Acquired, LockClient};
 use crate::settings::shown;
+use crate::terminal::output::Failure;
 
 /// The longest timeout of a renewal, which is also at most half of the remaining validity.
 const LONGEST_RENEWAL: Duration = Duration::from_secs(3);

@@ -12,8 +12,8 @@ use rustix::process::{
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
 use super::processes::{Processes, Program};
-use crate::command::output::Result;
-use crate::command::signals::ENDING;
+use crate::terminal::output::Result;
+use crate::terminal::signals::ENDING;
 
 /// A running command with its process group, and job control: on a terminal, the command behaves as if the
 /// shell had started it.

@@ -12,7 +12,7 @@ use rustix::process::Pid;
 
 use super::descendants::{self, Process};
 use super::processes::{Processes, TERMINATE};
-use crate::command::output::print_stderr;
+use crate::terminal::output::print_stderr;
 
 /// How often to search for new orphans. No signal reports them.
 const SEARCH_EVERY: Duration = Duration::from_millis(250);

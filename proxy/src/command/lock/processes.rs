@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, wait};
 use super::descendants::{self, Process};
 use super::link::Link;
 use super::warden::{self, Event, KILL_EVERY, Order, WARDEN, not_started};
-use crate::command::output::{Failure, Result};
+use crate::terminal::output::{Failure, Result};
 
 /// How long to wait for the warden to exit.
 const EXITS_WITHIN: Duration = Duration::from_secs(1);

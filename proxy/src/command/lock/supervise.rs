@@ -15,8 +15,8 @@ use super::job::Job;
 use super::leftovers::Leftovers;
 use super::processes::{Processes, Program, TERMINATE};
 use super::warden::{KILL_EVERY, KILLED_WITHIN, READ_CLOCK_EVERY};
-use crate::command::output::{Failure, Result};
-use crate::command::signals::{ENDING, OF_COMMAND, Signals};
+use crate::terminal::output::{Failure, Result};
+use crate::terminal::signals::{ENDING, OF_COMMAND, Signals};
 
 /// After a longer time between two readings, everlock or the machine was suspended.
 const SUSPENDED: Duration = Duration::from_secs(1);

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 
 use super::descendants;
 use super::link::Link;
-use crate::command::output::{FAILED, Failure, Result, print_stderr};
-use crate::command::signals::{OF_USERS, Signals};
+use crate::terminal::output::{FAILED, Failure, Result, print_stderr};
+use crate::terminal::signals::{OF_USERS, Signals};
 
 /// The hidden commands that [`run`] and [`stage`] implement.
 pub(in crate::command) const WARDEN: &str = "lock-warden";

@@ -14,13 +14,12 @@ use serde_json::Map;
 
 use super::releasing::follow_steps;
 use super::response::Granted;
-use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, Options, Result};
-use crate::command::MAX_WAIT;
-use crate::command::output::print_stderr;
+use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, MAX_WAIT, Options, Result};
 use crate::millis::millis;
 use crate::routes::acquire::{AcquireRequest, AcquireResponse};
 use crate::routes::common::held::receipt;
 use crate::settings::CertificateWarnings;
+use crate::terminal::output::print_stderr;
 
 /// How long to wait for the other nodes after a quorum has responded. A node that does not respond must
 /// not delay the exit. A lock that remains there ends with its lease.

@@ -20,7 +20,7 @@ use crate::printable;
 use crate::problem::Problem;
 
 /// The exit codes of errors. docs/reference/cli.md lists them. 75 is `EX_TEMPFAIL` in sysexits.h.
-pub(super) const FAILED: u8 = 1;
+pub(crate) const FAILED: u8 = 1;
 const MISUSED: u8 = 2;
 const CONTENDED: u8 = 75;
 const NOT_HELD: u8 = 76;
@@ -31,11 +31,11 @@ static JSON: AtomicBool = AtomicBool::new(false);
 static UNWRITTEN: AtomicBool = AtomicBool::new(false);
 
 /// The result of a part of a command.
-pub(super) type Result<T, E = Failure> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
 
 /// The flag of all commands that can print JSON. [`use_json`] applies it.
 #[derive(Args)]
-pub(super) struct JsonArg {
+pub(crate) struct JsonArg {
     /// Print JSON, also for errors
     #[arg(long, env = "EVERLOCK_JSON")]
     json: bool,
@@ -44,34 +44,34 @@ pub(super) struct JsonArg {
 /// The error of a command: an object with `code` and `message`, as in the HTTP API. docs/reference/cli.md links to all
 /// codes.
 #[derive(Clone, Debug)]
-pub(super) struct Failure(pub(super) Value);
+pub(crate) struct Failure(pub(crate) Value);
 
 impl Failure {
-    pub(super) fn new(code: &str, message: impl Display) -> Self {
+    pub(crate) fn new(code: &str, message: impl Display) -> Self {
         Self(json!({"code": code, "message": for_the_command(&message.to_string())}))
     }
 
     /// An error that is not about the arguments, the proxy or the nodes.
-    pub(super) fn internal(message: impl Display) -> Self {
+    pub(crate) fn internal(message: impl Display) -> Self {
         Self::new("internal", message)
     }
 
-    pub(super) fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
+    pub(crate) fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.0[field] = value.into();
         self
     }
 
-    pub(super) fn code(&self) -> &str {
+    pub(crate) fn code(&self) -> &str {
         self.0["code"].as_str().unwrap_or_default()
     }
 
     /// Whether another owner holds the lock, so that waiting may help.
-    pub(super) fn is_contended(&self) -> bool {
+    pub(crate) fn is_contended(&self) -> bool {
         self.exit_code() == CONTENDED
     }
 
     /// Whether the proxy or the nodes can't serve the request at present, but may do so later.
-    pub(super) fn is_outage(&self) -> bool {
+    pub(crate) fn is_outage(&self) -> bool {
         matches!(
             self.code(),
             "unavailable"
@@ -86,7 +86,7 @@ impl Failure {
     }
 
     /// Whether the lock is not held, or not under this uuid.
-    pub(super) fn is_not_held(&self) -> bool {
+    pub(crate) fn is_not_held(&self) -> bool {
         self.exit_code() == NOT_HELD
     }
 
@@ -100,9 +100,9 @@ impl Failure {
     }
 
     /// Prints the error, and returns the exit code.
-    pub(super) fn report(&self) -> ExitCode {
+    pub(crate) fn report(&self) -> ExitCode {
         if is_json() {
-            println!("{}", self.0);
+            show(format_args!("{}", self.0));
         } else {
             print_stderr(self);
         }
@@ -111,7 +111,7 @@ impl Failure {
 }
 
 /// Replaces the library's remedies by those that suit the command.
-pub(super) fn for_the_command(message: &str) -> String {
+pub(crate) fn for_the_command(message: &str) -> String {
     message
         .replace(UNKNOWN_AUTHORITY, "give the certificate of its authority, with `--node-ca FILE`")
         .replace(
@@ -147,21 +147,21 @@ impl Display for Failure {
 }
 
 /// Prints results and errors as JSON from now on.
-pub(super) fn use_json() {
+pub(crate) fn use_json() {
     JSON.store(true, Ordering::Relaxed);
 }
 
-pub(super) fn is_json() -> bool {
+pub(crate) fn is_json() -> bool {
     JSON.load(Ordering::Relaxed)
 }
 
 /// Prints a line. The caller has to handle errors.
-pub(super) fn print(line: impl Display) -> io::Result<()> {
+pub(crate) fn print(line: impl Display) -> io::Result<()> {
     write_line(&printable::lines(&line.to_string()))
 }
 
 /// Like [`print`] for text that scripts pass on to other commands. Only a terminal gets it escaped.
-pub(super) fn print_exact(line: &str) -> io::Result<()> {
+pub(crate) fn print_exact(line: &str) -> io::Result<()> {
     if io::stdout().is_terminal() { print(line) } else { write_line(line) }
 }
 
@@ -172,7 +172,7 @@ fn write_line(line: &str) -> io::Result<()> {
 }
 
 /// Ends the program with the help, or with an error of the command line, which may quote an argument.
-pub(super) fn exit_with(error: &clap::Error) -> ! {
+pub(crate) fn exit_with(error: &clap::Error) -> ! {
     if let Cow::Owned(escaped) = printable::lines(&error.to_string()) {
         let _ = io::stderr().write_all(escaped.as_bytes());
         std::process::exit(error.exit_code());
@@ -181,7 +181,7 @@ pub(super) fn exit_with(error: &clap::Error) -> ! {
 }
 
 /// Prints a line, and reports an error. A closed pipe is not an error.
-pub(super) fn show(line: fmt::Arguments<'_>) {
+pub(crate) fn show(line: fmt::Arguments<'_>) {
     if let Err(error) = print(line)
         && error.kind() != ErrorKind::BrokenPipe
         && !UNWRITTEN.swap(true, Ordering::Relaxed)
@@ -191,17 +191,17 @@ pub(super) fn show(line: fmt::Arguments<'_>) {
 }
 
 /// Prints a result: the object with `--json`, or else the text.
-pub(super) fn show_result(object: &Value, text: &str) -> ExitCode {
+pub(crate) fn show_result(object: &Value, text: &str) -> ExitCode {
     if is_json() {
-        println!("{object}");
+        show(format_args!("{object}"));
     } else {
-        println!("{text}");
+        show(format_args!("{text}"));
     }
     ExitCode::SUCCESS
 }
 
 /// The exit code of the program after a command with this exit code.
-pub(super) fn end(code: ExitCode) -> ExitCode {
+pub(crate) fn end(code: ExitCode) -> ExitCode {
     if UNWRITTEN.load(Ordering::Relaxed) {
         return ExitCode::from(FAILED);
     }
@@ -209,7 +209,7 @@ pub(super) fn end(code: ExitCode) -> ExitCode {
 }
 
 /// Writes a message to standard error, each line with the prefix `everlock: `.
-pub(super) fn print_stderr(message: &dyn Display) {
+pub(crate) fn print_stderr(message: &dyn Display) {
     let text = message.to_string();
     let lines = text.lines().map(|line| format!("everlock: {}\n", printable::lines(line)));
     let _ = io::stderr().write_all(lines.collect::<String>().as_bytes());

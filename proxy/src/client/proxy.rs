@@ -22,10 +22,10 @@ use super::policy::{Failed, Refused, Request};
 use super::releasing::follow_steps;
 use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
-use crate::command::endpoints::{Endpoints, PROBE_WITHIN};
-use crate::command::http::refusal;
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
 use crate::millis::millis;
+use crate::remote::endpoints::{Endpoints, PROBE_WITHIN};
+use crate::remote::refusal;
 use crate::routes::Operation;
 use crate::routes::release::ReleaseResponse;
 use crate::routes::status::StatusResponse;
@@ -44,7 +44,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
 const OUTAGE_BACK_OFF: Duration = Duration::from_secs(1);
 
-pub(in crate::command) struct Proxy(pub(super) Endpoints);
+pub(crate) struct Proxy(pub(super) Endpoints);
 
 impl Refused {
     /// A grant has expired on its way, or can't be renewed.

@@ -5,12 +5,12 @@ use everlock::internal::DEFAULT_IDENTITY;
 use everlock::internal::prelude::*;
 
 use super::{API_KEY_ENV, ClientArgs, first_of};
-use crate::command::output::Result;
 use crate::identity::Identity;
+use crate::terminal::output::Result;
 
 impl ClientArgs {
     /// The line that follows an empty answer.
-    pub(in crate::command) fn scope(&self, matches: &ArgMatches) -> Result<String> {
+    pub(crate) fn scope(&self, matches: &ArgMatches) -> Result<String> {
         let prefix = match self.key_prefix()?.strip_suffix(':') {
             Some(prefix) => format!("--prefix {prefix:?}"),
             None => "no --prefix".to_owned(),

@@ -12,21 +12,21 @@ use everlock::protocol::Step;
 use super::Failure;
 
 #[derive(Debug)]
-pub(in crate::command) struct Owner {
-    pub(in crate::command) uuid: OwnerId,
+pub(crate) struct Owner {
+    pub(crate) uuid: OwnerId,
     /// Whether this process has generated the uuid, for one acquisition.
-    pub(in crate::command) is_own: bool,
+    pub(crate) is_own: bool,
     /// The step that the user or the latest response has given.
     step: RefCell<Option<String>>,
     /// The receipt of the acquisition, if its response had one.
     pub(super) receipt: RefCell<Option<String>>,
     /// Whether the end of the job has found its lock gone, so that nothing keeps its minimum hold.
-    pub(in crate::command) has_lost_minimum: Cell<bool>,
+    pub(crate) has_lost_minimum: Cell<bool>,
 }
 
 impl Owner {
     /// An owner with a uuid that this process has generated.
-    pub(in crate::command) const fn own(uuid: OwnerId) -> Self {
+    pub(crate) const fn own(uuid: OwnerId) -> Self {
         Self {
             uuid,
             is_own: true,
@@ -37,7 +37,7 @@ impl Owner {
     }
 
     /// An owner that the user has named.
-    pub(in crate::command) const fn given(uuid: OwnerId, step: Option<String>) -> Self {
+    pub(crate) const fn given(uuid: OwnerId, step: Option<String>) -> Self {
         Self {
             uuid,
             is_own: false,
@@ -47,7 +47,7 @@ impl Owner {
         }
     }
 
-    pub(in crate::command) fn step(&self) -> Option<String> {
+    pub(crate) fn step(&self) -> Option<String> {
         self.step.borrow().clone()
     }
 
@@ -62,13 +62,13 @@ pub(super) fn step_of(failure: &Failure) -> Option<String> {
 }
 
 /// Checks `--step`.
-pub(in crate::command) fn step(text: &str) -> Result<String, &'static str> {
+pub(crate) fn step(text: &str) -> Result<String, &'static str> {
     let problem = "it takes the step that `acquire --json` or `extend --json` has printed";
     Step::parse(text).map(|_| text.to_owned()).ok_or(problem)
 }
 
 /// Names the remedy if `--step` is outdated.
-pub(in crate::command) fn explain_step(failure: Failure) -> Failure {
+pub(crate) fn explain_step(failure: Failure) -> Failure {
     let Some(step) = step_of(&failure).filter(|_| failure.code() == "step_outdated") else {
         return failure;
     };

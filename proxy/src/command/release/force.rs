@@ -9,13 +9,13 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::json;
 
-use super::client::LockClient;
-use super::listing::{describe_leftover, rest, time};
-use super::output::{Failure, Result, print_stderr, show_result};
+use crate::client::LockClient;
 use crate::printable;
 use crate::routes::common::holders::ListedHolder;
 use crate::routes::force_release::ForceReleaseResponse;
 use crate::settings::{self, ADMIN_TOKEN_ENV};
+use crate::terminal::locks::{describe_leftover, rest, time};
+use crate::terminal::output::{Failure, Result, print_stderr, show_result};
 
 /// The most holders and leftovers that are shown.
 const MAX_SHOWN: usize = 20;

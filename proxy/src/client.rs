@@ -4,9 +4,12 @@
 //! Invariant: a validity never ends later than on the nodes. The clock also counts the time during which
 //! the machine is suspended.
 
+#![allow(clippy::doc_markdown, reason = "the help is made from the comments of arguments")]
+
 mod args;
 mod listing;
 mod messages;
+pub(crate) mod nesting;
 mod nodes;
 mod owner;
 mod place;
@@ -14,6 +17,7 @@ mod policy;
 mod proxy;
 mod releasing;
 mod response;
+pub(crate) mod waiting;
 
 use std::time::Duration;
 
@@ -24,19 +28,21 @@ use everlock::internal::prelude::*;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE};
 use serde_json::{Value, json};
 
-pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
-pub(super) use self::listing::ListClient;
-pub(super) use self::owner::{Owner, explain_step, step};
+pub(crate) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
+pub(crate) use self::listing::ListClient;
+pub(crate) use self::owner::{Owner, explain_step, step};
 use self::place::Place;
 use self::policy::{Failed, Next, Policy};
 use self::proxy::Proxy;
 use self::response::Granted;
-use super::output::{Failure, Result, print_stderr};
 use crate::millis::{millis, millis_up};
 use crate::routes::acquire::AcquireResponse;
 use crate::routes::status::StatusResponse;
 use crate::settings::{duration, number};
+use crate::terminal::output::{Failure, Result, print_stderr};
 
+/// The longest wait for a lock. Longer ones count as unlimited.
+pub(crate) const MAX_WAIT: Duration = Duration::from_hours(24 * 365 + 6);
 /// The field of a response with the number of attempts.
 const ATTEMPTS: &str = "lockAcquisitionAttempts";
 /// Proxies and nodes that restart are back within this time.
@@ -49,31 +55,31 @@ const EXPLAIN_WITHIN: Duration = Duration::from_secs(2);
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct Lock {
+pub(crate) struct Lock {
     /// The key in the HTTP API, with the client's prefix.
-    pub(super) key: String,
+    pub(crate) key: String,
     /// More keys that are locked together with it.
     also: Vec<String>,
     permits: Option<u32>,
     /// The length of the client's prefix in each key.
     prefix: usize,
-    pub(super) owner: Owner,
+    pub(crate) owner: Owner,
 }
 
-pub(super) struct Options {
-    pub(super) lease: Duration,
+pub(crate) struct Options {
+    pub(crate) lease: Duration,
     /// Whether a shorter lease will do if this one is not allowed. A lock that is renewed may also get a longer one.
-    pub(super) is_default_lease: bool,
+    pub(crate) is_default_lease: bool,
     /// Whether this process renews the lock, and relies on the validity of the grant.
-    pub(super) is_renewed: bool,
-    pub(super) min_hold: Duration,
+    pub(crate) is_renewed: bool,
+    pub(crate) min_hold: Duration,
     /// How long to wait while another owner holds the lock.
-    pub(super) wait: Duration,
-    pub(super) retry: RetryArgs,
+    pub(crate) wait: Duration,
+    pub(crate) retry: RetryArgs,
 }
 
 #[derive(Args)]
-pub(super) struct RetryArgs {
+pub(crate) struct RetryArgs {
     /// Wait in a queue: first in, first out, among all clients that use --fifo
     #[arg(long)]
     fifo: bool,
@@ -87,7 +93,7 @@ pub(super) struct RetryArgs {
     take: Option<u32>,
     /// The field that `everlock acquire` sets for an upgrade or a downgrade.
     #[arg(skip)]
-    pub(super) conversion: Option<&'static str>,
+    pub(crate) conversion: Option<&'static str>,
     /// Time between two attempts. A release is noticed sooner
     #[arg(long, value_name = "TIME", default_value = "500ms")]
     #[arg(value_parser = duration(Duration::ZERO, MAX_DELAY))]
@@ -104,7 +110,7 @@ pub(super) struct RetryArgs {
 
 impl RetryArgs {
     /// The time after which an outage is reported. Without `--patience`, the wait continues after that.
-    pub(super) fn patience(&self) -> Duration {
+    pub(crate) fn patience(&self) -> Duration {
         self.patience.unwrap_or(DEFAULT_PATIENCE)
     }
 }
@@ -136,26 +142,26 @@ impl Options {
 }
 
 #[derive(Debug)]
-pub(super) struct Acquired {
+pub(crate) struct Acquired {
     /// The response of the HTTP API, without `config`.
-    pub(super) answer: Granted,
-    pub(super) lease: Duration,
+    pub(crate) answer: Granted,
+    pub(crate) lease: Duration,
     /// The minimum hold that the nodes keep. If it is zero, the lease covers the one that was asked for.
-    pub(super) min_hold: Duration,
-    pub(super) valid_until: Moment,
+    pub(crate) min_hold: Duration,
+    pub(crate) valid_until: Moment,
 }
 
 #[derive(Debug)]
-pub(super) struct Extended {
-    pub(super) valid_until: Moment,
+pub(crate) struct Extended {
+    pub(crate) valid_until: Moment,
     /// `renewWithin` of the HTTP API.
-    pub(super) renew_within: Option<Duration>,
-    pub(super) step: Option<String>,
+    pub(crate) renew_within: Option<Duration>,
+    pub(crate) step: Option<String>,
 }
 
 /// The client for one lock.
-pub(super) struct LockClient {
-    pub(super) lock: Lock,
+pub(crate) struct LockClient {
+    pub(crate) lock: Lock,
     server: Server,
 }
 
@@ -167,7 +173,7 @@ enum Server {
 impl LockClient {
     /// Acquires the lock. If the future is dropped, the lock may be held: call [`LockClient::abandon`].
     /// Later requests name its step.
-    pub(super) async fn acquire(&self, options: &Options) -> Result<Acquired> {
+    pub(crate) async fn acquire(&self, options: &Options) -> Result<Acquired> {
         let (lock, started) = (&self.lock, SystemClock.now());
         let elapsed = || SystemClock.now().saturating_since(started);
         let mut policy = match &self.server {
@@ -212,13 +218,13 @@ impl LockClient {
 
     /// Extends the lock to at least `lease` from now. Can be repeated. `within` is the timeout of a request
     /// to a proxy.
-    pub(super) async fn extend(&self, lease: Duration, within: Duration) -> Result<Extended> {
+    pub(crate) async fn extend(&self, lease: Duration, within: Duration) -> Result<Extended> {
         self.renew(lease, Duration::ZERO, None, within).await
     }
 
     /// Like [`LockClient::extend`], for a lock with the minimum hold in [`Acquired`]. A caller that gives
     /// `valid_until` must ignore a success after it.
-    pub(super) async fn renew(
+    pub(crate) async fn renew(
         &self,
         lease: Duration,
         min_hold: Duration,
@@ -237,19 +243,19 @@ impl LockClient {
         Ok(extended)
     }
 
-    pub(super) const fn uses_proxy(&self) -> bool {
+    pub(crate) const fn uses_proxy(&self) -> bool {
         matches!(self.server, Server::Proxy(_))
     }
 
     /// Adds time to the lease. A repetition adds the time again.
-    pub(super) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Extended> {
+    pub(crate) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Extended> {
         match &self.server {
             Server::Nodes(redlock) => nodes::extend_by(redlock, &self.lock, by).await,
             Server::Proxy(proxy) => proxy.extend_by(&self.lock, by, within).await,
         }
     }
 
-    pub(super) async fn status(&self) -> Result<StatusResponse> {
+    pub(crate) async fn status(&self) -> Result<StatusResponse> {
         match &self.server {
             Server::Nodes(redlock) => Ok(redlock.status(self.lock.key.as_str()).await?.into()),
             Server::Proxy(proxy) => proxy.status(&self.lock).await,
@@ -257,7 +263,7 @@ impl LockClient {
     }
 
     /// Explains the failure of an extension or a release for which the user has given the uuid.
-    pub(super) async fn explain(&self, failure: Failure) -> Failure {
+    pub(crate) async fn explain(&self, failure: Failure) -> Failure {
         let may_lack_note = matches!(failure.code(), "not_held" | "held_by_another")
             && !self.lock.owner.uuid.as_str().contains('#');
         if may_lack_note
@@ -268,12 +274,12 @@ impl LockClient {
         messages::with_flags(explain_step(failure))
     }
 
-    pub(super) async fn release(&self) -> Result<()> {
+    pub(crate) async fn release(&self) -> Result<()> {
         self.finish(Duration::ZERO).await
     }
 
     /// Releases the lock, which stays for the rest of the minimum hold in [`Acquired`].
-    pub(super) async fn finish(&self, min_hold: Duration) -> Result<()> {
+    pub(crate) async fn finish(&self, min_hold: Duration) -> Result<()> {
         match &self.server {
             Server::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold).await,
             Server::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
@@ -282,7 +288,7 @@ impl LockClient {
 
     /// Leaves a lock whose lease covers its minimum hold, unless it was revoked after the last renewal. An extension
     /// to the shortest lease shows that, and changes nothing. Fails unless the nodes confirm the lock.
-    pub(super) async fn release_if_revoked(&self) -> Result<()> {
+    pub(crate) async fn release_if_revoked(&self) -> Result<()> {
         match self.extend(MIN_LEASE, ASK_WITHIN).await {
             Err(failure) if failure.code() == "revoked" => self.release().await,
             extended => extended.map(drop),
@@ -290,21 +296,21 @@ impl LockClient {
     }
 
     /// Waits a moment for what a failed request has left to do on the nodes.
-    pub(super) async fn finish_clean_up(&self) {
+    pub(crate) async fn finish_clean_up(&self) {
         if let Server::Nodes(redlock) = &self.server {
             nodes::finish(redlock).await;
         }
     }
 
     /// Finishes a small rebuild before the command exits, since no other client may run for long enough.
-    pub(super) async fn finish_rebuilds(&self) {
+    pub(crate) async fn finish_rebuilds(&self) {
         if let Server::Nodes(redlock) = &self.server {
             redlock.finish_rebuilds(nodes::REBUILD_WITHIN).await;
         }
     }
 
     /// Releases a lock that may have been acquired by a future that was dropped, unless the user has given its uuid.
-    pub(super) async fn abandon(&self) {
+    pub(crate) async fn abandon(&self) {
         match &self.server {
             Server::Nodes(redlock) => nodes::finish(redlock).await,
             Server::Proxy(proxy) if self.lock.owner.is_own => proxy.abandon(&self.lock).await,
@@ -315,12 +321,12 @@ impl LockClient {
 
 impl Lock {
     /// All keys of the lock.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.key).chain(&self.also).map(String::as_str)
     }
 
     /// Whether several owners can hold the lock.
-    pub(super) fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         self.permits.is_some_and(|permits| permits > 1)
     }
 

@@ -18,21 +18,21 @@ use everlock::{ConfigError, Redlock, RedlockBuilder};
 use tokio::time::Instant;
 
 use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
-use crate::command::endpoints::Endpoints;
-use crate::command::http::{read_file, set_token};
-use crate::command::output::print_stderr;
 use crate::identity::Identity;
+use crate::remote::endpoints::Endpoints;
+use crate::remote::{read_file, set_token};
 use crate::routes::common::fields::MAX_KEY_BYTES;
 use crate::settings::{self, ClientSettings, GLOBAL_PREFIX_ENV, NodeAccess, text};
+use crate::terminal::output::print_stderr;
 
 /// With a UUID and the mark before it, a note makes an owner id of the longest size.
-pub(in crate::command) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
+pub(crate) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
 const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 /// The variables with the URLs of the proxies. The first one that is set is used.
 const URL_ENV: [&str; 2] = ["EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL"];
 
 #[derive(Args)]
-pub(in crate::command) struct ClientArgs {
+pub(crate) struct ClientArgs {
     /// Put PREFIX: before KEY, as the option `prefix` of the TypeScript client does
     #[arg(long, value_name = "PREFIX", env = "EVERLOCK_PREFIX")]
     prefix: Option<String>,
@@ -44,9 +44,9 @@ pub(in crate::command) struct ClientArgs {
 
 /// The lock that a command is for.
 #[derive(Args)]
-pub(in crate::command) struct KeyArgs {
+pub(crate) struct KeyArgs {
     /// Name of the lock: any text of 1 to 512 bytes
-    pub(in crate::command) key: String,
+    pub(crate) key: String,
     /// Lock this key, too: all or none. Can be repeated
     #[arg(long, value_name = "KEY", conflicts_with_all = ["permits", "shared"])]
     also: Vec<String>,
@@ -60,7 +60,7 @@ pub(in crate::command) struct KeyArgs {
 }
 
 impl KeyArgs {
-    pub(in crate::command) const fn new(key: String) -> Self {
+    pub(crate) const fn new(key: String) -> Self {
         Self { key, also: Vec::new(), permits: None, shared: false }
     }
 }
@@ -76,7 +76,7 @@ struct ApiArgs {
 }
 
 #[derive(Args)]
-pub(in crate::command) struct ProxyArgs {
+pub(crate) struct ProxyArgs {
     /// Address of the proxy: an http:// or https:// URL, or unix:/path/to.sock. With several
     /// (repeat the flag, or separate them by commas), the next one is used when one fails [env:
     /// EVERLOCK_ENDPOINT or EVERMIND_BASE_URL] [default: http://127.0.0.1:8080]
@@ -111,7 +111,7 @@ struct DirectArgs {
 }
 
 /// Checks a note for an owner id, which leaves room for a UUID.
-pub(in crate::command) fn note(text: &str) -> Result<String, String> {
+pub(crate) fn note(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > MAX_NOTE_BYTES || text.contains(char::is_control) {
         return Err(format!("it takes 1 to {MAX_NOTE_BYTES} bytes without control characters"));
     }
@@ -131,7 +131,7 @@ fn identity(text: &str) -> Result<Identity, String> {
 
 impl ClientArgs {
     /// Creates the client for the lock with this key. Waits up to `patience` for the nodes.
-    pub(in crate::command) async fn open(
+    pub(crate) async fn open(
         self,
         matches: &ArgMatches,
         keys: &KeyArgs,
@@ -142,14 +142,14 @@ impl ClientArgs {
     }
 
     /// For a command that extends or releases a lock. A proxy with API keys may have started since the acquire.
-    pub(in crate::command) const fn continuing(mut self) -> Self {
+    pub(crate) const fn continuing(mut self) -> Self {
         self.direct.continues = true;
         self
     }
 
     /// Like [`ClientArgs::open`], before an acquire. An unreachable Redis Cluster is an outage like any other, so
     /// it uses up the wait in the options.
-    pub(in crate::command) async fn open_to_acquire(
+    pub(crate) async fn open_to_acquire(
         mut self,
         matches: &ArgMatches,
         keys: &KeyArgs,
@@ -190,7 +190,7 @@ impl ClientArgs {
     }
 
     /// Creates the client for the locks whose keys begin like this.
-    pub(in crate::command) async fn open_to_list(
+    pub(crate) async fn open_to_list(
         self,
         matches: &ArgMatches,
         start: &str,
@@ -350,7 +350,7 @@ impl ApiArgs {
 }
 
 impl ProxyArgs {
-    pub(in crate::command) fn endpoints(mut self) -> Result<Endpoints> {
+    pub(crate) fn endpoints(mut self) -> Result<Endpoints> {
         if self.base_url.is_empty() {
             self.base_url.push(first_of(&URL_ENV).unwrap_or_else(|| DEFAULT_URL.to_owned()));
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ATTEMPTS, Failed, Failure, Next, Options, Policy, Refused, Request};
-use crate::command::client::RetryArgs;
+use crate::client::RetryArgs;
 use crate::millis::millis;
 
 fn options(wait: u64, patience: Option<u64>) -> Options {

@@ -7,25 +7,25 @@ use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 
-use super::http::client;
-use super::output::Result;
+use super::client;
 use crate::http_client::HttpClient;
 use crate::settings::text;
+use crate::terminal::output::Result;
 
 /// The timeout of a health check.
-pub(super) const PROBE_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(1);
 /// A proxy that waits for a failed node needs about this long to respond.
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One or more proxies, in the order in which the user has given them.
-pub(super) struct Endpoints {
+pub(crate) struct Endpoints {
     all: Vec<HttpClient>,
     current: Cell<usize>,
 }
 
 impl Endpoints {
     /// The proxies in the values of `--base-url`, of which there is at least one.
-    pub(super) fn new(values: &[String], ca: Option<&[u8]>) -> Result<Self> {
+    pub(crate) fn new(values: &[String], ca: Option<&[u8]>) -> Result<Self> {
         let urls: Vec<_> = values.iter().flat_map(|value| urls(value)).collect();
         let mut all = Vec::new();
         for (index, url) in urls.iter().enumerate() {
@@ -38,34 +38,34 @@ impl Endpoints {
         Ok(Self { all, current: Cell::new(0) })
     }
 
-    pub(super) fn all(&self) -> &[HttpClient] {
+    pub(crate) fn all(&self) -> &[HttpClient] {
         &self.all
     }
 
-    pub(super) fn all_mut(&mut self) -> &mut [HttpClient] {
+    pub(crate) fn all_mut(&mut self) -> &mut [HttpClient] {
         &mut self.all
     }
 
     /// The proxy for the next request.
-    pub(super) fn current(&self) -> &HttpClient {
+    pub(crate) fn current(&self) -> &HttpClient {
         &self.all[self.current.get()]
     }
 
     /// Moves on from this proxy, unless the failure of another request has done so.
-    pub(super) fn avoid(&self, failed: &HttpClient) {
+    pub(crate) fn avoid(&self, failed: &HttpClient) {
         if std::ptr::eq(failed, self.current()) {
             self.current.set((self.current.get() + 1) % self.all.len());
         }
     }
 
     /// The timeout of one request, so that a proxy that hangs leaves a part of `whole` to the others.
-    pub(super) fn share_of(&self, whole: Duration) -> Duration {
+    pub(crate) fn share_of(&self, whole: Duration) -> Duration {
         let share = whole / u32::try_from(self.all.len()).unwrap_or(u32::MAX);
         share.max(SHORTEST_TIMEOUT.min(whole / 2))
     }
 
     /// The proxy for a request that must not be sent twice: the first one that is ready, or else the current one.
-    pub(super) async fn ready(&self) -> &HttpClient {
+    pub(crate) async fn ready(&self) -> &HttpClient {
         if self.all.len() > 1 {
             for _ in &self.all {
                 let proxy = self.current();

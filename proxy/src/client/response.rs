@@ -14,9 +14,9 @@ use crate::routes::extend::ExtendResponse;
 
 /// The response to an acquire that has succeeded.
 #[derive(Debug, Deserialize, Serialize)]
-pub(in crate::command) struct Granted {
+pub(crate) struct Granted {
     #[serde(flatten)]
-    pub(in crate::command) known: AcquireResponse,
+    pub(crate) known: AcquireResponse,
     /// Warnings, and the fields of later releases. `--json` prints them, too.
     #[serde(flatten)]
     pub(super) unknown: Map<String, Value>,

@@ -3,19 +3,19 @@
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 
-use super::client::Lock;
+use super::Lock;
 
 /// Lists the locks of all `everlock lock` around a process. It has hashes, since a variable has a size limit.
-pub(super) const VARIABLE: &str = "EVERLOCK_ENCLOSING";
+pub(crate) const VARIABLE: &str = "EVERLOCK_ENCLOSING";
 
 /// The value of [`VARIABLE`] for a command under this lock.
-pub(super) fn with(lock: &Lock) -> String {
+pub(crate) fn with(lock: &Lock) -> String {
     let own = lock.keys().map(|key| entry(key, lock.is_shared()));
     enclosing().into_iter().chain(own).collect::<Vec<_>>().join(" ")
 }
 
 /// The key of this lock that an `everlock lock` around this process holds, unless both can hold it.
-pub(super) fn conflict(lock: &Lock) -> Option<&str> {
+pub(crate) fn conflict(lock: &Lock) -> Option<&str> {
     let enclosing = enclosing();
     let is_held = |key, is_shared| enclosing.contains(&entry(key, is_shared));
     lock.keys().find(|key| is_held(key, false) || (!lock.is_shared() && is_held(key, true)))

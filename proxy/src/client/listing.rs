@@ -5,7 +5,7 @@ use everlock::operator::Acquisition;
 use serde_json::json;
 
 use super::{Failure, LockClient, Result, Server, nodes};
-use crate::command::http::warn_about_plain;
+use crate::remote::warn_about_plain;
 use crate::routes::Operation;
 use crate::routes::common::pause::of_failed_list;
 use crate::routes::force_release::{ForceReleaseResponse, HAS_CHANGED, IS_FREE};
@@ -13,18 +13,18 @@ use crate::routes::list::ListResponse;
 use crate::routes::revoke::{HAS_ENDED, NOT_HELD, RevokeResponse};
 
 /// The client for all locks whose keys have a prefix.
-pub(in crate::command) struct ListClient {
+pub(crate) struct ListClient {
     pub(super) server: Server,
     /// The beginning of the keys in the HTTP API, with the client's prefix.
     pub(super) start: String,
     /// The length of the client's prefix in each key.
     pub(super) prefix: usize,
-    pub(in crate::command) with_leftovers: bool,
+    pub(crate) with_leftovers: bool,
 }
 
 impl ListClient {
     /// One page, with the keys as other commands take them.
-    pub(in crate::command) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
+    pub(crate) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
         match &self.server {
             Server::Nodes(redlock) => {
                 let page = if self.with_leftovers {
@@ -54,10 +54,7 @@ impl ListClient {
 
 impl LockClient {
     /// Sends one request, since a second one could revoke a later holder.
-    pub(in crate::command) async fn revoke(
-        &self,
-        acquisition: Option<Acquisition>,
-    ) -> Result<RevokeResponse> {
+    pub(crate) async fn revoke(&self, acquisition: Option<Acquisition>) -> Result<RevokeResponse> {
         let key = self.lock.key.as_str();
         match &self.server {
             Server::Nodes(redlock) => {
@@ -79,14 +76,14 @@ impl LockClient {
     }
 
     /// Warns if a release by force would send the admin token without TLS.
-    pub(in crate::command) fn prepare_force(&self, has_admin_token: bool) {
+    pub(crate) fn prepare_force(&self, has_admin_token: bool) {
         if let (Server::Proxy(proxy), true) = (&self.server, has_admin_token) {
             warn_about_plain(proxy.0.all(), "the admin token");
         }
     }
 
     /// Releases the lock by force, unless an owner has acquired it after `latest`. Without that, it changes nothing.
-    pub(in crate::command) async fn force(
+    pub(crate) async fn force(
         &self,
         latest: Option<&str>,
         admin_token: Option<&str>,

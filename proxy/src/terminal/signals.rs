@@ -14,25 +14,25 @@ use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 use super::output::{Failure, Result};
 
 /// The signals that end the wait for a lock.
-pub(super) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 /// The signals that are meant for the command. They must not end everlock while it waits for the lock.
-pub(super) const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
+pub(crate) const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// The additional signals that are handled while a command runs.
-pub(super) const OF_COMMAND: [Signal; 4] =
+pub(crate) const OF_COMMAND: [Signal; 4] =
     [Signal::WINCH, Signal::TSTP, Signal::CONT, Signal::CHILD];
 
-pub(super) struct Signals(Vec<(Signal, Stream)>);
+pub(crate) struct Signals(Vec<(Signal, Stream)>);
 
 impl Signals {
     /// Handles the signals that end everlock. Must be called within a runtime.
-    pub(super) fn listen() -> Result<Self> {
+    pub(crate) fn listen() -> Result<Self> {
         let mut signals = Self(Vec::new());
         signals.add(&ENDING)?;
         Ok(signals)
     }
 
     /// Also handles these signals.
-    pub(super) fn add(&mut self, numbers: &[Signal]) -> Result<()> {
+    pub(crate) fn add(&mut self, numbers: &[Signal]) -> Result<()> {
         let ignored = ignored();
         for number in numbers {
             let raw = number.as_raw();
@@ -46,7 +46,7 @@ impl Signals {
     }
 
     /// The next signal that ends a wait. Others are ignored.
-    pub(super) async fn next_ending(&mut self) -> Signal {
+    pub(crate) async fn next_ending(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
             if ENDING.contains(&signal) {
@@ -56,13 +56,13 @@ impl Signals {
     }
 
     /// A signal that has arrived and ends a wait, if there is one.
-    pub(super) fn pending_ending(&mut self) -> Option<Signal> {
+    pub(crate) fn pending_ending(&mut self) -> Option<Signal> {
         let mut streams = self.0.iter_mut().filter(|(number, _)| ENDING.contains(number));
         streams.find_map(|(number, stream)| stream.recv().now_or_never().map(|_| *number))
     }
 
     /// The next signal. Dropping the future loses no signal.
-    pub(super) async fn next(&mut self) -> Signal {
+    pub(crate) async fn next(&mut self) -> Signal {
         std::future::poll_fn(|context| {
             let mut streams = self.0.iter_mut();
             match streams.find_map(|(number, stream)| {
@@ -84,7 +84,7 @@ fn ignored() -> u64 {
 
 /// Ends everlock by this signal. Shells stop their scripts only if a process was ended by a signal. For
 /// signals that would write a core file, returns the exit code of shells instead.
-pub(super) fn end_by(signal: i32) -> ExitCode {
+pub(crate) fn end_by(signal: i32) -> ExitCode {
     let ends = [Signal::INT, Signal::TERM, Signal::HUP].map(Signal::as_raw);
     // The first process of a container can't end itself by a signal.
     if ends.contains(&signal) && !getpid().is_init() {

@@ -5,14 +5,14 @@ use comfy_table::{ColumnConstraint, Row, Table, Width, presets};
 const GAP: u16 = 2;
 
 /// The lines of these rows. A cell that is wider than `widest` shifts only its own row.
-pub(super) fn columns(rows: Vec<impl Into<Row> + Clone>, widest: u16) -> String {
+pub(crate) fn columns(rows: Vec<impl Into<Row> + Clone>, widest: u16) -> String {
     let widths = Table::new().add_rows(rows.iter().cloned()).column_max_content_widths();
     let widths: Vec<_> = widths.into_iter().map(|width| width.min(widest)).collect();
     rows.into_iter().map(|row| line(row, &widths)).collect::<Vec<_>>().join("\n")
 }
 
 /// One row, whose first columns have at least these `widths`.
-pub(super) fn line(row: impl Into<Row>, widths: &[u16]) -> String {
+pub(crate) fn line(row: impl Into<Row>, widths: &[u16]) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).add_row(row);
     let least = |width: &u16| Width::Fixed(width.saturating_add(GAP));

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::client::{Acquired, LockClient, Options};
-use super::nesting;
-use super::output::{Result, print_stderr};
-use super::signals::Signals;
-use super::status::describe;
+use super::{Acquired, LockClient, Options, nesting};
+use crate::terminal::locks::describe_status;
+use crate::terminal::output::{Result, print_stderr};
+use crate::terminal::signals::Signals;
 
 /// A shorter wait is not shown.
 const SHOW_AFTER: Duration = Duration::from_millis(700);
@@ -19,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const LOOK_WITHIN: Duration = Duration::from_secs(1);
 
 /// Waits for the lock. The outer error is the signal that ended the wait. In that case the lock is released.
-pub(super) async fn wait_for(
+pub(crate) async fn wait_for(
     client: &LockClient,
     options: &Options,
     signals: &mut Signals,
@@ -63,7 +62,7 @@ async fn show_holders(client: &LockClient) -> Infallible {
                 .as_ref()
                 .is_some_and(|(known, held_for)| *known == holder && status.held_for >= *held_for);
             if !is_same {
-                let state = describe(&status);
+                let state = describe_status(&status);
                 print_stderr(&format!("{waiting}: {}", state.lines().next().unwrap_or_default()));
             }
             last = Some((holder, status.held_for));

@@ -1,0 +1,127 @@
+//! Describes locks for people, in sentences and in tables.
+
+use std::time::Duration;
+
+use super::table::columns;
+use crate::printable;
+use crate::routes::common::holders::Leftover;
+use crate::routes::list::ListedLock;
+use crate::routes::status::StatusResponse;
+use crate::settings::shown;
+
+pub(crate) const HEAD: [&str; 7] =
+    ["KEY", "KIND", "WAITERS", "HELD", "REMAINING", "ACQUISITION", "NOTE"];
+/// A longer key shifts only its own row.
+const WIDEST: u16 = 48;
+
+type Row = [String; 7];
+
+/// The titles, and a row for each holder.
+pub(crate) fn table(locks: &[ListedLock]) -> String {
+    let all = std::iter::once(HEAD.map(str::to_owned)).chain(locks.iter().flat_map(rows));
+    columns(all.collect(), WIDEST)
+}
+
+pub(crate) fn rows(lock: &ListedLock) -> impl Iterator<Item = Row> {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    // The holder of a placeholder only stands for that.
+    let is_shown = lock.kind != "placeholder" || lock.leftovers.is_empty();
+    let leftovers = lock.leftovers.iter().map(move |leftover| {
+        let note = leftover.note.as_deref().map(|note| format!("{} ", printable::line(note)));
+        [
+            printable::line(&lock.key).into_owned(),
+            printable::line(&leftover.kind).into_owned(),
+            lock.waiters.to_string(),
+            or_dash(None),
+            or_dash(leftover.remaining.map(time)),
+            or_dash(leftover.acquisition.clone()),
+            format!("{}({})", note.unwrap_or_default(), on_nodes(leftover)),
+        ]
+    });
+    let holders = lock.holders.iter().filter(move |_| is_shown).map(move |holder| {
+        [
+            printable::line(&lock.key).into_owned(),
+            printable::line(if holder.revoked { "revoked" } else { &lock.kind }).into_owned(),
+            lock.waiters.to_string(),
+            or_dash(holder.held_for.map(time)),
+            or_dash(holder.remaining.map(time)),
+            or_dash(holder.acquisition.clone()),
+            or_dash(holder.note.as_deref().map(|note| printable::line(note).into_owned())),
+        ]
+    });
+    holders.chain(leftovers)
+}
+
+/// The state of a lock in one line, such as `held by web-1 import for 2.3s, free in 27.7s at most`. Each
+/// reader, holder of permits and leftover has another line.
+pub(crate) fn describe_status(status: &StatusResponse) -> String {
+    // Milliseconds of long times would only distract.
+    let time = |millis: u64| {
+        let unit = if millis < 10_000 { 1 } else { 1_000 };
+        shown(Duration::from_millis(millis / unit * unit))
+    };
+    let state = match (status.locked, status.permits_held) {
+        _ if status.blocked => "blocked without a holder".to_owned(),
+        (true, _) => "held".to_owned(),
+        (false, 0) if status.paused_for.is_some() => "no holder is known".to_owned(),
+        (false, 0) => "free".to_owned(),
+        (false, owners) => format!("held by {owners} with permits or shared"),
+    };
+    let note = status.note.as_ref();
+    let note = note.map(|note| format!(" by {}", printable::line(note)));
+    let held_for = status.held_for.map(time);
+    let remaining = status.remaining.map(time).filter(|_| !status.blocked);
+    let queue = Some(status.queue_length).filter(|length| *length > 0);
+    let parts = [
+        Some(state),
+        note,
+        held_for.map(|time| format!(" for {time}")),
+        remaining.map(|time| {
+            if status.finished {
+                format!(", finished, free in {time} when its minimum hold is over")
+            } else if status.revoked {
+                format!(", revoked, free in {time} at most")
+            } else {
+                format!(", free in {time} unless it is extended")
+            }
+        }),
+        queue.map(|length| format!("; {length} wait in the queue")),
+        status.writers_waiting.map(|count| format!("; writers waiting: {count}")),
+    ];
+    let holders = status.holders.iter().map(|holder| {
+        let numbers: Vec<_> = holder.permit_numbers.iter().map(u32::to_string).collect();
+        let note = holder.note.as_ref().map(|note| format!(" by {}", printable::line(note)));
+        format!(
+            "\n  permit {}: held{} for {}{}",
+            numbers.join(", "),
+            note.unwrap_or_default(),
+            time(holder.held_for),
+            if holder.revoked { ", revoked" } else { "" }
+        )
+    });
+    let leftovers = status.leftovers.iter().map(|it| format!("\n  {}", describe_leftover(it)));
+    let remedy = status.blocked.then(|| "\n`everlock release KEY --force` frees it".to_owned());
+    let pause = status.warning.as_ref().map(|text| format!("\n{}", printable::line(text)));
+    parts.into_iter().flatten().chain(holders).chain(leftovers).chain(remedy).chain(pause).collect()
+}
+
+/// Such as `leftover of web-1 on 1 node, for 59m12s more`.
+pub(crate) fn describe_leftover(leftover: &Leftover) -> String {
+    let note = leftover.note.as_deref().map(|note| format!(" of {}", printable::line(note)));
+    let (kind, note) = (printable::line(&leftover.kind), note.unwrap_or_default());
+    format!("{kind}{note} {}, {}", on_nodes(leftover), rest(leftover.remaining))
+}
+
+fn on_nodes(leftover: &Leftover) -> String {
+    format!("on {} {}", leftover.nodes, if leftover.nodes == 1 { "node" } else { "nodes" })
+}
+
+pub(crate) fn rest(remaining: Option<u64>) -> String {
+    remaining.map_or_else(|| "without end".to_owned(), |left| format!("for {} more", time(left)))
+}
+
+/// A time in its two largest units, without spaces, such as `2h5m`.
+pub(crate) fn time(millis: u64) -> String {
+    let millis = if millis < 1_000 { millis } else { millis / 1_000 * 1_000 };
+    shown(Duration::from_millis(millis)).split(' ').take(2).collect()
+}
