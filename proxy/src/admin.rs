@@ -26,8 +26,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::access::Access;
-use self::events::{Events, Stream};
-use self::inspect::{Inspection, Subject};
+use self::events::{EventSource, Stream};
+use self::inspect::{Inspection, NamedLock};
 use self::locks::Locks;
 use crate::app::App;
 use crate::http::body;
@@ -81,7 +81,7 @@ pub struct AdminState {
     app: Arc<App>,
     access: Access,
     allow_force_release: bool,
-    events: Arc<Events>,
+    events: Arc<EventSource>,
     locks: Locks,
     settings: Vec<ShownSetting>,
     drift_factor: f64,
@@ -98,7 +98,7 @@ impl AdminState {
                 hosts: settings.admin_host.clone(),
             },
             allow_force_release: settings.allow_force_release,
-            events: Events::new(app, settings.allow_force_release),
+            events: EventSource::new(app, settings.allow_force_release),
             locks: Locks::default(),
             settings: settings.shown.clone(),
             drift_factor: settings.client.drift_factor,
@@ -204,7 +204,7 @@ impl AdminState {
                 self.locks.list(app, body::parse(&body)?, self.allow_force_release).await
             }
             "/console/inspect" => {
-                let subject: Subject = body::parse(&body)?;
+                let subject: NamedLock = body::parse(&body)?;
                 let inspection = Inspection::of(app, &subject.check(app)?.1).await?;
                 Ok(Answer::json(StatusCode::OK, &inspection.response()))
             }

@@ -21,7 +21,7 @@ use crate::insights::Insights;
 use crate::problem::{Code, Problem};
 use crate::settings::{AuthMode, Limits, Settings};
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::{Events, log_overload};
+use crate::telemetry::{EventObserver, log_overload};
 
 /// Nodes in memory for development. A small cluster in production has as many.
 const DEV_NODES: usize = 5;
@@ -210,7 +210,7 @@ pub(crate) fn resource(prefix: &str, identity: &Identity, key: &str) -> Resource
 
 /// Passes the events of the library on to telemetry and insights.
 struct Observers {
-    events: Events,
+    events: EventObserver,
     insights: Arc<Insights>,
 }
 
@@ -234,7 +234,7 @@ pub async fn connect(settings: &Settings, recorders: &Recorders) -> Result<Redlo
         .builder()
         .stores_identities(settings.auth.mode != AuthMode::None)
         .observer(Arc::new(Observers {
-            events: Events::new(recorders.metrics.locks()),
+            events: EventObserver::new(recorders.metrics.locks()),
             insights: Arc::clone(&recorders.insights),
         }))
         .node_timeout(settings.client.node_timeout)

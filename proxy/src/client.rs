@@ -162,10 +162,10 @@ pub(crate) struct Extended {
 /// The client for one lock.
 pub(crate) struct LockClient {
     pub(crate) lock: Lock,
-    server: Server,
+    backend: Backend,
 }
 
-enum Server {
+enum Backend {
     Nodes(Redlock),
     Proxy(Proxy),
 }
@@ -176,17 +176,17 @@ impl LockClient {
     pub(crate) async fn acquire(&self, options: &Options) -> Result<Acquired> {
         let (lock, started) = (&self.lock, SystemClock.now());
         let elapsed = || SystemClock.now().saturating_since(started);
-        let mut policy = match &self.server {
-            Server::Nodes(_) => Policy::on_nodes(options),
-            Server::Proxy(proxy) => Policy::on_proxies(options, proxy.0.all().len()),
+        let mut policy = match &self.backend {
+            Backend::Nodes(_) => Policy::on_nodes(options),
+            Backend::Proxy(proxy) => Policy::on_proxies(options, proxy.0.all().len()),
         };
         let failure = loop {
             let request = policy.next_request(elapsed());
-            let acquired = match &self.server {
-                Server::Nodes(redlock) => nodes::acquire(redlock, lock, options, request.wait)
+            let acquired = match &self.backend {
+                Backend::Nodes(redlock) => nodes::acquire(redlock, lock, options, request.wait)
                     .await
                     .map_err(Failed::OnNodes),
-                Server::Proxy(proxy) => {
+                Backend::Proxy(proxy) => {
                     proxy.acquire(lock, options, &request, policy.place()).await
                 }
             };
@@ -231,11 +231,11 @@ impl LockClient {
         valid_until: Option<Moment>,
         within: Duration,
     ) -> Result<Extended> {
-        let extended = match &self.server {
-            Server::Nodes(redlock) => {
+        let extended = match &self.backend {
+            Backend::Nodes(redlock) => {
                 nodes::extend(redlock, &self.lock, lease, min_hold, valid_until).await?
             }
-            Server::Proxy(proxy) => {
+            Backend::Proxy(proxy) => {
                 proxy.extend(&self.lock, lease, min_hold, valid_until, within).await?
             }
         };
@@ -244,21 +244,21 @@ impl LockClient {
     }
 
     pub(crate) const fn uses_proxy(&self) -> bool {
-        matches!(self.server, Server::Proxy(_))
+        matches!(self.backend, Backend::Proxy(_))
     }
 
     /// Adds time to the lease. A repetition adds the time again.
     pub(crate) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Extended> {
-        match &self.server {
-            Server::Nodes(redlock) => nodes::extend_by(redlock, &self.lock, by).await,
-            Server::Proxy(proxy) => proxy.extend_by(&self.lock, by, within).await,
+        match &self.backend {
+            Backend::Nodes(redlock) => nodes::extend_by(redlock, &self.lock, by).await,
+            Backend::Proxy(proxy) => proxy.extend_by(&self.lock, by, within).await,
         }
     }
 
     pub(crate) async fn status(&self) -> Result<StatusResponse> {
-        match &self.server {
-            Server::Nodes(redlock) => Ok(redlock.status(self.lock.key.as_str()).await?.into()),
-            Server::Proxy(proxy) => proxy.status(&self.lock).await,
+        match &self.backend {
+            Backend::Nodes(redlock) => Ok(redlock.status(self.lock.key.as_str()).await?.into()),
+            Backend::Proxy(proxy) => proxy.status(&self.lock).await,
         }
     }
 
@@ -280,9 +280,9 @@ impl LockClient {
 
     /// Releases the lock, which stays for the rest of the minimum hold in [`Acquired`].
     pub(crate) async fn finish(&self, min_hold: Duration) -> Result<()> {
-        match &self.server {
-            Server::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold).await,
-            Server::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
+        match &self.backend {
+            Backend::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold).await,
+            Backend::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
         }
     }
 
@@ -297,24 +297,24 @@ impl LockClient {
 
     /// Waits a moment for what a failed request has left to do on the nodes.
     pub(crate) async fn finish_clean_up(&self) {
-        if let Server::Nodes(redlock) = &self.server {
+        if let Backend::Nodes(redlock) = &self.backend {
             nodes::finish(redlock).await;
         }
     }
 
     /// Finishes a small rebuild before the command exits, since no other client may run for long enough.
     pub(crate) async fn finish_rebuilds(&self) {
-        if let Server::Nodes(redlock) = &self.server {
+        if let Backend::Nodes(redlock) = &self.backend {
             redlock.finish_rebuilds(nodes::REBUILD_WITHIN).await;
         }
     }
 
     /// Releases a lock that may have been acquired by a future that was dropped, unless the user has given its uuid.
     pub(crate) async fn abandon(&self) {
-        match &self.server {
-            Server::Nodes(redlock) => nodes::finish(redlock).await,
-            Server::Proxy(proxy) if self.lock.owner.is_own => proxy.abandon(&self.lock).await,
-            Server::Proxy(_) => {}
+        match &self.backend {
+            Backend::Nodes(redlock) => nodes::finish(redlock).await,
+            Backend::Proxy(proxy) if self.lock.owner.is_own => proxy.abandon(&self.lock).await,
+            Backend::Proxy(_) => {}
         }
     }
 }

@@ -153,7 +153,7 @@ enum ClusterCommands {
     #[command(after_help = INIT_AFTER)]
     Init(cluster::InitArgs),
     /// Show the state of the Redis nodes, what they survive and what to change; exits with 0 if a quorum of them votes
-    Status(cluster::StatusArgs),
+    Status(cluster::ClusterStatusArgs),
     /// Rebuild nodes that have lost data; exits with 0 if all nodes vote
     #[command(after_help = REPAIR_AFTER)]
     Repair(cluster::RepairArgs),
@@ -182,7 +182,7 @@ enum KeysCommands {
     /// Create an API key with the secret that signs API keys
     Issue(keys::IssueArgs),
     /// Delete an API key on the Redis nodes, where all proxies see it, or all keys of an identity
-    Revoke(Box<keys::RevokeArgs>),
+    Revoke(Box<keys::RevokeKeyArgs>),
 }
 
 /// Runs the command that the process was started with.
@@ -214,10 +214,10 @@ pub fn run() -> ExitCode {
     output::end(code)
 }
 
-type Outcome = Result<ExitCode, Failure>;
+type Exit = Result<ExitCode, Failure>;
 
 impl Commands {
-    async fn run(self, matches: &ArgMatches) -> Outcome {
+    async fn run(self, matches: &ArgMatches) -> Exit {
         match self {
             Self::Lock(args) => args.run(matches).await,
             Self::Acquire(args) => Box::pin(with_field("acquired", args.acquire(matches))).await,
@@ -250,7 +250,7 @@ impl Commands {
 }
 
 /// Adds the field that the HTTP API uses for the result, such as `"acquired": false`, to an error.
-async fn with_field(field: &str, command: impl Future<Output = Outcome>) -> Outcome {
+async fn with_field(field: &str, command: impl Future<Output = Exit>) -> Exit {
     command.await.map_err(|failure| failure.with(field, false))
 }
 
@@ -328,7 +328,7 @@ fn serve_command() -> Command {
 
 /// Runs a command on this number of threads, and prints its error if it fails. The default is one thread for two
 /// cores: with more, passing requests between them costs more than it saves.
-fn finish(threads: Option<usize>, command: impl Future<Output = Outcome>) -> ExitCode {
+fn finish(threads: Option<usize>, command: impl Future<Output = Exit>) -> ExitCode {
     let cores = || std::thread::available_parallelism().map_or(1, NonZero::get);
     let threads = threads.unwrap_or_else(|| cores().div_ceil(2));
     let mut builder = match threads {
@@ -357,7 +357,7 @@ fn completions(shell: Shell) -> ExitCode {
 }
 
 /// Writes the pages of all commands into the directory, or prints the main page.
-fn man(dir: Option<PathBuf>) -> Outcome {
+fn man(dir: Option<PathBuf>) -> Exit {
     let mut page = Vec::new();
     let done = match dir {
         Some(dir) => clap_mangen::generate_to(command(), dir),

@@ -16,7 +16,7 @@ mod occupancy;
 mod samples;
 mod troubles;
 
-pub use self::samples::{Highest, Samples, Suggestion};
+pub use self::samples::{Highest, KeySamples, Suggestion};
 pub(crate) use self::troubles::TroubleKind;
 
 use std::cmp::Reverse;
@@ -29,7 +29,7 @@ use everlock::internal::AttemptCounter;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::activity::{Activity, Counts};
+use self::activity::{AcquireCounts, Activity};
 use self::advisor::{Group, Setting};
 use self::busiest::Busiest;
 use self::groups::{Groups, group_of};
@@ -55,10 +55,10 @@ type Name = (Arc<str>, Arc<str>);
 
 /// Records how locks are used. By default, it records nothing.
 #[derive(Debug, Default)]
-pub struct Insights(Option<Mutex<State>>);
+pub struct Insights(Option<Mutex<Recording>>);
 
 #[derive(Debug)]
-struct State {
+struct Recording {
     load: Window,
     keys: Busiest<Name, Key>,
     long_waits: LongWaits,
@@ -79,7 +79,7 @@ struct State {
 #[derive(Debug)]
 struct Key {
     window: Window,
-    counts: Counts,
+    counts: AcquireCounts,
     occupancy: Occupancy,
 }
 
@@ -94,14 +94,14 @@ impl Key {
 /// The response to `/insights`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Report {
+pub struct InsightsReport {
     version: &'static str,
     /// Acquires that have not ended.
     pub waiting: usize,
     /// How long the oldest of them has waited, in milliseconds.
     pub longest_wait_ms: u64,
     /// All requests of the last minute.
-    pub load: Samples,
+    pub load: KeySamples,
     /// The busiest keys.
     pub keys: Vec<BusyKey>,
 }
@@ -117,7 +117,7 @@ pub struct BusyKey {
     pub waiting: usize,
     /// The requests.
     #[serde(flatten)]
-    pub samples: Samples,
+    pub samples: KeySamples,
     /// Options for its clients; `None` if too few holds were recorded.
     pub suggestion: Option<Suggestion>,
 }
@@ -134,7 +134,7 @@ pub(crate) enum Outcome {
 /// An acquire in progress. Dropping this records its end.
 #[derive(Debug)]
 pub(crate) struct PendingAcquire<'a> {
-    state: &'a Mutex<State>,
+    state: &'a Mutex<Recording>,
     number: u64,
     name: Name,
     grant_id: u64,
@@ -194,7 +194,7 @@ impl Drop for PendingAcquire<'_> {
 impl Insights {
     /// Records from now on.
     pub fn on() -> Arc<Self> {
-        Arc::new(Self(Some(Mutex::new(State {
+        Arc::new(Self(Some(Mutex::new(Recording {
             load: Window::new(LOAD_PERIOD, SystemClock.now()),
             keys: Busiest::new(MAX_KEYS),
             long_waits: LongWaits::default(),
@@ -246,7 +246,8 @@ impl Insights {
             if let Some(held) = held {
                 let held_ms = millis(held);
                 let longest_hold_ms = Highest(held_ms);
-                let samples = Samples { holds: 1, held_ms, longest_hold_ms, ..Samples::default() };
+                let samples =
+                    KeySamples { holds: 1, held_ms, longest_hold_ms, ..KeySamples::default() };
                 state.record(name, samples, now).occupy(held, now);
             }
         });
@@ -255,7 +256,7 @@ impl Insights {
     /// Records a release that did not find the lock.
     pub(crate) fn late_release(&self, identity: &str, key: &str, owner: &str) {
         self.update(identity, key, |state, name, now| {
-            state.record(name, Samples { late: 1, ..Samples::default() }, now);
+            state.record(name, KeySamples { late: 1, ..KeySamples::default() }, now);
             state.not_held(name, owner, now);
         });
     }
@@ -282,7 +283,12 @@ impl Insights {
         self.update(identity, key, |state, name, now| state.not_held(name, owner, now));
     }
 
-    fn update(&self, identity: &str, key: &str, update: impl FnOnce(&mut State, &Name, Moment)) {
+    fn update(
+        &self,
+        identity: &str,
+        key: &str,
+        update: impl FnOnce(&mut Recording, &Name, Moment),
+    ) {
         if let Some(state) = &self.0 {
             let name = (identity.into(), key.into());
             update(&mut state.lock(), &name, SystemClock.now());
@@ -321,7 +327,7 @@ impl Insights {
     }
 
     /// The recorded requests; `None` if nothing is recorded.
-    pub fn report(&self) -> Option<Report> {
+    pub fn report(&self) -> Option<InsightsReport> {
         let state = &mut *self.0.as_ref()?.lock();
         let now = SystemClock.now();
         state.end_long_waits(now);
@@ -339,7 +345,7 @@ impl Insights {
         keys.sort_by_key(|key| Reverse(key.samples.acquires));
         keys.truncate(REPORTED_KEYS);
         let oldest = state.waiting.values().next();
-        Some(Report {
+        Some(InsightsReport {
             version: env!("CARGO_PKG_VERSION"),
             waiting: state.waiting.len(),
             longest_wait_ms: oldest.map_or(0, |since| millis(now.saturating_since(*since))),
@@ -369,7 +375,7 @@ impl Insights {
     }
 }
 
-impl State {
+impl Recording {
     /// Records the waits that were not continued.
     fn end_long_waits(&mut self, now: Moment) {
         while let Some((name, end)) = self.long_waits.next_given_up(now) {
@@ -378,14 +384,14 @@ impl State {
     }
 
     fn acquire_ended(&mut self, name: &Name, end: &EndedAcquire, now: Moment) {
-        let samples = Samples {
+        let samples = KeySamples {
             acquires: 1,
             acquired: (end.outcome == Outcome::Acquired).into(),
             contended: (end.outcome == Outcome::Contended).into(),
             attempts: end.attempts.into(),
             wait_ms: millis(end.took),
             lease_ms: Highest(end.setting.lease_ms),
-            ..Samples::default()
+            ..KeySamples::default()
         };
         self.record(name, samples, now).counts.count(end);
         self.groups.acquire_ended(name, end, now);
@@ -400,7 +406,7 @@ impl State {
     }
 
     /// Adds to the samples of a key and of the whole load. Returns the records of the key.
-    fn record(&mut self, name: &Name, samples: Samples, now: Moment) -> &mut Key {
+    fn record(&mut self, name: &Name, samples: KeySamples, now: Moment) -> &mut Key {
         self.requests += 1;
         if self.requests.is_multiple_of(HALVE_AFTER) {
             self.keys.halve();
@@ -412,7 +418,7 @@ impl State {
         *self.load.present(now) += samples;
         let new = || Key {
             window: Window::new(KEY_PERIOD, began),
-            counts: Counts::default(),
+            counts: AcquireCounts::default(),
             occupancy: Occupancy::default(),
         };
         let key = self.keys.count(name, 1, new);

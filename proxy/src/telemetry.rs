@@ -184,7 +184,7 @@ enum Logged {
 /// Passes the events of the library on to metrics and traces. Logs changes of the nodes' states, and of the
 /// quorum. A node that stays down causes one line, not one for each attempt to connect.
 #[derive(Default)]
-pub(crate) struct Events {
+pub(crate) struct EventObserver {
     metrics: Option<Arc<MetricsObserver>>,
     nodes: Mutex<HashMap<NodeId, Logged>>,
     /// The warnings that were logged, each with its node unless that is a slot.
@@ -198,7 +198,7 @@ pub(crate) struct Events {
     progress: Mutex<Option<Moment>>,
 }
 
-impl Events {
+impl EventObserver {
     pub(crate) fn new(metrics: Option<Arc<MetricsObserver>>) -> Self {
         Self { metrics, ..Self::default() }
     }
@@ -228,7 +228,7 @@ impl Events {
     }
 }
 
-impl Observer for Events {
+impl Observer for EventObserver {
     fn event(&self, event: &Event<'_>) {
         if let Some(metrics) = &self.metrics {
             metrics.event(event);

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::app::App;
 use crate::identity::Identity;
 use crate::insights::advisor::{Goals, Group, advise};
-use crate::insights::{BusyKey, Insights, Report};
+use crate::insights::{BusyKey, Insights, InsightsReport};
 use crate::millis::millis;
 
 /// `everlock tune` of every release reads a response of this size. The least busy groups are left out of a
@@ -21,9 +21,9 @@ const STATUS_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Response {
+struct InsightsResponse {
     #[serde(flatten)]
-    report: Report,
+    report: InsightsReport,
     scope: &'static str,
     /// How often a group had to make room for a busier one.
     groups_forgotten: u64,
@@ -63,10 +63,14 @@ async fn occupied(app: &App, busy: &BusyKey) -> u64 {
 }
 
 /// The response; `None` if nothing is recorded.
-fn response(insights: &Insights, report: Report, drift_factor: f64) -> Option<Response> {
+fn response(
+    insights: &Insights,
+    report: InsightsReport,
+    drift_factor: f64,
+) -> Option<InsightsResponse> {
     let (groups, groups_forgotten) = insights.groups()?;
     let scope = "this replica only";
-    let mut response = Response { report, scope, groups_forgotten, groups: Vec::new() };
+    let mut response = InsightsResponse { report, scope, groups_forgotten, groups: Vec::new() };
     let mut bytes = size(&response);
     for mut group in groups {
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is below 1")]

@@ -36,7 +36,7 @@ const RETRY: &str = "retry: 2000\n";
 pub(super) type Stream = UnsyncBoxBody<Bytes, Infallible>;
 
 /// The source of all streams.
-pub(super) struct Events {
+pub(super) struct EventSource {
     app: Arc<App>,
     force_release: bool,
     started: Moment,
@@ -44,7 +44,7 @@ pub(super) struct Events {
     last: Mutex<Option<(Moment, String)>>,
 }
 
-impl Events {
+impl EventSource {
     pub(super) fn new(app: &Arc<App>, force_release: bool) -> Arc<Self> {
         Arc::new(Self {
             app: Arc::clone(app),

@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::inspect::{Inspection, Subject, TOKEN_STEP};
+use super::inspect::{Inspection, NamedLock, TOKEN_STEP};
 use crate::app::App;
 use crate::identity::Identity;
 use crate::insights::TroubleKind;
@@ -22,9 +22,9 @@ use crate::routes::force_release;
 use crate::routes::revoke::check_acquisition;
 
 #[derive(Deserialize)]
-pub(super) struct Request {
+pub(super) struct ConsoleReleaseRequest {
     #[serde(flatten)]
-    subject: Subject,
+    subject: NamedLock,
     /// The key again.
     confirm: Option<String>,
     /// These two are from the response of `/console/inspect`.
@@ -34,7 +34,7 @@ pub(super) struct Request {
     latest: Option<String>,
 }
 
-pub(super) async fn release(app: &App, request: Request) -> Handled {
+pub(super) async fn release(app: &App, request: ConsoleReleaseRequest) -> Handled {
     let (identity, resource) = request.subject.check(app)?;
     let key = &request.subject.key;
     if request.confirm.as_ref() != Some(key) {

@@ -26,12 +26,12 @@ pub(super) const TOKEN_STEP: u64 = 64;
 
 /// The lock that a request is about.
 #[derive(Deserialize)]
-pub(super) struct Subject {
+pub(super) struct NamedLock {
     identity: Option<String>,
     pub(super) key: String,
 }
 
-impl Subject {
+impl NamedLock {
     /// Checks the fields. Returns the identity, and the key on the nodes.
     pub(super) fn check(&self, app: &App) -> Result<(Identity, Resource), Problem> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
@@ -59,7 +59,7 @@ pub(super) struct Holder<'a> {
 }
 
 #[derive(Serialize)]
-pub(super) struct Response {
+pub(super) struct InspectResponse {
     /// `held`, `free`, `unknown`, or `split` if some nodes have the key but no quorum does.
     verdict: &'static str,
     text: String,
@@ -67,12 +67,12 @@ pub(super) struct Response {
     holder: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
-    nodes: Vec<Node>,
+    nodes: Vec<InspectedNode>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Node {
+struct InspectedNode {
     #[serde(rename = "node")]
     id: String,
     says: String,
@@ -141,7 +141,7 @@ impl Inspection {
         }
     }
 
-    pub(super) fn response(&self) -> Response {
+    pub(super) fn response(&self) -> InspectResponse {
         let ((verdict, text), holder) = (self.verdict(), self.holder());
         let node = |(id, vote): &(NodeId, Vote)| {
             let (holder, remaining) = holder_of(vote).unzip();
@@ -151,14 +151,14 @@ impl Inspection {
                 None => vote.to_string(),
             };
             let token = holder.and_then(|holder| holder.token);
-            Node {
+            InspectedNode {
                 id: id.to_string(),
                 says,
                 remaining_ms: remaining.flatten().map(millis_up),
                 token,
             }
         };
-        Response {
+        InspectResponse {
             verdict,
             text,
             holder: holder.map(|holder| fingerprint(holder.owner)),

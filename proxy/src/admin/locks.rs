@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use super::inspect::Subject;
+use super::inspect::NamedLock;
 use crate::app::App;
 use crate::millis::millis;
 use crate::problem::{Answer, Handled, Problem};
@@ -26,7 +26,7 @@ const MAX_LOCKS: usize = 100;
 const MAX_HOLDERS: usize = 20;
 
 #[derive(Deserialize)]
-pub(super) struct Request {
+pub(super) struct LocksRequest {
     /// A part of an identity, a key or a note, in any case.
     search: Option<String>,
     /// During the pause, return the known locks instead of an error.
@@ -42,7 +42,7 @@ pub(super) struct Locks {
 
 /// A lock whose key begins with its identity.
 #[derive(Clone)]
-struct Found {
+struct FoundLock {
     lock: ListedLock,
     limit: Option<u16>,
     waited_ms: Option<u64>,
@@ -50,7 +50,7 @@ struct Found {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Row {
+struct LockRow {
     identity: String,
     #[serde(flatten)]
     lock: ListedLock,
@@ -63,8 +63,8 @@ struct Row {
     waited_ms: Option<u64>,
 }
 
-impl Row {
-    fn of(Found { mut lock, limit, waited_ms }: Found) -> Self {
+impl LockRow {
+    fn of(FoundLock { mut lock, limit, waited_ms }: FoundLock) -> Self {
         let (identity, key) = lock.key.split_once(':').unwrap_or(("", &lock.key));
         let (identity, key, holder_count) =
             (identity.to_owned(), key.to_owned(), lock.holders.len());
@@ -83,7 +83,7 @@ fn matches(lock: &ListedLock, search: &str) -> bool {
 }
 
 impl Locks {
-    pub(super) async fn list(&self, app: &App, request: Request, can_revoke: bool) -> Handled {
+    pub(super) async fn list(&self, app: &App, request: LocksRequest, can_revoke: bool) -> Handled {
         let search = request.search.unwrap_or_default();
         if !search.is_empty() {
             check_length("search", &search, MAX_KEY_BYTES)?;
@@ -120,8 +120,8 @@ impl Locks {
 /// The first locks of the console's two tables, and the numbers of all.
 #[derive(Default)]
 struct Tables {
-    held: Vec<Found>,
-    awaited: Vec<Found>,
+    held: Vec<FoundLock>,
+    awaited: Vec<FoundLock>,
     total: usize,
     /// The locks that belong in `held`.
     matching: usize,
@@ -138,7 +138,7 @@ impl Tables {
         for (lock, limit) in locks.into_iter().zip(limits) {
             self.total += 1;
             let is_match = matches(&lock, search);
-            let mut found = Found { lock, limit, waited_ms: None };
+            let mut found = FoundLock { lock, limit, waited_ms: None };
             let name = found.lock.key.split_once(':').filter(|_| found.lock.waiters > 0);
             if let Some((identity, key)) = name {
                 // The nodes know only one waiter of this proxy.
@@ -161,12 +161,12 @@ impl Tables {
         self.held.sort_by_cached_key(|found| found.lock.by_age());
         self.held.truncate(MAX_LOCKS);
         self.awaited
-            .sort_by_cached_key(|Found { lock, .. }| (Reverse(lock.waiters), lock.by_age()));
+            .sort_by_cached_key(|FoundLock { lock, .. }| (Reverse(lock.waiters), lock.by_age()));
         self.awaited.truncate(MAX_LOCKS);
     }
 
     fn answer(self, can_revoke: bool) -> Answer {
-        let rows = |locks: Vec<Found>| locks.into_iter().map(Row::of).collect::<Vec<_>>();
+        let rows = |locks: Vec<FoundLock>| locks.into_iter().map(LockRow::of).collect::<Vec<_>>();
         let body = json!({
             "total": self.total, "matching": self.matching, "held": rows(self.held),
             "withWaiters": self.with_waiters, "awaited": rows(self.awaited),
@@ -179,7 +179,7 @@ impl Tables {
 #[derive(Deserialize)]
 pub(super) struct Revoke {
     #[serde(flatten)]
-    subject: Subject,
+    subject: NamedLock,
     acquisition: Option<String>,
 }
 

@@ -17,7 +17,7 @@ use everlock::internal::{MAX_OWNER_BYTES, MAX_PERMITS};
 use everlock::{ConfigError, Redlock, RedlockBuilder};
 use tokio::time::Instant;
 
-use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
+use super::{Backend, Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result};
 use crate::identity::Identity;
 use crate::remote::endpoints::Endpoints;
 use crate::remote::{read_file, set_token};
@@ -186,7 +186,7 @@ impl ClientArgs {
             prefix: prefix.len(),
             owner,
         };
-        Ok(LockClient { lock, server: self.server(matches, patience, wait).await? })
+        Ok(LockClient { lock, backend: self.backend(matches, patience, wait).await? })
     }
 
     /// Creates the client for the locks whose keys begin like this.
@@ -205,8 +205,8 @@ impl ClientArgs {
             )
             .into());
         }
-        let server = self.server(matches, patience, &mut Duration::default()).await?;
-        Ok(ListClient { server, start, prefix: prefix.len(), with_leftovers: false })
+        let backend = self.backend(matches, patience, &mut Duration::default()).await?;
+        Ok(ListClient { backend, start, prefix: prefix.len(), with_leftovers: false })
     }
 
     /// The text before each key.
@@ -214,21 +214,21 @@ impl ClientArgs {
         Ok(before_names(self.prefix.as_deref().unwrap_or_default()).map_err(|it| it.to_string())?)
     }
 
-    async fn server(
+    async fn backend(
         self,
         matches: &ArgMatches,
         patience: Duration,
         wait: &mut Duration,
-    ) -> Result<Server> {
+    ) -> Result<Backend> {
         let uses_nodes = self.uses_nodes(matches)?;
         self.check_global_prefix(matches, uses_nodes)?;
         check_unused_flags(matches, uses_nodes)?;
-        let server = if uses_nodes {
-            Server::Nodes(self.direct.connect(patience, wait).await?)
+        let backend = if uses_nodes {
+            Backend::Nodes(self.direct.connect(patience, wait).await?)
         } else {
-            Server::Proxy(self.api.proxy()?)
+            Backend::Proxy(self.api.proxy()?)
         };
-        Ok(server)
+        Ok(backend)
     }
 
     /// Whether to use the nodes directly. Flags override variables.

@@ -4,7 +4,7 @@ use everlock::Error;
 use everlock::operator::Acquisition;
 use serde_json::json;
 
-use super::{Failure, LockClient, Result, Server, nodes};
+use super::{Backend, Failure, LockClient, Result, nodes};
 use crate::remote::warn_about_plain;
 use crate::routes::Operation;
 use crate::routes::common::pause::of_failed_list;
@@ -14,7 +14,7 @@ use crate::routes::revoke::{HAS_ENDED, NOT_HELD, RevokeResponse};
 
 /// The client for all locks whose keys have a prefix.
 pub(crate) struct ListClient {
-    pub(super) server: Server,
+    pub(super) backend: Backend,
     /// The beginning of the keys in the HTTP API, with the client's prefix.
     pub(super) start: String,
     /// The length of the client's prefix in each key.
@@ -25,8 +25,8 @@ pub(crate) struct ListClient {
 impl ListClient {
     /// One page, with the keys as other commands take them.
     pub(crate) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
-        match &self.server {
-            Server::Nodes(redlock) => {
+        match &self.backend {
+            Backend::Nodes(redlock) => {
                 let page = if self.with_leftovers {
                     redlock.list_with_leftovers(&self.start, cursor).await
                 } else {
@@ -40,7 +40,7 @@ impl ListClient {
                     }),
                 }
             }
-            Server::Proxy(proxy) => {
+            Backend::Proxy(proxy) => {
                 let body = json!({"prefix": self.start, "cursor": cursor, "leftovers": self.with_leftovers});
                 let mut page: ListResponse = proxy.ask(Operation::List, &body).await?;
                 for lock in &mut page.locks {
@@ -56,8 +56,8 @@ impl LockClient {
     /// Sends one request, since a second one could revoke a later holder.
     pub(crate) async fn revoke(&self, acquisition: Option<Acquisition>) -> Result<RevokeResponse> {
         let key = self.lock.key.as_str();
-        match &self.server {
-            Server::Nodes(redlock) => {
+        match &self.backend {
+            Backend::Nodes(redlock) => {
                 let revoked = redlock.revoke(key, acquisition).await;
                 nodes::finish(redlock).await;
                 revoked.map(Into::into).map_err(|error| match error {
@@ -66,7 +66,7 @@ impl LockClient {
                     error => Failure::new(error.code(), error),
                 })
             }
-            Server::Proxy(proxy) => {
+            Backend::Proxy(proxy) => {
                 let acquisition = acquisition.map(|acquisition| acquisition.to_string());
                 proxy
                     .ask_once(Operation::Revoke, &json!({"key": key, "acquisition": acquisition}))
@@ -77,7 +77,7 @@ impl LockClient {
 
     /// Warns if a release by force would send the admin token without TLS.
     pub(crate) fn prepare_force(&self, has_admin_token: bool) {
-        if let (Server::Proxy(proxy), true) = (&self.server, has_admin_token) {
+        if let (Backend::Proxy(proxy), true) = (&self.backend, has_admin_token) {
             warn_about_plain(proxy.0.all(), "the admin token");
         }
     }
@@ -89,8 +89,8 @@ impl LockClient {
         admin_token: Option<&str>,
     ) -> Result<ForceReleaseResponse> {
         let key = self.lock.key.as_str();
-        match &self.server {
-            Server::Nodes(redlock) => {
+        match &self.backend {
+            Backend::Nodes(redlock) => {
                 let occupants = match latest {
                     Some(latest) => redlock.force_release(key, Some(latest.parse()?)).await,
                     None => redlock.occupants(key).await,
@@ -103,7 +103,7 @@ impl LockClient {
                 })?;
                 Ok(ForceReleaseResponse::of(occupants, latest.is_some()))
             }
-            Server::Proxy(proxy) => {
+            Backend::Proxy(proxy) => {
                 let body = json!({
                     "key": key, "dryRun": latest.is_none(), "latest": latest, "adminToken": admin_token,
                 });

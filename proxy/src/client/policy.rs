@@ -21,7 +21,7 @@ use super::{ATTEMPTS, Failure, Options, Place};
 const OUTAGE_BACK_OFF: Duration = Duration::from_millis(200);
 
 /// The next request for the lock.
-pub(super) struct Request {
+pub(super) struct NextRequest {
     pub(super) wait: Duration,
     /// The length of the whole slice, from which the timeout follows.
     pub(super) slice: Duration,
@@ -133,7 +133,7 @@ impl<'a> Policy<'a> {
         self.may_hold
     }
 
-    pub(super) fn next_request(&mut self, now: Duration) -> Request {
+    pub(super) fn next_request(&mut self, now: Duration) -> NextRequest {
         if std::mem::take(&mut self.is_slice_over) {
             let whole_wait = self.options.wait.saturating_sub(now);
             let length = match self.proxies {
@@ -143,7 +143,7 @@ impl<'a> Policy<'a> {
             self.slice = Slice { length, ends_at: now + length, whole_wait, ..Slice::default() };
         }
         let slice = &self.slice;
-        Request {
+        NextRequest {
             wait: slice.length.min(slice.ends_at.saturating_sub(now)),
             slice: slice.length,
             lease: (!slice.is_lease_refused).then_some(self.options.lease),
@@ -152,7 +152,7 @@ impl<'a> Policy<'a> {
         }
     }
 
-    pub(super) fn after(&mut self, request: &Request, failed: Failed, now: Duration) -> Next {
+    pub(super) fn after(&mut self, request: &NextRequest, failed: Failed, now: Duration) -> Next {
         let failure = match failed {
             Failed::OnNodes(failure) => failure,
             Failed::Unusable(failure) => {
@@ -177,7 +177,7 @@ impl<'a> Policy<'a> {
     }
 
     /// Shortens the requests if a gateway ends them before their wait is over.
-    fn note_cut(&mut self, request: &Request, refused: &Refused, now: Duration) {
+    fn note_cut(&mut self, request: &NextRequest, refused: &Refused, now: Duration) {
         let took = now.saturating_sub(request.sent_at);
         if refused.is_of_proxy
             && !refused.is_answer

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::owner::step_of;
 use super::place::SHORTEST_WAIT;
-use super::policy::{Failed, Refused, Request};
+use super::policy::{Failed, NextRequest, Refused};
 use super::releasing::follow_steps;
 use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
@@ -80,7 +80,7 @@ impl Proxy {
         &self,
         lock: &Lock,
         options: &Options,
-        request: &Request,
+        request: &NextRequest,
         place: &Place,
     ) -> Result<Acquired, Failed> {
         let mut body = options.request(lock, request.lease, request.wait);

@@ -25,7 +25,7 @@ pub(super) use self::repair::RepairArgs;
 pub(super) use self::restored::RestoredArgs;
 pub(super) use self::resume::ResumeArgs;
 pub(super) use self::set::SetArgs;
-pub(super) use self::status::StatusArgs;
+pub(super) use self::status::ClusterStatusArgs;
 pub(super) use self::upgrade::UpgradeArgs;
 use crate::settings::{duration, shown};
 use crate::terminal::output::{Failure, print_stderr};

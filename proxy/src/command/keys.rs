@@ -97,7 +97,7 @@ impl IssueArgs {
 }
 
 #[derive(Args)]
-pub(super) struct RevokeArgs {
+pub(super) struct RevokeKeyArgs {
     /// The API key; - reads it from standard input, since other users of the machine can see arguments
     #[arg(value_name = "API_KEY", required_unless_present = "identity")]
     key: Option<String>,
@@ -122,7 +122,7 @@ enum Revoked {
     Identity(Identity),
 }
 
-impl RevokeArgs {
+impl RevokeKeyArgs {
     pub(super) async fn run(self) -> Result<ExitCode> {
         let nodes = self.nodes.checked()?;
         let secrets = Arc::new(self.secrets.read()?);

@@ -287,10 +287,10 @@ const SECOND_CHECK: Duration = Duration::from_millis(10);
 /// The idle time begins with the connection and after each request. So it also limits TLS handshakes without
 /// a request, and headers that never end.
 #[derive(Clone, Debug)]
-struct ActiveRequests(Arc<Mutex<State>>);
+struct ActiveRequests(Arc<Mutex<RequestCounts>>);
 
 #[derive(Debug)]
-struct State {
+struct RequestCounts {
     requests: usize,
     /// The number of requests so far, including those in progress.
     total: u64,
@@ -300,7 +300,7 @@ struct State {
 
 impl ActiveRequests {
     fn new() -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(RequestCounts {
             requests: 0,
             total: 0,
             idle_since: SystemClock.now(),

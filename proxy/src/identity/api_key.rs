@@ -47,13 +47,13 @@ static BASE32: LazyLock<Encoding> = LazyLock::new(|| {
 pub(crate) struct KeyId(pub(super) [u8; 16]);
 
 /// The first bytes of the ids of an identity's API keys.
-pub(super) type Owner = [u8; 6];
+pub(super) type KeyOwner = [u8; 6];
 
 /// A keyed hash of the name of an identity or a licence.
 pub(super) type Subject = [u8; 6];
 
 impl KeyId {
-    fn new(owner: Owner) -> Self {
+    fn new(owner: KeyOwner) -> Self {
         let mut id = [0; 16];
         id[..6].copy_from_slice(&owner);
         id[6..12].copy_from_slice(&now_millis().to_be_bytes()[2..]);
@@ -61,8 +61,8 @@ impl KeyId {
         Self(id)
     }
 
-    pub(super) fn owner(&self) -> Owner {
-        let mut owner = Owner::default();
+    pub(super) fn owner(&self) -> KeyOwner {
+        let mut owner = KeyOwner::default();
         owner.copy_from_slice(&self.0[..6]);
         owner
     }

@@ -14,7 +14,7 @@ use super::caller::{Caller, Namespaces};
 use super::endings::Endings;
 use super::forcing::Forcing;
 use super::licences::{Licence, Licences, Unlicensed};
-use super::links::{Link, Links};
+use super::links::{LinkedIdentities, Links};
 use super::revocations::Revocations;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, report};
@@ -186,7 +186,7 @@ impl Authenticator {
         let licence = licences.described(licence).await?;
         let link = match links.exchange(&licence, caller.link(&licence)).await {
             Ok(link) => link,
-            Err(_) if licence.is_described && !caller.has_user_id => Link::of(&licence),
+            Err(_) if licence.is_described && !caller.has_user_id => LinkedIdentities::of(&licence),
             Err(_) => return Err(unlinked()),
         };
         if link.is_in_doubt && link.customer.is_none() {
@@ -207,7 +207,7 @@ impl Authenticator {
         match links.exchange(licence, caller.link(licence)).await {
             Ok(link) => Ok(caller.namespaces(link)),
             Err(_) if caller.has_user_id => Err(unlinked()),
-            Err(_) => Ok(caller.namespaces(Link::of(licence))),
+            Err(_) => Ok(caller.namespaces(LinkedIdentities::of(licence))),
         }
     }
 
@@ -223,7 +223,7 @@ impl Authenticator {
         let licence = licensing.licences.validate(key).await?;
         if let Some(links) = &licensing.links {
             // If this fails, the first use of the API key tries again.
-            let _ = links.exchange(&licence, Link::of(&licence)).await;
+            let _ = links.exchange(&licence, LinkedIdentities::of(&licence)).await;
         }
         let created_from = (licence.reference.as_str(), key);
         Ok(keys.secrets.issue(&licence.identity, Some(created_from)))

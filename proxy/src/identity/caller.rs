@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Identity;
 use super::licences::{Licence, LicenceLimits};
-use super::links::Link;
+use super::links::LinkedIdentities;
 
 /// The client of a request.
 #[derive(Clone, Debug)]
@@ -54,8 +54,8 @@ impl Caller {
     }
 
     /// The identities of the client's licence, as far as its API key and Polar's description show them.
-    pub(super) fn link(&self, licence: &Licence) -> Link {
-        let mut link = Link::of(licence);
+    pub(super) fn link(&self, licence: &Licence) -> LinkedIdentities {
+        let mut link = LinkedIdentities::of(licence);
         if self.has_user_id {
             link.user = Some(self.identity.clone());
         }
@@ -63,7 +63,7 @@ impl Caller {
     }
 
     /// The namespaces of the client's locks, if its licence has this link.
-    pub(super) fn namespaces(&self, link: Link) -> Namespaces {
+    pub(super) fn namespaces(&self, link: LinkedIdentities) -> Namespaces {
         let own = || self.identity.clone();
         let customer = link.customer.filter(|_| self.has_user_id).unwrap_or_else(own);
         match link.user {

@@ -28,14 +28,14 @@ static LINK: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/li
 
 /// The two identities of a licence, as far as they are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Link {
+pub(super) struct LinkedIdentities {
     pub(super) user: Option<Identity>,
     pub(super) customer: Option<Identity>,
     /// Whether a lock of an earlier release may be held under a `user_id` that is not known.
     pub(super) is_in_doubt: bool,
 }
 
-impl Link {
+impl LinkedIdentities {
     /// The identities that Polar has described.
     pub(super) fn of(licence: &Licence) -> Self {
         let customer = licence.is_described.then(|| licence.identity.clone());
@@ -62,7 +62,7 @@ pub(super) struct Links {
     redlock: Redlock,
     started: Moment,
     /// The links on the nodes, by the references of their licences.
-    known: Mutex<HashMap<String, Link>>,
+    known: Mutex<HashMap<String, LinkedIdentities>>,
 }
 
 impl Links {
@@ -73,7 +73,11 @@ impl Links {
 
     /// Stores what this proxy knows of a licence, and adds what the nodes know. Usually, only the first call for
     /// a licence waits for the nodes.
-    pub(super) async fn exchange(&self, licence: &Licence, own: Link) -> Result<Link, Unavailable> {
+    pub(super) async fn exchange(
+        &self,
+        licence: &Licence,
+        own: LinkedIdentities,
+    ) -> Result<LinkedIdentities, Unavailable> {
         let known = self.known.lock().get(&licence.reference).cloned();
         let stored = match known.filter(|known| known.covers(&own)) {
             Some(known) => known,
@@ -83,7 +87,11 @@ impl Links {
         Ok(own.or(stored))
     }
 
-    async fn call(&self, licence: &Licence, own: &Link) -> Result<Link, Unavailable> {
+    async fn call(
+        &self,
+        licence: &Licence,
+        own: &LinkedIdentities,
+    ) -> Result<LinkedIdentities, Unavailable> {
         // After this time, a lock of an earlier release has ended, or its extension has stored the `user_id`.
         let ended_at = self.started + self.redlock.max_lease().unwrap_or(MAX_MAX_LEASE);
         let is_early = SystemClock.now() < ended_at;
@@ -97,7 +105,7 @@ impl Links {
         let fields = || records.iter().flat_map(HashMap::keys);
         let find =
             |kind| fields().find_map(|field| Identity::of_licence(field.strip_prefix(kind)?));
-        let link = Link {
+        let link = LinkedIdentities {
             user: find(USER),
             customer: find(CUSTOMER),
             is_in_doubt: is_early && fields().any(|field| is_of_first_release(field)),

@@ -36,7 +36,7 @@ static DUMP: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/du
 static RESTORE: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/restore.lua")));
 
 /// A key on the nodes, its global prefix, and its kind: `revoked`, `usage`, `unreported` or `accepting`.
-type Key = [String; 3];
+type StoredKey = [String; 3];
 
 /// The content of a key. Members of sets have the value 0.
 #[derive(Default)]
@@ -78,7 +78,7 @@ async fn keep_usage_on(index: usize, prefix: String, store: Store) {
 }
 
 /// Gives each node the chosen keys of all nodes. Returns the indexes of the nodes that failed.
-async fn copy(store: &Store, is_chosen: impl Fn(&Key) -> bool) -> BTreeSet<usize> {
+async fn copy(store: &Store, is_chosen: impl Fn(&StoredKey) -> bool) -> BTreeSet<usize> {
     let (mut keys, mut nodes, mut failed) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
     let found = join_all(store.nodes().iter().map(|node| find(node))).await;
     for (index, (node, found)) in store.nodes().iter().zip(found).enumerate() {
@@ -94,10 +94,10 @@ async fn copy(store: &Store, is_chosen: impl Fn(&Key) -> bool) -> BTreeSet<usize
     failed
 }
 
-async fn find(node: &Node) -> Result<Vec<Key>, Unavailable> {
+async fn find(node: &Node) -> Result<Vec<StoredKey>, Unavailable> {
     let (mut keys, mut cursor) = (Vec::new(), 0);
     loop {
-        let (next, found): (u64, Vec<Key>) = node.call(&FIND.arg(cursor)).await?;
+        let (next, found): (u64, Vec<StoredKey>) = node.call(&FIND.arg(cursor)).await?;
         keys.extend(found);
         if next == 0 {
             return Ok(keys);
@@ -107,7 +107,7 @@ async fn find(node: &Node) -> Result<Vec<Key>, Unavailable> {
 }
 
 /// Returns the indexes of the nodes that failed.
-async fn copy_key(key: Key, nodes: Vec<(usize, Arc<Node>)>) -> Vec<usize> {
+async fn copy_key(key: StoredKey, nodes: Vec<(usize, Arc<Node>)>) -> Vec<usize> {
     let mut contents = Vec::new();
     for (_, node) in &nodes {
         contents.push(read(node, &key).await);
@@ -135,7 +135,7 @@ fn merged(contents: &[Result<Content, Unavailable>]) -> Content {
     all
 }
 
-async fn read(node: &Node, [name, _, kind]: &Key) -> Result<Content, Unavailable> {
+async fn read(node: &Node, [name, _, kind]: &StoredKey) -> Result<Content, Unavailable> {
     let mut content = Content::default();
     let mut from = 0;
     loop {
@@ -154,7 +154,7 @@ async fn read(node: &Node, [name, _, kind]: &Key) -> Result<Content, Unavailable
 
 async fn add_missing(
     node: &Node,
-    [name, _, kind]: &Key,
+    [name, _, kind]: &StoredKey,
     own: &Content,
     all: &Content,
 ) -> Result<(), Unavailable> {

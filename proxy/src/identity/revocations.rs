@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::pace::{Found, Pace, READ_EVERY};
-use super::api_key::{KeyId, Owner, Subject};
+use super::api_key::{KeyId, KeyOwner, Subject};
 use super::notice::Notice;
 use super::script::{Call, Script, script};
 use super::store::{Node, Store, Unavailable, Unconfirmed};
@@ -70,16 +70,16 @@ struct DeletedKeys {
     readers: String,
     /// Tells direct clients that API keys are required.
     sign: String,
-    state: RwLock<State>,
+    state: RwLock<KnownRevocations>,
     pace: Pace,
-    /// Changes with `State::read_at`.
+    /// Changes with `KnownRevocations::read_at`.
     read: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct KnownRevocations {
     ids: HashSet<KeyId>,
-    by_owner: HashMap<Owner, usize>,
+    by_owner: HashMap<KeyOwner, usize>,
     /// The highest value of each subject.
     notices: HashMap<Subject, u64>,
     /// The start of the last reading of a majority of complete nodes.
@@ -393,7 +393,7 @@ impl DeletedKeys {
     }
 }
 
-impl State {
+impl KnownRevocations {
     fn add(&mut self, id: KeyId) {
         if !self.ids.insert(id) {
             return;

@@ -16,7 +16,7 @@ const SECONDS: u64 = 60;
 
 /// Acquires by their outcome, and their attempts.
 #[derive(Clone, Copy, Debug, Default, derive_more::AddAssign, Serialize)]
-pub(super) struct Counts {
+pub(super) struct AcquireCounts {
     acquired: u64,
     contended: u64,
     unavailable: u64,
@@ -24,7 +24,7 @@ pub(super) struct Counts {
     attempts: u64,
 }
 
-impl Counts {
+impl AcquireCounts {
     pub(super) fn count(&mut self, end: &EndedAcquire) {
         self.attempts += u64::from(end.attempts);
         *match end.outcome {
@@ -40,14 +40,14 @@ impl Counts {
 pub(super) struct Activity {
     /// The seconds in which an acquire ended, the oldest first.
     seconds: VecDeque<Second>,
-    pub(super) identities: Busiest<Arc<str>, Counts>,
+    pub(super) identities: Busiest<Arc<str>, AcquireCounts>,
 }
 
 #[derive(Debug, Default)]
 struct Second {
     number: u64,
     acquires: u64,
-    counts: Counts,
+    counts: AcquireCounts,
     /// The durations of the acquires that got their lock, in microseconds.
     took: Histogram,
 }
@@ -56,20 +56,20 @@ struct Second {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Minute {
-    counts: Counts,
+    counts: AcquireCounts,
     /// For each second, the oldest first.
     acquires: Vec<u64>,
     /// The same seconds in detail, for the charts of the console.
-    seconds: Vec<Point>,
+    seconds: Vec<ChartPoint>,
     p50_micros: Option<u64>,
     p99_micros: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Point {
+struct ChartPoint {
     #[serde(flatten)]
-    counts: Counts,
+    counts: AcquireCounts,
     p50_micros: Option<u64>,
     p99_micros: Option<u64>,
 }
@@ -80,7 +80,7 @@ impl Activity {
     }
 
     pub(super) fn acquire_ended(&mut self, identity: &Arc<str>, end: &EndedAcquire, now: Moment) {
-        self.identities.count(identity, 1, Counts::default).count(end);
+        self.identities.count(identity, 1, AcquireCounts::default).count(end);
         let number = second_of(now);
         if self.seconds.back().is_none_or(|last| last.number < number) {
             self.seconds.retain(|second| second.number + SECONDS >= number);
@@ -99,7 +99,7 @@ impl Activity {
         for ago in (1..=SECONDS).rev() {
             let second = self.seconds.iter().find(|second| second.number + ago == second_of(now));
             minute.acquires.push(second.map_or(0, |second| second.acquires));
-            minute.seconds.push(second.map_or_else(Point::default, |second| Point {
+            minute.seconds.push(second.map_or_else(ChartPoint::default, |second| ChartPoint {
                 counts: second.counts,
                 p50_micros: second.took.quantile(0.5),
                 p99_micros: second.took.quantile(0.99),
@@ -141,14 +141,14 @@ struct HotKey {
     weight: u64,
     waiting: usize,
     #[serde(flatten)]
-    counts: Counts,
+    counts: AcquireCounts,
 }
 
 #[derive(Debug, Serialize)]
 struct Usage {
     identity: String,
     #[serde(flatten)]
-    counts: Counts,
+    counts: AcquireCounts,
 }
 
 impl Insights {

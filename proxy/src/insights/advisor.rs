@@ -22,7 +22,7 @@ pub(crate) use self::samples::{Samples, Setting, Used};
 
 use serde::{Deserialize, Serialize};
 
-use self::advice::{Cost, Need, Point, PollingAdvice, Subject, Utilisation};
+use self::advice::{Cost, Need, Point, PollingAdvice, Topic, Utilisation};
 use self::histogram::float;
 use self::replay::{Replay, mean_step};
 
@@ -144,9 +144,9 @@ fn needs(samples: &Samples, holds: u64) -> Vec<Need> {
     // Without contention, the delay has no effect.
     let waits = if samples.found_held() > 0 { MIN_WAITS } else { 0 };
     let all = [
-        (Subject::Utilisation, samples.holds.count(), 1),
-        (Subject::Lease, holds, lease::ENOUGH_HOLDS),
-        (Subject::Delay, samples.time_to_free.count(), waits),
+        (Topic::Utilisation, samples.holds.count(), 1),
+        (Topic::Lease, holds, lease::ENOUGH_HOLDS),
+        (Topic::Delay, samples.time_to_free.count(), waits),
     ];
     let missing = all.into_iter().filter(|(_, have, enough)| have < enough);
     missing.map(|(what, have, enough)| Need { what, have, more: enough - have }).collect()

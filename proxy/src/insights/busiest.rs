@@ -9,14 +9,14 @@ use std::hash::Hash;
 
 #[derive(Debug)]
 pub(super) struct Busiest<K, V> {
-    entries: HashMap<K, Entry<V>>,
+    entries: HashMap<K, Tally<V>>,
     capacity: usize,
     /// How often an item was replaced.
     pub(super) replaced: u64,
 }
 
 #[derive(Debug)]
-struct Entry<V> {
+struct Tally<V> {
     /// The count of the item that this one replaced.
     inherited: u64,
     own: u64,
@@ -39,7 +39,7 @@ impl<K: Clone + Eq + Hash, V> Busiest<K, V> {
                 self.replaced += 1;
             }
         }
-        let new = || Entry { inherited, own: 0, value: new() };
+        let new = || Tally { inherited, own: 0, value: new() };
         let entry = self.entries.entry(item.clone()).or_insert_with(new);
         entry.own += amount;
         &mut entry.value

@@ -41,12 +41,12 @@ pub(super) struct Periods {
     /// The start of the previous period, or of the current one if there is no other.
     since: Moment,
     current_since: Moment,
-    current: Period,
-    previous: Period,
+    current: SampledPeriod,
+    previous: SampledPeriod,
 }
 
 #[derive(Debug)]
-struct Period {
+struct SampledPeriod {
     samples: Samples,
     /// The durations of acquires that found the lock free.
     round_trips: Histogram,
@@ -141,15 +141,20 @@ pub(super) fn group_of((identity, key): &Name) -> Name {
 
 impl Periods {
     fn new(since: Moment) -> Self {
-        Self { since, current_since: since, current: Period::new(), previous: Period::new() }
+        Self {
+            since,
+            current_since: since,
+            current: SampledPeriod::new(),
+            previous: SampledPeriod::new(),
+        }
     }
 
-    fn current(&mut self, now: Moment) -> &mut Period {
+    fn current(&mut self, now: Moment) -> &mut SampledPeriod {
         let age = now.saturating_since(self.current_since);
         if age >= 2 * KEY_PERIOD {
             *self = Self::new(now);
         } else if age >= KEY_PERIOD {
-            self.previous = std::mem::replace(&mut self.current, Period::new());
+            self.previous = std::mem::replace(&mut self.current, SampledPeriod::new());
             self.since = std::mem::replace(&mut self.current_since, now);
         }
         &mut self.current
@@ -176,7 +181,7 @@ impl Periods {
     }
 }
 
-impl Period {
+impl SampledPeriod {
     fn new() -> Self {
         Self {
             samples: Samples::default(),

@@ -18,8 +18,8 @@ const MIN_LEASE_MS: u64 = 1_000;
 pub(super) struct Window {
     period: Duration,
     since: Moment,
-    present: Samples,
-    past: Samples,
+    present: KeySamples,
+    past: KeySamples,
     /// The time for which the key was held, in the current period and in the previous one.
     occupied: [Duration; 2],
 }
@@ -27,7 +27,7 @@ pub(super) struct Window {
 /// The recorded requests for one key, or for all keys.
 #[derive(Clone, Copy, Debug, Default, derive_more::AddAssign, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Samples {
+pub struct KeySamples {
     /// The length of the recording, in milliseconds.
     pub window_ms: u64,
     /// Acquires that have ended.
@@ -73,7 +73,7 @@ pub struct Suggestion {
     pub retry_delay_ms: u64,
 }
 
-impl Samples {
+impl KeySamples {
     /// Suggests options; `None` if too few holds were recorded.
     pub(super) fn suggestion(&self) -> Option<Suggestion> {
         let is_enough = self.holds >= MIN_HOLDS;
@@ -92,14 +92,14 @@ impl Window {
         Self {
             period,
             since: now,
-            present: Samples::default(),
-            past: Samples::default(),
+            present: KeySamples::default(),
+            past: KeySamples::default(),
             occupied: [Duration::ZERO; 2],
         }
     }
 
     /// The samples of the current period.
-    pub(super) fn present(&mut self, now: Moment) -> &mut Samples {
+    pub(super) fn present(&mut self, now: Moment) -> &mut KeySamples {
         let age = now.saturating_since(self.since);
         if age >= self.period {
             self.past = std::mem::take(&mut self.present);
@@ -134,7 +134,7 @@ impl Window {
     }
 
     /// The samples of both periods.
-    pub(super) fn samples(&mut self, now: Moment) -> Samples {
+    pub(super) fn samples(&mut self, now: Moment) -> KeySamples {
         let mut all = *self.present(now);
         all.window_ms = millis_up(now.saturating_since(self.since));
         all += self.past;

@@ -16,11 +16,11 @@ use everlock::{AcquireOptions, Error};
 use futures_util::future::{Either, TryFutureExt as _};
 use hyper::StatusCode;
 
-use self::request::Config;
+use self::request::AcquireConfig;
 use super::common::failure::failure;
 use super::common::held::receipt;
 use super::common::linked;
-use super::common::names::{Granted, Names, after};
+use super::common::names::{NamedGrant, Names, after};
 use crate::app::App;
 use crate::identity::{Caller, Namespaces};
 use crate::insights::Outcome;
@@ -98,7 +98,7 @@ fn check_acquire(
     app: &App,
     caller: &Caller,
     request: Box<AcquireRequest>,
-) -> Result<(Config, AcquireOptions), Problem> {
+) -> Result<(AcquireConfig, AcquireOptions), Problem> {
     let max_wait = caller.max_wait(app.limits.max_wait);
     request.check(max_wait, caller.max_lease(app.max_lease()), renewal_lease(app, caller))
 }
@@ -113,9 +113,9 @@ fn acquire_names<'a>(
     app: &'a App,
     caller: &'a Caller,
     namespaces: &'a Namespaces,
-    config: &'a Config,
+    config: &'a AcquireConfig,
     options: AcquireOptions,
-) -> impl Future<Output = Result<Granted, Error>> {
+) -> impl Future<Output = Result<NamedGrant, Error>> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
     // The boxes keep the future of other clients small.
     match namespaces {
@@ -135,7 +135,7 @@ fn acquire_names<'a>(
     }
 }
 
-fn refused(app: &App, config: Config, error: &Error) -> Handled {
+fn refused(app: &App, config: AcquireConfig, error: &Error) -> Handled {
     // A downgrade may have changed the lock before, which status 429 would deny.
     if error.is_overloaded() && !config.is_downgrade {
         let message = "overloaded: this proxy has more acquires than it can send to the nodes within their wait";
@@ -159,7 +159,12 @@ fn refused(app: &App, config: Config, error: &Error) -> Handled {
     Ok(failed(config, error.attempts(), &problem, position))
 }
 
-fn failed(config: Config, attempts: u32, problem: &Problem, position: Option<u32>) -> Answer {
+fn failed(
+    config: AcquireConfig,
+    attempts: u32,
+    problem: &Problem,
+    position: Option<u32>,
+) -> Answer {
     let body = AcquireResponse {
         // The first attempt may have been dropped before it was counted.
         lock_acquisition_attempts: Some(attempts.max(1)),

@@ -65,12 +65,12 @@ struct Body<'a> {
     readiness: Readiness,
     /// Only for operators, since it has the addresses of the nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    nodes: Option<Vec<Node<'a>>>,
+    nodes: Option<Vec<NodeReadiness<'a>>>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Node<'a> {
+pub(crate) struct NodeReadiness<'a> {
     #[serde(rename = "node")]
     pub(crate) id: &'a str,
     /// The number of its group from 1 on, if there are several.
@@ -136,7 +136,9 @@ pub(crate) fn decisive(groups: &[everlock::operator::Readiness]) -> &everlock::o
 }
 
 /// The state of each node.
-pub(crate) fn nodes(groups: &[everlock::operator::Readiness]) -> impl Iterator<Item = Node<'_>> {
+pub(crate) fn nodes(
+    groups: &[everlock::operator::Readiness],
+) -> impl Iterator<Item = NodeReadiness<'_>> {
     let numbers = (1..).map(|number| (groups.len() > 1).then_some(number));
     groups.iter().zip(numbers).flat_map(|(seen, group)| nodes_of(seen, group))
 }
@@ -144,7 +146,7 @@ pub(crate) fn nodes(groups: &[everlock::operator::Readiness]) -> impl Iterator<I
 fn nodes_of(
     seen: &everlock::operator::Readiness,
     group: Option<usize>,
-) -> impl Iterator<Item = Node<'_>> {
+) -> impl Iterator<Item = NodeReadiness<'_>> {
     seen.nodes.iter().map(move |(id, vote)| {
         let guard = seen.guards.iter().find(|(guarded, _)| guarded == id);
         let (state, votes_in, why) = match vote {
@@ -155,7 +157,7 @@ fn nodes_of(
             }
             _ => ("down", None, Some(vote.to_string())),
         };
-        Node { id: id.as_str(), group, state, votes_in, why }
+        NodeReadiness { id: id.as_str(), group, state, votes_in, why }
     })
 }
 

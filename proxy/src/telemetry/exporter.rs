@@ -17,7 +17,7 @@ use opentelemetry_sdk::trace::SdkTracerProvider;
 use reqwest::blocking::Client;
 use uuid::Uuid;
 
-use super::span_counts::Counter;
+use super::span_counts::SpanCounter;
 use crate::http_client::client_tls;
 
 /// OpenTelemetry ignores values that are not numbers. Some numbers would use up the memory or a CPU.
@@ -60,7 +60,7 @@ pub(super) fn provider() -> Result<Option<SdkTracerProvider>, String> {
             return Err(format!("{name} is not a number from 1 to {MAX_NUMBER}"));
         }
     }
-    let counter = Arc::new(Counter::default());
+    let counter = Arc::new(SpanCounter::default());
     let exporter = SpanExporter::builder().with_http().with_http_client(counter.client(client()?));
     let exporter = exporter.build().map_err(|error| error.to_string())?;
     let size = variable("OTEL_BSP_MAX_QUEUE_SIZE").and_then(|text| text.parse().ok());

@@ -23,14 +23,14 @@ use super::metrics::{SpanCounts, span_counts};
 
 /// The state that the three wrappers share.
 #[derive(Debug, Default)]
-pub(super) struct Counter {
+pub(super) struct SpanCounter {
     /// Spans in the queue.
     queued: AtomicUsize,
     /// The spans of the current batch that the collector rejected.
     rejected: AtomicU64,
 }
 
-impl Counter {
+impl SpanCounter {
     /// Wraps the HTTP client of the exporter.
     pub(super) fn client<C>(self: &Arc<Self>, inner: C) -> Counted<C> {
         Counted { inner, counter: Arc::clone(self) }
@@ -50,7 +50,7 @@ impl Counter {
 pub(super) struct Queue {
     batches: BatchSpanProcessor,
     size: usize,
-    counter: Arc<Counter>,
+    counter: Arc<SpanCounter>,
     counts: &'static SpanCounts,
 }
 
@@ -88,7 +88,7 @@ impl SpanProcessor for Queue {
 #[derive(Debug)]
 pub(super) struct Counted<T> {
     inner: T,
-    counter: Arc<Counter>,
+    counter: Arc<SpanCounter>,
 }
 
 impl<E: SpanExporter> SpanExporter for Counted<E> {

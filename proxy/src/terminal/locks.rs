@@ -14,7 +14,7 @@ pub(crate) const HEAD: [&str; 7] =
 /// A longer key shifts only its own row.
 const WIDEST: u16 = 48;
 
-type Row = [String; 7];
+type HolderRow = [String; 7];
 
 /// The titles, and a row for each holder.
 pub(crate) fn table(locks: &[ListedLock]) -> String {
@@ -22,7 +22,7 @@ pub(crate) fn table(locks: &[ListedLock]) -> String {
     columns(all.collect(), WIDEST)
 }
 
-pub(crate) fn rows(lock: &ListedLock) -> impl Iterator<Item = Row> {
+pub(crate) fn rows(lock: &ListedLock) -> impl Iterator<Item = HolderRow> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     // The holder of a placeholder only stands for that.
     let is_shown = lock.kind != "placeholder" || lock.leftovers.is_empty();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ATTEMPTS, Failed, Failure, Next, Options, Policy, Refused, Request};
+use super::{ATTEMPTS, Failed, Failure, Next, NextRequest, Options, Policy, Refused};
 use crate::client::RetryArgs;
 use crate::millis::millis;
 
@@ -26,9 +26,9 @@ fn options(wait: u64, patience: Option<u64>) -> Options {
 }
 
 /// The time that a request takes, and its result.
-type Response = (u64, Failed);
+type ScriptedResponse = (u64, Failed);
 
-fn after(took: u64, refused: Refused) -> Response {
+fn after(took: u64, refused: Refused) -> ScriptedResponse {
     (took, Failed::Refused { refused, was_healthy: false })
 }
 
@@ -53,7 +53,7 @@ fn down() -> Refused {
     }
 }
 
-fn busy(request: &Request) -> Response {
+fn busy(request: &NextRequest) -> ScriptedResponse {
     let failure = Failure::new("contended", "busy").with(ATTEMPTS, 2).with("precedence", "p");
     after(millis(request.wait), answer(failure))
 }
@@ -66,7 +66,7 @@ struct Played {
     code: String,
 }
 
-fn play(policy: &mut Policy<'_>, respond: impl Fn(&Request) -> Response) -> Played {
+fn play(policy: &mut Policy<'_>, respond: impl Fn(&NextRequest) -> ScriptedResponse) -> Played {
     let (mut played, mut now) = (Played::default(), Duration::ZERO);
     for _ in 0..1_000 {
         let request = policy.next_request(now);

@@ -24,7 +24,7 @@ const LISTED_MOVES: usize = 8;
 /// A node, or a primary of a Redis Cluster.
 #[derive(Clone, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
-pub(super) struct Server {
+pub(super) struct AssessedServer {
     pub(super) name: String,
     /// `None` if it does not answer.
     pub(super) replicas: Option<u64>,
@@ -48,7 +48,7 @@ pub(super) struct Server {
     pub(super) requires_full_coverage: Option<bool>,
 }
 
-impl Server {
+impl AssessedServer {
     /// The stale time, if clients would take some losses of data for a change of the server.
     fn outwaited(&self) -> Option<Duration> {
         self.stale_time.filter(|time| !time.is_zero() && (self.has_name || self.replicates))
@@ -77,7 +77,7 @@ pub(super) struct HashSlots {
 #[derive(Clone, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Deployment {
-    pub(super) servers: Vec<Server>,
+    pub(super) servers: Vec<AssessedServer>,
     pub(super) slots: Option<HashSlots>,
     pub(super) is_initialised: bool,
     /// Whether it is a single node that has format 4, or will get it.
@@ -223,7 +223,8 @@ impl Deployment {
                            --wait 5m` follows each";
             said.ends.push(in_turn.to_owned());
         }
-        let stale_times: Vec<_> = self.servers.iter().filter_map(Server::outwaited).collect();
+        let stale_times: Vec<_> =
+            self.servers.iter().filter_map(AssessedServer::outwaited).collect();
         if let Some(stale_time) = stale_times.iter().min().filter(|_| stale_times.len() > tolerated)
             && !self.has_short_wait()
         {
@@ -299,8 +300,9 @@ impl Deployment {
         said.change.extend(covering.filter(|_| self.servers.len() > 1).map(|names| {
             format!("set `cluster-require-full-coverage no` on {names} and on the replicas")
         }));
-        let is_unknown =
-            |server: &Server| server.requires_full_coverage.is_none() && server.replicas.is_some();
+        let is_unknown = |server: &AssessedServer| {
+            server.requires_full_coverage.is_none() && server.replicas.is_some()
+        };
         if tolerated > 0 && self.servers.iter().any(is_unknown) {
             said.change.push(
                 "check that `cluster-require-full-coverage` is no: it can't be read".to_owned(),
@@ -319,7 +321,7 @@ impl Deployment {
     }
 
     /// The names of these servers, if there are any.
-    fn named(&self, is_chosen: impl Fn(&Server) -> bool) -> Option<String> {
+    fn named(&self, is_chosen: impl Fn(&AssessedServer) -> bool) -> Option<String> {
         let chosen = self.servers.iter().filter(|server| is_chosen(server));
         let names: Vec<_> = chosen.map(|server| server.name.as_str()).collect();
         (!names.is_empty()).then(|| names.join(", "))
@@ -345,8 +347,8 @@ impl Deployment {
 mod tests {
     use super::*;
 
-    fn deployment(count: usize, server: &Server) -> Deployment {
-        let named = |number| Server { name: format!("r{number}:1"), ..server.clone() };
+    fn deployment(count: usize, server: &AssessedServer) -> Deployment {
+        let named = |number| AssessedServer { name: format!("r{number}:1"), ..server.clone() };
         Deployment {
             servers: (0..count).map(named).collect(),
             is_initialised: true,
@@ -361,7 +363,8 @@ mod tests {
 
     #[test]
     fn only_an_odd_number_of_three_or_more_nodes_needs_no_change() {
-        let durable = Server { keeps_data: true, replicas: Some(0), ..Server::default() };
+        let durable =
+            AssessedServer { keeps_data: true, replicas: Some(0), ..AssessedServer::default() };
         for (count, survives) in [(3, "any 1 node,"), (5, "any 2 nodes,")] {
             let said = text(&deployment(count, &durable));
             assert!(said.contains(survives) && !said.contains("change:"), "{said}");
@@ -375,7 +378,11 @@ mod tests {
     #[test]
     fn a_redis_cluster_survives_a_failure_only_with_spread_groups_and_partial_coverage() {
         let assess = |requires_full_coverage, tolerated| {
-            let server = Server { replicas: Some(1), requires_full_coverage, ..Server::default() };
+            let server = AssessedServer {
+                replicas: Some(1),
+                requires_full_coverage,
+                ..AssessedServer::default()
+            };
             let slots = HashSlots { groups: 8, group_size: 3, tolerated, moves: Vec::new() };
             text(&Deployment { slots: Some(slots), ..deployment(3, &server) })
         };

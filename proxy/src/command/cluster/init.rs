@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::assessment::{Assessment, counted};
-use super::status::State;
+use super::status::ClusterState;
 use super::{WaitArg, Waiting, no_wait, notes, question};
 use crate::millis::{millis, millis_up};
 use crate::settings::{NodeAccess, shown};
@@ -143,7 +143,7 @@ impl InitArgs {
         let url = url_for_clients(&access, overview.as_ref());
         lines.push(format!("URL for all clients: '{url}'"));
         object["url"] = json!(url);
-        let state = State::read(&cluster, overview).await;
+        let state = ClusterState::read(&cluster, overview).await;
         let assessment = state.assess(&cluster, &access).await;
         let warnings: BTreeSet<_> = state.rows.iter().flat_map(|row| &row.warnings).collect();
         lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));

@@ -11,7 +11,7 @@ use everlock::internal::prelude::*;
 use tokio::time::Instant;
 
 use super::report::{observed, print};
-use super::status::State;
+use super::status::ClusterState;
 use super::{WaitArg, Waiting, failure};
 use crate::identity::{Store, restore};
 use crate::settings::NodeAccess;
@@ -45,7 +45,7 @@ impl RepairArgs {
                 Ok(overview) => {
                     let store = Store::new(cluster.data_nodes().await.map_err(failure)?);
                     let is_restored = restore(&store).await.is_ok();
-                    let state = State::read(&cluster, Some(overview)).await;
+                    let state = ClusterState::read(&cluster, Some(overview)).await;
                     let why = match (state.is_complete(), is_restored) {
                         (true, true) => None,
                         (true, false) => Some(NOT_RESTORED.to_owned()),

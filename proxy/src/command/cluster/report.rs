@@ -8,7 +8,7 @@ use everlock::observer::{Event, Observer};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::status::State;
+use super::status::ClusterState;
 use crate::millis::millis;
 use crate::settings::{CertificateWarnings, NodeAccess};
 use crate::terminal::output::{Result, is_json, print_stderr};
@@ -42,7 +42,7 @@ impl Observer for Rebuilds {
     }
 }
 
-pub(super) fn print(state: &State, notes: &[String]) {
+pub(super) fn print(state: &ClusterState, notes: &[String]) {
     if is_json() {
         let object = json!({
             "ready": state.is_ready(),

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::failure;
 use super::report::print;
-use super::status::State;
+use super::status::ClusterState;
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{JsonArg, Result};
 
@@ -28,7 +28,7 @@ impl RestoredArgs {
              `everlock cluster set`"
                 .to_owned(),
         ];
-        print(&State::read(&cluster, Some(overview)).await, &notes);
+        print(&ClusterState::read(&cluster, Some(overview)).await, &notes);
         Ok(ExitCode::SUCCESS)
     }
 }

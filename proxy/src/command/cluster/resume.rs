@@ -9,7 +9,7 @@ use everlock::internal::Pause;
 use super::failure;
 use super::known_locks::KnownLocks;
 use super::report::{observed, print};
-use super::status::State;
+use super::status::ClusterState;
 use crate::settings::NodeAccess;
 use crate::terminal::output::{JsonArg, Result, print_stderr};
 
@@ -26,7 +26,7 @@ impl ResumeArgs {
         let cluster = observed(&self.nodes.checked()?)?;
         warn_about_locks(&cluster).await;
         let overview = cluster.resume().await.map_err(failure)?;
-        let state = State::read(&cluster, Some(overview)).await;
+        let state = ClusterState::read(&cluster, Some(overview)).await;
         print(&state, &[]);
         Ok(ExitCode::from(u8::from(!state.is_ready())))
     }

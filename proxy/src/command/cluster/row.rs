@@ -22,7 +22,7 @@ const COMPENSATED_PPM: u64 = 10_000;
 /// A row, as `--json` prints it. The table shows the same.
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Row {
+pub(super) struct NodeRow {
     pub(super) node: String,
     pub(super) state: &'static str,
     pub(super) votes: bool,
@@ -81,9 +81,9 @@ struct Slot {
 }
 
 /// The slot of a node, the index of its group, and its own row if the nodes are initialised.
-pub(super) type Placed<'a> = (u16, usize, Option<&'a Row>);
+pub(super) type Placed<'a> = (u16, usize, Option<&'a NodeRow>);
 
-impl Row {
+impl NodeRow {
     pub(super) fn of(status: &NodeStatus) -> Self {
         let mut row = Self {
             node: status.id.to_string(),

@@ -9,7 +9,7 @@ use everlock::internal::prelude::*;
 use everlock::internal::{LONGEST_MAX_LEASE, MIN_MAX_LEASE};
 
 use super::report::print;
-use super::status::State;
+use super::status::ClusterState;
 use super::{failure, notes, shortened};
 use crate::settings::{NodeAccess, duration};
 use crate::terminal::output::{JsonArg, Result};
@@ -49,7 +49,7 @@ impl SetArgs {
                         and pause is the recovery wait plus 2s";
             notes.push(urls.to_owned());
         }
-        print(&State::read(&cluster, Some(overview)).await, &notes);
+        print(&ClusterState::read(&cluster, Some(overview)).await, &notes);
         Ok(ExitCode::SUCCESS)
     }
 }

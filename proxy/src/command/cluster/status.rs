@@ -12,9 +12,9 @@ use everlock::internal::{
     DEFAULT_MAX_LEASE, DataNode, NodeStatus, Pause, Placement, is_ready, majority,
 };
 
-use super::assessment::{Assessment, Deployment, HashSlots, Move, Server};
+use super::assessment::{AssessedServer, Assessment, Deployment, HashSlots, Move};
 use super::known_locks::KnownLocks;
-use super::row::Row;
+use super::row::NodeRow;
 use crate::routes::common::pause::PauseNotice;
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{JsonArg, Result, is_json};
@@ -24,21 +24,21 @@ use crate::terminal::table::columns;
 const NODE_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
-pub(in crate::command) struct StatusArgs {
+pub(in crate::command) struct ClusterStatusArgs {
     #[command(flatten)]
     nodes: NodeAccess,
     #[command(flatten)]
     json: JsonArg,
 }
 
-impl StatusArgs {
+impl ClusterStatusArgs {
     pub(in crate::command) async fn run(self) -> Result<ExitCode> {
         let nodes = self.nodes.checked()?;
         let cluster = nodes.for_operator().cluster()?;
         // Without an overview, the status of each node has the reason.
         let overview = cluster.overview().await.ok();
         let (mut state, of_servers) =
-            tokio::join!(State::read(&cluster, overview), cluster.failover_warnings());
+            tokio::join!(ClusterState::read(&cluster, overview), cluster.failover_warnings());
         let builder = nodes.builder();
         for row in &mut state.rows {
             let own = of_servers.iter().filter(|(server, _)| *server == row.node);
@@ -74,11 +74,11 @@ impl StatusArgs {
 }
 
 /// The state of all nodes.
-pub(super) struct State {
+pub(super) struct ClusterState {
     /// `None` if no node of a cluster answers.
     pub(super) overview: Option<Overview>,
     /// One for each node; in a Redis Cluster, for each primary.
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<NodeRow>,
     nodes: Vec<NodeStatus>,
     /// `None` unless it is a Redis Cluster that answers.
     placement: Option<Placement>,
@@ -89,12 +89,12 @@ pub(super) struct State {
     pause: Option<Pause>,
 }
 
-impl State {
+impl ClusterState {
     /// Adds the status of each server to the overview. A node votes only if both say so.
     pub(super) async fn read(cluster: &Cluster, overview: Option<Overview>) -> Self {
         let (nodes, placement) =
             tokio::join!(cluster.status_within(NODE_TIME), cluster.placement());
-        let mut rows: Vec<_> = nodes.iter().map(Row::of).collect();
+        let mut rows: Vec<_> = nodes.iter().map(NodeRow::of).collect();
         if let Some(overview) = &overview {
             for (row, node) in rows.iter_mut().zip(&overview.nodes) {
                 row.complete(overview, node);
@@ -166,12 +166,12 @@ impl State {
         let is_marked = |node: &NodeStatus| {
             node.answer.as_ref().is_ok_and(|(_, clock)| clock.state.marker.is_some())
         };
-        let node = |(index, ((node, row), url)): (usize, ((&NodeStatus, &Row), &String))| {
+        let node = |(index, ((node, row), url)): (usize, ((&NodeStatus, &NodeRow), &String))| {
             let (facts, own) = (node.answer.as_ref().ok().map(|(facts, _)| facts), of_url(url));
             let has_sentinels =
                 url.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with("+sentinel"));
             let is_fenced = own.states_fence() || full_lists.get(index) == Some(&true);
-            Server {
+            AssessedServer {
                 name: row.node.clone(),
                 replicas: row.replicas,
                 evicts: row.evicts,
@@ -214,7 +214,8 @@ impl State {
 
     pub(super) fn print_table(&self) {
         let rows = &self.rows;
-        let titles = rows.iter().take(1).flat_map(Row::cells).map(|(title, _)| title.to_owned());
+        let titles =
+            rows.iter().take(1).flat_map(NodeRow::cells).map(|(title, _)| title.to_owned());
         let mut lines = vec![titles.collect::<Vec<_>>()];
         lines
             .extend(rows.iter().map(|row| row.cells().into_iter().map(|(_, cell)| cell).collect()));
@@ -262,7 +263,7 @@ fn of_url(url: &str) -> everlock::RedlockBuilder {
 }
 
 /// One row for each primary, and one for the nodes without any. `rows` are those of the nodes.
-fn by_primary(placement: &Placement, rows: &[Row]) -> Vec<Row> {
+fn by_primary(placement: &Placement, rows: &[NodeRow]) -> Vec<NodeRow> {
     let at = |address: Option<&String>| {
         let groups = placement.groups.iter().enumerate();
         let nodes = groups.flat_map(|(group, nodes)| nodes.iter().map(move |node| (group, node)));
@@ -272,18 +273,18 @@ fn by_primary(placement: &Placement, rows: &[Row]) -> Vec<Row> {
     };
     let primaries = placement.primaries.iter();
     let primaries =
-        primaries.map(|primary| Row::of_primary(Some(primary), &at(Some(&primary.address))));
+        primaries.map(|primary| NodeRow::of_primary(Some(primary), &at(Some(&primary.address))));
     let unplaced = at(None);
-    primaries.chain((!unplaced.is_empty()).then(|| Row::of_primary(None, &unplaced))).collect()
+    primaries.chain((!unplaced.is_empty()).then(|| NodeRow::of_primary(None, &unplaced))).collect()
 }
 
-fn primaries(placement: &Placement, rows: &[Row]) -> Vec<Server> {
-    let servers = placement.primaries.iter().zip(rows).map(|(primary, row)| Server {
+fn primaries(placement: &Placement, rows: &[NodeRow]) -> Vec<AssessedServer> {
+    let servers = placement.primaries.iter().zip(rows).map(|(primary, row)| AssessedServer {
         evicts: row.evicts,
         name: primary.address.clone(),
         replicas: primary.facts.as_ref().ok().map(|facts| facts.replicas),
         requires_full_coverage: primary.requires_full_coverage,
-        ..Server::default()
+        ..AssessedServer::default()
     });
     servers.collect()
 }

@@ -62,7 +62,7 @@ impl UpgradeArgs {
 
 /// One node, as `--json` prints it.
 #[derive(Default, Serialize)]
-struct Row {
+struct UpgradeRow {
     node: String,
     outcome: &'static str,
     /// The earlier format of an upgraded node, and the numbers of its held locks and highest tokens.
@@ -75,7 +75,7 @@ struct Row {
     text: String,
 }
 
-impl Row {
+impl UpgradeRow {
     fn of(node: &NodeId, outcome: &NodeUpgrade, format: u32, dry_run: bool) -> Self {
         let mut row = Self { node: node.to_string(), ..Self::default() };
         (row.outcome, row.text) = match outcome {
@@ -125,7 +125,8 @@ fn note(upgrade: &Upgrade) -> Option<&'static str> {
 
 fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
     let format = upgrade.format;
-    let rows = upgrade.nodes.iter().map(|(node, outcome)| Row::of(node, outcome, format, dry_run));
+    let rows =
+        upgrade.nodes.iter().map(|(node, outcome)| UpgradeRow::of(node, outcome, format, dry_run));
     let rows: Vec<_> = rows.collect();
     let cluster = &upgrade.cluster;
     let note = note(upgrade).filter(|_| !is_redis_cluster);
@@ -146,7 +147,7 @@ fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
         println!("this Redis Cluster has format {format}: there is nothing to upgrade");
         return;
     }
-    for Row { node, text, .. } in &rows {
+    for UpgradeRow { node, text, .. } in &rows {
         println!("node {node} {text}");
     }
     let state = match (dry_run, upgrade.is_complete()) {

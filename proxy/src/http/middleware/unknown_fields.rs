@@ -55,7 +55,7 @@ const UNITS: [&str; 8] =
     ["milliseconds", "inseconds", "seconds", "millis", "secs", "inms", "sec", "ms"];
 
 /// The fields of one operation.
-struct Fields {
+struct KnownFields {
     own: Vec<String>,
     /// Clients send the fields of earlier operations again, such as the `config` of an acquire.
     passed_on: Vec<String>,
@@ -63,16 +63,22 @@ struct Fields {
 
 /// Returns a warning for each unknown field in the body of this operation.
 pub(super) fn warnings(operation: Operation, body: &[u8]) -> Vec<String> {
-    static FIELDS: LazyLock<[(Operation, Fields); 6]> = LazyLock::new(|| {
+    static FIELDS: LazyLock<[(Operation, KnownFields); 6]> = LazyLock::new(|| {
         let earlier = [names::<AcquireRequest>(), names::<ExtendRequest>()].concat();
-        let later = |own| Fields { own, passed_on: earlier.clone() };
+        let later = |own| KnownFields { own, passed_on: earlier.clone() };
         [
-            (Operation::Acquire, Fields { own: names::<AcquireRequest>(), passed_on: Vec::new() }),
+            (
+                Operation::Acquire,
+                KnownFields { own: names::<AcquireRequest>(), passed_on: Vec::new() },
+            ),
             (Operation::Extend, later(names::<ExtendRequest>())),
             (Operation::Release, later(names::<ReleaseRequest>())),
             (Operation::Status, later(names::<StatusRequest>())),
-            (Operation::List, Fields { own: names::<ListRequest>(), passed_on: Vec::new() }),
-            (Operation::Revoke, Fields { own: names::<RevokeRequest>(), passed_on: Vec::new() }),
+            (Operation::List, KnownFields { own: names::<ListRequest>(), passed_on: Vec::new() }),
+            (
+                Operation::Revoke,
+                KnownFields { own: names::<RevokeRequest>(), passed_on: Vec::new() },
+            ),
         ]
     });
     let Some((_, fields)) = FIELDS.iter().find(|(known, _)| *known == operation) else {
@@ -105,9 +111,9 @@ fn names<T: PartialSchema>() -> Vec<String> {
 
 /// The name of a field. It is copied only if it has escapes.
 #[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de> Visitor<'de> for &Fields {
+impl<'de> Visitor<'de> for &KnownFields {
     type Value = Vec<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -116,7 +122,7 @@ impl<'de> Visitor<'de> for &Fields {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<String>, A::Error> {
         let mut warnings = Vec::new();
-        while let Some((Name(name), IgnoredAny)) = map.next_entry()? {
+        while let Some((FieldName(name), IgnoredAny)) = map.next_entry()? {
             let is_known = self.own.iter().chain(&self.passed_on).any(|known| *known == name);
             if !is_known && warnings.len() < MAX_WARNINGS {
                 warnings.push(self.warning(&name));
@@ -126,7 +132,7 @@ impl<'de> Visitor<'de> for &Fields {
     }
 }
 
-impl Fields {
+impl KnownFields {
     fn warning(&self, name: &str) -> String {
         let name: String = name.chars().take(MAX_NAME_CHARS).collect();
         let shown = name.escape_default();

@@ -56,16 +56,16 @@ pub(crate) struct Polar {
 
 /// A kind of request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Request {
+struct RequestKind {
     /// The label in the metric.
     name: &'static str,
     /// The scope that the token needs. That for validations also allows look-ups.
     scope: &'static str,
 }
 
-const VALIDATE: Request = Request { name: "validate", scope: "license_keys:write" };
-const LOOK_UP: Request = Request { name: "look_up", ..VALIDATE };
-const REPORT: Request = Request { name: "report", scope: "events:write" };
+const VALIDATE: RequestKind = RequestKind { name: "validate", scope: "license_keys:write" };
+const LOOK_UP: RequestKind = RequestKind { name: "look_up", ..VALIDATE };
+const REPORT: RequestKind = RequestKind { name: "report", scope: "events:write" };
 
 const METRIC: &str = "everlock_polar_requests_total";
 const ANSWERED: &str = "answered";
@@ -73,7 +73,7 @@ const TOKEN_REFUSED: &str = "token_refused";
 const THROTTLED: &str = "throttled";
 const FAILED: &str = "failed";
 
-impl Request {
+impl RequestKind {
     fn counter(self, outcome: &'static str) -> metrics::Counter {
         metrics::counter!(METRIC, "request" => self.name, "outcome" => outcome)
     }
@@ -202,7 +202,7 @@ impl Polar {
 
     async fn request(
         &self,
-        request: Request,
+        request: RequestKind,
         method: Method,
         path: &str,
         body: Option<&Value>,

@@ -10,7 +10,7 @@ use everlock::internal::majority;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 
-use super::{ACCEPTING, CONCURRENT, Content, Key, REVOKED, add_missing, find, merged, read};
+use super::{ACCEPTING, CONCURRENT, Content, REVOKED, StoredKey, add_missing, find, merged, read};
 use crate::identity::licences::UsageRecord;
 use crate::identity::store::{Node, Store, Unavailable};
 use crate::identity::usage::store::key as key_of_usage;
@@ -23,7 +23,7 @@ pub(crate) struct Transfer {
     /// The nodes that have answered.
     nodes: Vec<Arc<Node>>,
     quorum: usize,
-    keys: BTreeSet<Key>,
+    keys: BTreeSet<StoredKey>,
 }
 
 impl Transfer {
@@ -62,7 +62,7 @@ impl Transfer {
         copies.buffer_unordered(CONCURRENT).try_collect().await
     }
 
-    async fn read(&self, key: &Key) -> Result<Content, Unavailable> {
+    async fn read(&self, key: &StoredKey) -> Result<Content, Unavailable> {
         let contents = join_all(self.nodes.iter().map(|node| read(node, key))).await;
         let has_quorum = contents.iter().flatten().count() >= self.quorum;
         has_quorum.then(|| merged(&contents)).ok_or(Unavailable)
@@ -70,7 +70,7 @@ impl Transfer {
 }
 
 /// A key that was found, or else those that the proxies with its secret may create.
-fn keys_to_copy(key: Key) -> Vec<Key> {
+fn keys_to_copy(key: StoredKey) -> Vec<StoredKey> {
     let [name, prefix, _] = &key;
     let Some(secret) = name.strip_prefix(&format!("{prefix}~{ACCEPTING}:")) else {
         return vec![key];

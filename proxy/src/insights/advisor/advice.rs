@@ -102,14 +102,14 @@ pub(crate) struct Point {
 /// The number of samples that there are for a subject, and that are missing.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Need {
-    pub(crate) what: Subject,
+    pub(crate) what: Topic,
     pub(crate) have: u64,
     pub(crate) more: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Subject {
+pub(crate) enum Topic {
     Utilisation,
     Lease,
     Delay,
@@ -132,7 +132,7 @@ pub(crate) enum Weight {
 #[derive(Debug, Serialize)]
 pub(crate) struct Finding {
     pub(crate) weight: Weight,
-    pub(crate) about: Subject,
+    pub(crate) about: Topic,
     /// For people. It may change.
     pub(crate) text: String,
 }

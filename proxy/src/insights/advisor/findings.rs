@@ -1,6 +1,6 @@
 //! Puts the advice into words, with its reasons and with what is not known yet.
 
-use super::advice::{Advice, Finding, Subject, Weight};
+use super::advice::{Advice, Finding, Topic, Weight};
 use super::samples::{Samples, Setting};
 use super::{Goals, lease};
 
@@ -34,7 +34,7 @@ struct Findings<'a> {
 }
 
 impl Findings<'_> {
-    fn add(&mut self, weight: Weight, about: Subject, text: String) {
+    fn add(&mut self, weight: Weight, about: Topic, text: String) {
         self.all.push(Finding { weight, about, text });
     }
 
@@ -44,9 +44,9 @@ impl Findings<'_> {
             format!("The busiest lock is held {} of the time.", percent(utilisation.busiest));
         if utilisation.saturated {
             let remedy = "Retries can't help: hold it for less time, split its key, or use fifo.";
-            self.add(Weight::Warning, Subject::Utilisation, format!("{held} {remedy}"));
+            self.add(Weight::Warning, Topic::Utilisation, format!("{held} {remedy}"));
         } else {
-            self.add(Weight::Note, Subject::Utilisation, held);
+            self.add(Weight::Note, Topic::Utilisation, held);
         }
     }
 
@@ -57,7 +57,7 @@ impl Findings<'_> {
                 "{lapsed} of {holds} holds took longer than their lease, so the work continued \
                  without the lock. Renew the lease, or use a longer one."
             );
-            self.add(Weight::Warning, Subject::Lease, text);
+            self.add(Weight::Warning, Topic::Lease, text);
         }
         let Some(lease) = self.advice.lease else { return };
         let advised = shown(lease.advised_ms);
@@ -74,7 +74,7 @@ impl Findings<'_> {
         let so_far = if lease.provisional { " so far" } else { "" };
         let text =
             format!("{text}: 99.9 % of the holds{so_far} end within {}.", shown(lease.p999_ms));
-        self.add(weight, Subject::Lease, text);
+        self.add(weight, Topic::Lease, text);
         if let Some(renewal) = lease.renewal {
             let [median, lease, every] =
                 [lease.p50_ms, renewal.lease_ms, renewal.every_ms].map(shown);
@@ -82,7 +82,7 @@ impl Findings<'_> {
                 "Half of the holds end within {median}, and a few take far longer. With a lease of \
                  {lease} that is extended every {every}, a crash blocks the lock for less time."
             );
-            self.add(Weight::Advice, Subject::Lease, text);
+            self.add(Weight::Advice, Topic::Lease, text);
         }
     }
 
@@ -103,17 +103,17 @@ impl Findings<'_> {
                 shown(expected.p99_wait_ms),
                 shown(cost.p99_wait_ms)
             );
-            self.add(Weight::Advice, Subject::Delay, text);
+            self.add(Weight::Advice, Topic::Delay, text);
         } else {
             let text = format!("Keep the delay of {}.", shown(current.delay_ms));
-            self.add(Weight::Note, Subject::Delay, text);
+            self.add(Weight::Note, Topic::Delay, text);
         }
         if advised.retries != current.retries {
             let (new, old, failed) =
                 (advised.retries, current.retries, percent(cost.failure_share));
             let text =
                 format!("Use {new} retries instead of {old}. {failed} of the acquires gave up.");
-            self.add(Weight::Advice, Subject::Retries, text);
+            self.add(Weight::Advice, Topic::Retries, text);
         }
     }
 
@@ -122,12 +122,12 @@ impl Findings<'_> {
         if current.is_some_and(|current| current.fifo) && cost.wasted_attempts > 0 {
             let text =
                 "With fifo, the delay matters little, since a release wakes the next request.";
-            self.add(Weight::Note, Subject::Delay, text.to_owned());
+            self.add(Weight::Note, Topic::Delay, text.to_owned());
         }
         if cost.wasted_share >= WASTEFUL {
             let (wasted, all) = (cost.wasted_attempts, self.samples.attempts);
             let text = format!("{wasted} of {all} attempts did not get the lock.");
-            self.add(Weight::Note, Subject::WastedAttempts, text);
+            self.add(Weight::Note, Topic::WastedAttempts, text);
         }
         if current.is_some() && current_share < MIXED {
             let text = format!(
@@ -135,7 +135,7 @@ impl Findings<'_> {
                  acquires use.",
                 percent(current_share)
             );
-            self.add(Weight::Note, Subject::Samples, text);
+            self.add(Weight::Note, Topic::Samples, text);
         }
     }
 
@@ -152,7 +152,7 @@ impl Findings<'_> {
                 let text = format!(
                     "The {which} retries may take {wait}, but {often}{party} time out after {timeout}."
                 );
-                self.add(Weight::Warning, Subject::Timeout, text);
+                self.add(Weight::Warning, Topic::Timeout, text);
             }
         }
     }
@@ -162,7 +162,7 @@ impl Findings<'_> {
         if failed > 0 && failed >= all / OUTAGE_EVERY {
             let text =
                 format!("{failed} of {all} acquires found no quorum. Check the nodes first.");
-            self.add(Weight::Warning, Subject::Outage, text);
+            self.add(Weight::Warning, Topic::Outage, text);
         }
     }
 
@@ -170,17 +170,17 @@ impl Findings<'_> {
         for need in &self.advice.needs {
             let more = need.more;
             let text = match need.what {
-                Subject::Lease if self.advice.lease.is_some() => {
+                Topic::Lease if self.advice.lease.is_some() => {
                     format!("Reliable advice on the lease needs {more} more holds.")
                 }
-                Subject::Lease => {
+                Topic::Lease => {
                     let more = lease::MIN_HOLDS.saturating_sub(need.have);
                     format!("Advice on the lease needs {more} more holds.")
                 }
-                Subject::Delay => format!("Advice on the delay needs {more} more waits."),
+                Topic::Delay => format!("Advice on the delay needs {more} more waits."),
                 _ => "No lock was released, so the utilisation is unknown.".to_owned(),
             };
-            self.add(Weight::Note, Subject::Samples, text);
+            self.add(Weight::Note, Topic::Samples, text);
         }
     }
 }

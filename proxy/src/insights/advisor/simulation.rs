@@ -16,7 +16,7 @@ fn random(state: &mut u64) -> f64 {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Request {
+struct SimulatedAcquire {
     began: u64,
     attempts: u64,
     /// The end of the first hold that the request met.
@@ -27,7 +27,7 @@ struct Request {
 pub(super) fn simulate(setting: Setting, pause_ms: f64) -> Samples {
     let state = &mut 7;
     let mut samples = Samples { window_ms: WINDOW_MS, most_waiters: 10, ..Samples::default() };
-    let mut requests = [Request::default(); CLIENTS];
+    let mut requests = [SimulatedAcquire::default(); CLIENTS];
     let starts = (0..CLIENTS).map(|client| Reverse((integer(random(state) * pause_ms), client)));
     let mut events: BinaryHeap<_> = starts.collect();
     let mut free_at = 0;
@@ -44,7 +44,7 @@ pub(super) fn simulate(setting: Setting, pause_ms: f64) -> Samples {
             events.push(Reverse((now + delay, client)));
             continue;
         }
-        let Request { began, attempts, freed } = std::mem::take(request);
+        let SimulatedAcquire { began, attempts, freed } = std::mem::take(request);
         if let Some(freed) = freed.filter(|freed| *freed <= now) {
             samples.time_to_free.record(freed - began, 1);
         }

@@ -67,7 +67,7 @@ fn a_saturated_lock_gets_a_warning_instead_of_a_delay() {
     let advice = advice(&simulate(setting(100, 0, 50), 500.0));
     assert!(advice.polling.is_none());
     let first = &advice.findings[0];
-    assert_eq!((first.weight, first.about), (Weight::Warning, Subject::Utilisation));
+    assert_eq!((first.weight, first.about), (Weight::Warning, Topic::Utilisation));
 }
 
 #[test]

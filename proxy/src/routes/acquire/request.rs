@@ -1,6 +1,6 @@
 //! The request of `/lock/acquire`.
 //!
-//! Invariant: only [`AcquireRequest::check`] creates a [`Config`], so its options are valid for the library.
+//! Invariant: only [`AcquireRequest::check`] creates an [`AcquireConfig`], so its options are valid for the library.
 
 use std::time::Duration;
 
@@ -136,7 +136,7 @@ impl AcquireRequest {
         max_wait: Duration,
         max_lease: Duration,
         renewal_lease: Duration,
-    ) -> Result<(Config, AcquireOptions), Problem> {
+    ) -> Result<(AcquireConfig, AcquireOptions), Problem> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
         let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
@@ -168,7 +168,7 @@ impl AcquireRequest {
         let is_reader = self.shared == Some(true) || upgradable || downgrade;
         let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
         let precedence = check_precedence(self.keep_precedence, self.precedence.as_deref())?;
-        let mut config = Config {
+        let mut config = AcquireConfig {
             min_hold: None,
             is_renewed: false,
             step: check_step(self.step.as_deref(), self.acquired, self.extended)?
@@ -249,9 +249,8 @@ fn check_precedence(
 /// The options that the acquire used.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-#[schema(as = AcquireConfig)]
 #[allow(clippy::struct_excessive_bools, reason = "they are fields of the API")]
-pub(crate) struct Config {
+pub(crate) struct AcquireConfig {
     pub(crate) key: String,
     /// In milliseconds.
     pub(crate) lease: u64,
@@ -315,7 +314,7 @@ pub(crate) struct Config {
     pub(crate) soft_fail: bool,
 }
 
-impl Config {
+impl AcquireConfig {
     /// Adds the minimum hold. If the nodes can't keep it, the lease covers it, and this returns `true`.
     fn add_min_hold(&mut self, given: Option<Number>, max_lease: u64) -> Result<bool, Problem> {
         if self.permits.is_some() || self.exclusive {

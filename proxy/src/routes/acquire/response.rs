@@ -8,7 +8,7 @@ use everlock::{Grant, Redlock, Resource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::request::Config;
+use super::request::AcquireConfig;
 use crate::millis::millis;
 use crate::problem::Code;
 
@@ -31,7 +31,7 @@ pub(crate) struct AcquireResponse {
     pub(crate) lock_acquisition_attempts: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub(crate) config: Option<Config>,
+    pub(crate) config: Option<AcquireConfig>,
     /// Why the lock was not acquired.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use everlock::internal::prelude::*;
 
-use super::request::Config;
+use super::request::AcquireConfig;
 use crate::app::App;
 use crate::identity::{Caller, Stored};
 use crate::problem::Problem;
@@ -13,13 +13,13 @@ use crate::routes::common::limited::keys;
 /// What an acquire has reserved counts for this long after its wait, if its client disconnects.
 const RESERVED: Duration = Duration::from_secs(5);
 
-fn entry(config: &Config) -> Option<Stored<'_>> {
+fn entry(config: &AcquireConfig) -> Option<Stored<'_>> {
     let permits = config.take.unwrap_or(1) as usize;
     config.permits.map(|_| Stored::Entry { key: &config.key, owner: &config.uuid, permits })
 }
 
 /// Counts what an acquire will store. Returns an error if that is too much.
-pub(super) fn reserve(app: &App, caller: &Caller, config: &Config) -> Result<(), Problem> {
+pub(super) fn reserve(app: &App, caller: &Caller, config: &AcquireConfig) -> Result<(), Problem> {
     if !app.storage.has_limit() {
         return Ok(());
     }
@@ -29,7 +29,7 @@ pub(super) fn reserve(app: &App, caller: &Caller, config: &Config) -> Result<(),
 }
 
 /// Replaces the reservation of an acquire that has ended.
-pub(super) fn acquired(app: &App, caller: &Caller, config: &Config, is_granted: bool) {
+pub(super) fn acquired(app: &App, caller: &Caller, config: &AcquireConfig, is_granted: bool) {
     if !app.storage.has_limit() {
         return;
     }

@@ -21,7 +21,7 @@ use everlock::protocol::Step;
 use everlock::{AcquireOptions, Error, Extension, LockRef};
 
 use super::held::{Held, receipt};
-use super::names::{Ended, Granted, Names};
+use super::names::{Ended, NamedGrant, Names};
 
 /// How long a request waits for the user's name before it releases the customer's name and starts again.
 const TURN: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ pub(in crate::routes) async fn acquire(
     mut options: AcquireOptions,
     step: Option<&Step>,
     longest_wait: Duration,
-) -> Result<Granted, Error> {
+) -> Result<NamedGrant, Error> {
     let deadline = SystemClock.now() + longest_wait;
     let left = || deadline.saturating_since(SystemClock.now());
     let (steps, count) = (customer.split(step), customer.count());

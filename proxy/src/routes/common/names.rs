@@ -110,7 +110,7 @@ impl<'a> Names<'a> {
 pub(in crate::routes) type Ended = (Released, Option<Step>);
 
 /// A grant, its step and its receipt.
-pub(in crate::routes) type Granted = (Grant, Step, Option<String>);
+pub(in crate::routes) type NamedGrant = (Grant, Step, Option<String>);
 
 pub(in crate::routes) fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
     match step {

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use everlock_proxy::{BusyKey, Report};
+use everlock_proxy::{BusyKey, InsightsReport};
 use everlock_testkit::eventually;
 use serde_json::json;
 
 use crate::support::{Local, SOON};
 
-fn report(proxy: &Local) -> Report {
+fn report(proxy: &Local) -> InsightsReport {
     proxy.insights.report().unwrap()
 }
 
-fn busy(report: Report, key: &str) -> BusyKey {
+fn busy(report: InsightsReport, key: &str) -> BusyKey {
     let mut keys = report.keys.into_iter();
     let found = keys.find(|row| row.key == key);
     found.unwrap_or_else(|| panic!("no {key}"))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use everlock::internal::mistakes::url_with;
 
-use super::{Assessment, Deployment, SHORT_DISCOVERY, Server};
+use super::{AssessedServer, Assessment, Deployment, SHORT_DISCOVERY};
 use crate::settings::shown;
 
 /// What a failover of a single node with reclaims does to its holders, if its URL has no fence.
@@ -37,7 +37,7 @@ fn short_pause_note(recovery_wait: Duration) -> String {
 }
 
 impl Deployment {
-    pub(super) fn one_node(&self, server: &Server, said: &mut Assessment) -> usize {
+    pub(super) fn one_node(&self, server: &AssessedServer, said: &mut Assessment) -> usize {
         if server.has_sentinels {
             (said.kind, said.summary) =
                 ("sentinel", "one node, whose primary Sentinel chooses".to_owned());
@@ -69,7 +69,7 @@ impl Deployment {
         0
     }
 
-    fn pauses(&self, server: &Server, said: &mut Assessment) {
+    fn pauses(&self, server: &AssessedServer, said: &mut Assessment) {
         let after = if server.has_sentinels {
             "each failover or restart, since the primary may lack locks"
         } else if server.keeps_data {
@@ -88,7 +88,7 @@ impl Deployment {
         }
     }
 
-    fn holders(&self, server: &Server, said: &mut Assessment) {
+    fn holders(&self, server: &AssessedServer, said: &mut Assessment) {
         if !self.has_reclaims {
             let upgrade =
                 "so that holders keep their locks during the pause, run `everlock cluster upgrade`";
@@ -119,7 +119,7 @@ impl Deployment {
         said.change.push(failover_note(url));
     }
 
-    fn long_leases(&self, server: &Server, said: &mut Assessment) {
+    fn long_leases(&self, server: &AssessedServer, said: &mut Assessment) {
         if !self.has_short_wait() {
             return;
         }
@@ -141,7 +141,7 @@ impl Deployment {
         }
     }
 
-    fn old_primary(&self, server: &Server, said: &mut Assessment) {
+    fn old_primary(&self, server: &AssessedServer, said: &mut Assessment) {
         if server.has_sentinels {
             let list = "the URL lists too few Sentinels to ask a majority, so the pause must outlast an old primary: \
                         list each Sentinel by its own address";
