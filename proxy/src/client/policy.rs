@@ -17,6 +17,8 @@ use everlock::internal::SHORTEST_DELAY;
 use super::place::SHORTEST_WAIT;
 use super::{ATTEMPTS, Failure, Options, Place};
 
+/// The pause before a retry, unless `Retry-After` is longer.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The pause between two attempts while no quorum of nodes answers.
 const OUTAGE_BACK_OFF: Duration = Duration::from_millis(200);
 
@@ -59,6 +61,18 @@ pub(super) struct Refused {
 }
 
 impl Refused {
+    /// A grant has expired on its way, or can't be renewed.
+    pub(super) const fn of_grant(failure: Failure) -> Self {
+        Self {
+            failure,
+            retry_after: Some(RETRY_AFTER),
+            is_unclear: true,
+            is_of_proxy: false,
+            is_answer: true,
+            is_timeout: false,
+        }
+    }
+
     /// Counts the failures of proxies. Returns whether another proxy gets the request without a pause, which is so
     /// until each has had its turn.
     pub(super) fn has_next_proxy(&self, failures: &mut usize, proxies: usize) -> bool {

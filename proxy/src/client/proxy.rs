@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::owner::step_of;
 use super::place::SHORTEST_WAIT;
-use super::policy::{Failed, NextRequest, Refused};
+use super::policy::{Failed, NextRequest, RETRY_AFTER, Refused};
 use super::releasing::follow_steps;
 use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
@@ -37,28 +37,12 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 const RELEASE_WITHIN: Duration = Duration::from_secs(5);
 const ABANDON_WITHIN: Duration = Duration::from_secs(2);
-/// The pause before a retry, unless `Retry-After` is longer.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The longest pause before a retry, also if `Retry-After` is longer.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
 const OUTAGE_BACK_OFF: Duration = Duration::from_secs(1);
 
 pub(crate) struct Proxy(pub(super) Endpoints);
-
-impl Refused {
-    /// A grant has expired on its way, or can't be renewed.
-    const fn of_grant(failure: Failure) -> Self {
-        Self {
-            failure,
-            retry_after: Some(RETRY_AFTER),
-            is_unclear: true,
-            is_of_proxy: false,
-            is_answer: true,
-            is_timeout: false,
-        }
-    }
-}
 
 impl From<HttpError> for Refused {
     fn from(error: HttpError) -> Self {

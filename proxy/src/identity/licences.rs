@@ -82,9 +82,6 @@ impl Licences {
     }
 }
 
-/// The name of the period of an allowance that is never renewed.
-const TOTAL: &str = "total";
-const DAY_SECONDS: u64 = 86_400;
 /// The longest licence key.
 pub(crate) const MAX_LICENCE_KEY_BYTES: usize = 512;
 
@@ -107,24 +104,6 @@ pub(crate) struct Licence {
     /// The part of the allowance that Polar counted itself.
     pub(crate) used_elsewhere: u64,
     pub(crate) limits: LicenceLimits,
-}
-
-impl Period {
-    /// The name of the period at this time since 1970: `2026-11` or `total`.
-    fn name_at(self, time: Duration) -> String {
-        if self == Self::Total {
-            return TOTAL.to_owned();
-        }
-        let date = humantime::format_rfc3339_seconds(UNIX_EPOCH + time).to_string();
-        date.chars().take("2026-11".len()).collect()
-    }
-
-    /// The time from this time since 1970 until the next period begins.
-    fn left_at(self, time: Duration) -> Option<Duration> {
-        let (name, today) = (self.name_at(time), time.as_secs() / DAY_SECONDS);
-        let mut midnights = (1..=31).map(|days| Duration::from_secs((today + days) * DAY_SECONDS));
-        midnights.find(|midnight| self.name_at(*midnight) != name)?.checked_sub(time)
-    }
 }
 
 /// The limits of one licence on each proxy. If the proxy has a lower limit, that one applies.
@@ -232,7 +211,7 @@ pub(crate) struct UsageRecord {
 impl UsageRecord {
     /// The record of the same licence that never expires.
     pub(super) fn lasting(self) -> Self {
-        Self { period: TOTAL.to_owned(), ..self }
+        Self { period: Period::TOTAL_NAME.to_owned(), ..self }
     }
 
     /// The entry of the record in the index of unreported usage.

@@ -3,7 +3,7 @@
 //! Invariant: no type with a secret implements `Debug`, so that no log contains one.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 
@@ -12,6 +12,7 @@ use super::{parse, secrets, time};
 
 /// The longest grace period that can be configured.
 const MAX_GRACE: Duration = Duration::from_hours(24 * 30);
+const DAY_SECONDS: u64 = 86_400;
 
 /// Which clients may use locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -31,6 +32,27 @@ pub(crate) enum Period {
     Month,
     /// It is never renewed.
     Total,
+}
+
+impl Period {
+    /// The name of the period of an allowance that is never renewed.
+    pub(crate) const TOTAL_NAME: &str = "total";
+
+    /// The name of the period at this time since 1970: `2026-11` or `total`.
+    pub(crate) fn name_at(self, time: Duration) -> String {
+        if self == Self::Total {
+            return Self::TOTAL_NAME.to_owned();
+        }
+        let date = humantime::format_rfc3339_seconds(UNIX_EPOCH + time).to_string();
+        date.chars().take("2026-11".len()).collect()
+    }
+
+    /// The time from this time since 1970 until the next period begins.
+    pub(crate) fn left_at(self, time: Duration) -> Option<Duration> {
+        let (name, today) = (self.name_at(time), time.as_secs() / DAY_SECONDS);
+        let mut midnights = (1..=31).map(|days| Duration::from_secs((today + days) * DAY_SECONDS));
+        midnights.find(|midnight| self.name_at(*midnight) != name)?.checked_sub(time)
+    }
 }
 
 /// How clients authenticate.
