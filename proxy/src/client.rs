@@ -345,7 +345,7 @@ impl Lock {
         body
     }
 
-    /// The same for a lock whose minimum hold the nodes keep, unless it is zero.
+    /// The fields of [`Lock::request`], and the minimum hold that the nodes keep, unless it is zero.
     fn request_with(&self, min_hold: Duration) -> Value {
         let mut body = self.request();
         if !min_hold.is_zero() {

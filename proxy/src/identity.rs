@@ -53,7 +53,8 @@ impl Identity {
         is_name(name).then(|| Self(name.into()))
     }
 
-    /// The same for a licence, whose holder must not reach the locks of the operator's own clients.
+    /// The identity with this name, if a licence may have it. The holder of a licence must not reach the locks of
+    /// the operator's own clients.
     pub(crate) fn of_licence(name: &str) -> Option<Self> {
         Self::new(name).filter(|identity| *identity != Self::anonymous())
     }

@@ -68,7 +68,7 @@ struct Recording {
     requests: u64,
     /// The start of each acquire that has not ended, by its number.
     waiting: BTreeMap<u64, Moment>,
-    /// The same acquires by key, each with the time of the first release since its start.
+    /// The acquires that have not ended, by key. Each has the time of the first release since its start.
     waiters: HashMap<Name, BTreeMap<u64, Option<Moment>>>,
     /// Those of them that continue a long wait: the key, the start of the whole wait, and the number.
     continued: BTreeSet<(Name, Moment, u64)>,

@@ -138,7 +138,8 @@ fn held(lock: &Lock) -> Result<LockRef, Error> {
     Ok(held.also(also.collect::<Result<Vec<_>, _>>()?))
 }
 
-/// The same with the user's step. A uuid of this process has no later acquisition that a request could end.
+/// The lock for the library, with the user's step. A uuid of this process has no later acquisition that a request
+/// could end.
 fn named(lock: &Lock) -> Result<LockRef, Error> {
     let (held, step) = (held(lock)?, lock.owner.step().filter(|_| !lock.owner.is_own));
     Ok(match step.as_deref().and_then(Step::parse) {

@@ -59,7 +59,7 @@ impl Licences {
         }
     }
 
-    /// The same licence as Polar describes it, if Polar does so soon.
+    /// Returns the licence as Polar describes it, if Polar does so soon.
     pub(crate) async fn described(
         &self,
         licence: &Arc<Licence>,

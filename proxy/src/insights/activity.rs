@@ -59,7 +59,7 @@ struct Minute {
     counts: AcquireCounts,
     /// For each second, the oldest first.
     acquires: Vec<u64>,
-    /// The same seconds in detail, for the charts of the console.
+    /// The details of each second, the oldest first, for the charts of the console.
     seconds: Vec<ChartPoint>,
     p50_micros: Option<u64>,
     p99_micros: Option<u64>,

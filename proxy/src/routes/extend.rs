@@ -70,7 +70,7 @@ pub(crate) struct ExtendRequest {
     /// `step` in the last response to an acquire or an extension. A later acquisition of the uuid is not extended.
     #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
     step: Option<String>,
-    /// See [`check_step`].
+    /// See [`check_step`](super::common::fields::check_step).
     #[schema(ignore, value_type = Option<bool>)]
     acquired: Option<IgnoredAny>,
     #[schema(ignore, value_type = Option<bool>)]

@@ -49,7 +49,7 @@ pub(crate) struct ReleaseRequest {
     /// acquisition of the uuid.
     #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
     step: Option<String>,
-    /// See [`check_step`].
+    /// See [`check_step`](super::common::fields::check_step).
     #[schema(ignore, value_type = Option<bool>)]
     acquired: Option<IgnoredAny>,
     #[schema(ignore, value_type = Option<bool>)]

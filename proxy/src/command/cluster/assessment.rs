@@ -14,7 +14,7 @@ use crate::settings::shown;
 
 /// Clients need a quarter of the recovery wait, within these bounds, to notice that a server was replaced.
 const DISCOVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15));
-/// The same in format 4.
+/// In format 4, clients need this time to notice that a server was replaced.
 const SHORT_DISCOVERY: Duration = Duration::from_secs(2);
 /// A longer pause is worth a hint.
 const LONG_PAUSE: Duration = Duration::from_mins(2);

@@ -58,7 +58,7 @@ pub(super) struct NodeRow {
     /// The nodes on a primary of a Redis Cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     slots: Option<Vec<Slot>>,
-    /// The same in all rows, since the output is a list.
+    /// The assessment of the whole deployment. Each row repeats it, since the output is a list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) deployment: Option<Assessment>,
     /// During the pause, the same in all rows.

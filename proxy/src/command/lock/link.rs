@@ -21,7 +21,8 @@ const DESCRIPTORS: &str = if cfg!(target_os = "linux") { "/proc/self/fd" } else 
 /// One end of the link. It sends lines of JSON of type `Out`, and receives those of type `In`.
 pub(super) struct Link<In, Out> {
     reader: File,
-    /// The same pipe, for waiting. It would not read what has arrived since the runtime last polled.
+    /// A second handle of the pipe of `reader`, only for waiting. It would not read what has arrived since the
+    /// runtime last polled.
     waiter: Receiver,
     writer: File,
     unread: Vec<u8>,

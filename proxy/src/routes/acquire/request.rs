@@ -232,7 +232,7 @@ fn check_place(
     QueuePlace::new(text, keeps).map(Some).ok_or_else(invalid)
 }
 
-/// The same without `fifo`.
+/// The precedence that a request without `fifo` continues or keeps, if it has one.
 fn check_precedence(
     keeps: Option<bool>,
     text: Option<&str>,

@@ -13,8 +13,7 @@ use crate::problem::Problem;
 /// The longest key, in bytes.
 pub(crate) const MAX_KEY_BYTES: usize = 512;
 
-/// Reads the `step` of a request.
-/// The step that a request names. A program that knows no steps may send the whole response to its acquire with each
+/// Reads the `step` of a request. A program that knows no steps may send the whole response to its acquire with each
 /// request, which the field `acquired` shows. That step is outdated after the first extension, so it is ignored, unless
 /// the program passes on the responses to its extensions, too.
 pub(in crate::routes) fn check_step(
