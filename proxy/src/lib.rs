@@ -7,22 +7,21 @@
 //!
 //! A module imports only from the layers below its own:
 //!
-//! 1. `cli`
-//! 2. `admin`
-//! 3. `server`
-//! 4. `middleware`
-//! 5. `openapi`
-//! 6. `routes`
-//! 7. `handlers`
-//! 8. `api`, `body`
-//! 9. `app`
-//! 10. `telemetry`
-//! 11. `metrics`, `identity`
-//! 12. `insights`
-//! 13. `advisor`, `problem`
-//! 14. `connections`, `http_client`
-//! 15. `config`, `millis`
-//! 16. `printable`
+//! 1. `command`: the subcommands.
+//! 2. `client`: the lock client of the commands, on the nodes or through a proxy.
+//! 3. `remote`: the commands' requests to a proxy.
+//! 4. `terminal`: the output, the errors and the signals of the commands.
+//! 5. `admin`: the admin listener and the console.
+//! 6. `http`: listeners, connections and middleware.
+//! 7. `routes`: the routes of the API, and its OpenAPI document.
+//! 8. `app`: the state that all requests share.
+//! 9. `telemetry`: logs, traces and metrics.
+//! 10. `identity`: API keys, licences, usage and limits.
+//! 11. `insights`: samples of the load, and the advice from them.
+//! 12. `problem`: the responses and the errors of the API.
+//! 13. `http_client`: the HTTP client for Polar and for proxies.
+//! 14. `settings` and `millis`: flags, variables and the file, and durations in JSON.
+//! 15. `printable`: the escaping of users' text.
 //!
 //! Handlers use only the library's API. `identity` has its own connections to Redis, for data that is
 //! not a lock.

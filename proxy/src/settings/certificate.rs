@@ -1,6 +1,6 @@
 //! Loads the certificate of the API, its private key, and the authorities of client certificates.
 //!
-//! `server::certificates` watches the files for changes.
+//! `http::server::certificates` watches the files for changes.
 //!
 //! Invariant: the key that is used belongs to its certificate.
 
