@@ -3,7 +3,6 @@
 //! Each operation checks the options that it is given. An error names the option and its bounds.
 
 mod credentials;
-mod hidden;
 mod kinds;
 pub mod mistakes;
 mod namespace;
@@ -21,7 +20,8 @@ use derive_setters::Setters;
 
 pub use self::credentials::Credentials;
 pub(crate) use self::credentials::Provider;
-pub(crate) use self::kinds::Conversion;
+pub use self::kinds::KindOptions;
+pub(crate) use self::kinds::check_want;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub(crate) use self::namespace::{Namespace, identity};
 pub use self::place::QueuePlace;
@@ -102,14 +102,9 @@ pub struct AcquireOptions {
     /// Two holders must not share an owner id: both get the lock, and each can release it. Only within one client does
     /// a later guard [take over](crate::Redlock::lock) from an earlier one.
     pub(crate) owner: Option<OwnerId>,
-    /// The note of a new owner id. Its length has been checked.
-    #[setters(skip)]
-    pub(crate) note: Option<Arc<str>>,
     /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires, with the default lease within
     /// 10 s. By default there is no limit. Locks without a guard ignore this.
     pub(crate) max_hold: Option<Duration>,
-    #[setters(skip)]
-    pub(crate) time_limit: Option<Duration>,
     /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to 31 days. The lock is
     /// free when this time is over and the guard is released or dropped. If the process dies, it is free when this
     /// time and the lease are over. By default zero. Locks without a guard ignore this.
@@ -119,9 +114,6 @@ pub struct AcquireOptions {
     /// With permits, `shared` or `exclusive`, the limit is the cluster's maximum lease.
     /// After an earlier release, the lock then stays until its lease ends, if that is later.
     pub(crate) min_hold: Duration,
-    /// Whether the nodes keep the minimum hold also without a guard.
-    #[setters(skip)]
-    pub(crate) is_kept_by_nodes: bool,
     /// Whether to wait in strict order: first in, first out, across all processes.
     ///
     /// Each waiter has a ticket on the nodes, which it renews once a second. If a waiter dies, those
@@ -168,18 +160,9 @@ pub struct AcquireOptions {
     #[setters(skip)]
     pub(crate) upgradable: bool,
     #[setters(skip)]
-    pub(crate) conversion: Option<Conversion>,
-    /// The number of the step that the conversion follows.
+    pub(crate) upgrade: bool,
     #[setters(skip)]
-    pub(crate) follows: Option<u64>,
-    /// Counts the attempts while they are made, for callers that may drop the future.
-    #[setters(skip)]
-    pub(crate) counter: Option<AttemptCounter>,
-    #[setters(skip)]
-    pub(crate) caller: Caller,
-    /// The waiter's place from an earlier request, or for a later one.
-    #[setters(skip)]
-    pub(crate) place: Option<QueuePlace>,
+    pub(crate) downgrade: bool,
 }
 
 impl Default for AcquireOptions {
@@ -192,21 +175,15 @@ impl Default for AcquireOptions {
             jitter: DEFAULT_JITTER,
             min_validity: Duration::ZERO,
             owner: None,
-            note: None,
             max_hold: None,
-            time_limit: None,
             min_hold: Duration::ZERO,
-            is_kept_by_nodes: false,
             fifo: false,
             permits: None,
             take: 1,
             exclusive: false,
             upgradable: false,
-            conversion: None,
-            follows: None,
-            counter: None,
-            caller: Caller::Application,
-            place: None,
+            upgrade: false,
+            downgrade: false,
         }
     }
 }
@@ -220,7 +197,7 @@ impl AcquireOptions {
 
 /// Who makes a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Caller {
+pub enum Caller {
     /// An application, through a low-level method.
     Application,
     /// A handle, in Rust or in Python. Its guard gets the note of the process by default.

@@ -8,13 +8,14 @@ pub mod prelude;
 pub use crate::client::acquire::Tentative;
 pub use crate::client::inspect::pause::Pause;
 pub use crate::client::inspect::presence::Presence;
+pub use crate::client::spec::{CallState, Locks, Minimum, Spec, Wait};
 pub use crate::cluster::placement::{Placement, Primary};
 pub use crate::cluster::status::{NodeStatus, is_ready};
 pub use crate::cluster::upgrade::{FORMAT, NEWEST_FORMAT};
 pub use crate::config::{
-    AttemptCounter, DEFAULT_IDENTITY, DEFAULT_LEASE, DEFAULT_NODE_TIMEOUT, MAX_DELAY, MAX_MIN_HOLD,
-    MAX_NODE_TIMEOUT, MAX_PERMITS, MAX_RETRIES, MAX_TOGETHER, MIN_LEASE, MIN_NODE_TIMEOUT,
-    QueuePlace, mistakes, scope, text,
+    AttemptCounter, Caller, DEFAULT_IDENTITY, DEFAULT_LEASE, DEFAULT_NODE_TIMEOUT, KindOptions,
+    MAX_DELAY, MAX_MIN_HOLD, MAX_NODE_TIMEOUT, MAX_PERMITS, MAX_RETRIES, MAX_TOGETHER, MIN_LEASE,
+    MIN_NODE_TIMEOUT, QueuePlace, mistakes, scope, text,
 };
 pub use crate::entropy::{Entropy, SystemEntropy};
 pub use crate::node::redis::{DataNode, not_initialised};
@@ -29,4 +30,5 @@ pub use crate::protocol::op::NewLease;
 pub use crate::protocol::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_DRIFT_FACTOR};
 pub use crate::protocol::vote::majority;
 pub use crate::protocol::wait::schedule::SHORTEST_DELAY;
+pub use crate::protocol::want::Want;
 pub use crate::runtime::renewal::{Renewal, Renewed};

@@ -16,6 +16,7 @@ use self::reported::Reported;
 pub use self::tentative::Tentative;
 use super::group::{Group, PerGroup};
 use super::hold::Holds;
+use super::spec::CallState;
 use super::wait::Waiters;
 use crate::client::attempt::Acquired;
 use crate::client::attempt::request::Names;
@@ -44,20 +45,25 @@ impl Acquirer {
     }
 
     /// Acquires what `spec` describes. If the future or its result is dropped, that is undone.
-    pub(crate) async fn enter(&self, locks: Locks, mut spec: Spec) -> Result<Tentative, Error> {
+    pub(crate) async fn enter(
+        &self,
+        locks: Locks,
+        spec: Spec,
+        mut state: CallState,
+    ) -> Result<Tentative, Error> {
         let locks = self.with_keys(locks, &spec)?;
-        let reported = Reported::begin(self.first(), &mut spec);
+        let reported = Reported::begin(self.first(), &mut state);
         if !matches!((&locks, spec.want), (Locks::One(_), Want::Whole)) {
             // The other ways may need several requests.
-            spec.has_waited.get_or_insert_default();
+            state.has_waited.get_or_insert_default();
         }
         // The boxes keep the future of a plain lock small.
         let result = match locks {
-            Locks::Several(all) => Box::pin(self.acquire_several(all, spec)).await,
+            Locks::Several(all) => Box::pin(self.acquire_several(all, spec, state)).await,
             Locks::One(names) if spec.want == Want::Whole => {
-                self.acquire_key(names, spec).await.map(Tentative::from)
+                self.acquire_key(names, spec, state).await.map(Tentative::from)
             }
-            Locks::One(names) => Box::pin(self.acquire_entry(names, spec)).await,
+            Locks::One(names) => Box::pin(self.acquire_entry(names, spec, state)).await,
         };
         if let Some(reported) = reported {
             reported.end(&result);
@@ -70,8 +76,9 @@ impl Acquirer {
         &self,
         names: Names,
         spec: Spec,
+        state: CallState,
     ) -> impl Future<Output = Result<Acquired, Error>> {
-        self.waiters.of(&names.1).acquire(names, spec)
+        self.waiters.of(&names.1).acquire(names, spec, state)
     }
 
     /// Gives each name its key. Fails for an invalid name, and for locks that can't be acquired together.

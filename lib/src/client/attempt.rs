@@ -151,7 +151,7 @@ impl Request {
 
     fn count_attempt(&self) {
         self.progress.lock().schedule.begin(self.group().clock.now());
-        if let Some(counter) = &self.spec.counter {
+        if let Some(counter) = &self.state.counter {
             counter.raise(self.attempts());
         }
     }

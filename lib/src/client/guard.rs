@@ -24,7 +24,7 @@ pub use self::with_lock::Outcome;
 use super::acquire::Acquirer;
 use super::group::Group;
 use super::hold::Holds;
-use super::spec::{Locks, Spec};
+use super::spec::{CallState, Locks, Spec};
 use crate::error::Error;
 use crate::runtime::alarms::Alarms;
 
@@ -131,7 +131,7 @@ impl Renewer {
     ) -> Result<Guard, Error> {
         let claim = self.owners.claim(locks.names(), &spec);
         let mut tenure = self.prepare_guard(&mut spec)?;
-        let grant = self.acquirer.enter(locks, spec).await?.take();
+        let grant = self.acquirer.enter(locks, spec, CallState::default()).await?.take();
         tenure.follow_default(self);
         let (hold, first) = Holding::begin(self, grant, tenure);
         if !claim.grant(&hold, &first.grant) {

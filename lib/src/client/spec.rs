@@ -1,75 +1,65 @@
-//! The description of an acquire request, which is all that the code below the public methods knows of its caller.
+//! The typed description of an acquire request, which is all that the client knows of its caller.
 //!
-//! A handle builds a [`Spec`] directly. For the low-level methods, `spec/options.rs` makes one of their options.
+//! Handles, leases, the proxy and the Python package build a [`Spec`] directly. For the low-level methods,
+//! `spec/options.rs` makes one of their options. A `Spec` is plain data; `spec/call_state.rs` has what changes during a call.
 //!
-//! Invariant: the values of a `Spec` that reaches a request are within their bounds.
+//! Invariant: a `Spec` that reaches the client has passed [`Spec::checked`].
 
+mod call_state;
 mod options;
 mod wait;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
-pub(crate) use self::wait::Wait;
-use crate::clock::Moment;
-use crate::config::{
-    AttemptCounter, Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MAX_PERMITS, MIN_LEASE, QueuePlace,
-};
+pub use self::call_state::CallState;
+pub(crate) use self::call_state::LeaseCut;
+pub use self::wait::Wait;
+use crate::config::process_note::MAX_NOTE_BYTES;
+use crate::config::{Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MIN_LEASE, check_want};
 use crate::environment::Environment;
-use crate::error::ConfigError;
-use crate::protocol::hold::time_limit::{Leases, TimeLimit};
-use crate::protocol::names::{OwnerId, Resource};
+use crate::error::{ConfigError, Error};
+use crate::protocol::names::{InvalidName, OwnerId, Resource, bounded};
 use crate::protocol::quorum::adoption::Adoption;
-use crate::protocol::validity::Drift;
 use crate::protocol::want::Want;
 
 /// What a request asks for, and how it waits.
-#[derive(Clone)]
-pub(crate) struct Spec {
-    pub(crate) want: Want,
+#[derive(Clone, Debug)]
+pub struct Spec {
+    /// The kind of lock.
+    pub want: Want,
     /// Whether the caller has asked for the whole lock as a writer, so that the name may have readers or permits. Its rounds
     /// use the script, which also finds [unconverted](crate::protocol::stored::unconverted) ones.
-    pub(crate) is_writer: bool,
+    pub is_writer: bool,
     /// The owner id that the caller has chosen. Without one, each request gets a new one.
-    pub(crate) owner: Option<OwnerId>,
+    pub owner: Option<OwnerId>,
     /// The note of a new owner id.
-    pub(crate) note: Option<Arc<str>>,
+    pub note: Option<Arc<str>>,
+    /// The lease of its rounds. [`Spec::with_lease`] sets it.
     pub(crate) lease: Duration,
     /// Whether the caller has chosen no lease, so that a guard may raise it.
     pub(crate) has_default_lease: bool,
     /// An attempt only succeeds if more than this validity is left at its end.
-    pub(crate) min_validity: Duration,
-    pub(crate) minimum: Minimum,
+    pub min_validity: Duration,
+    /// The minimum hold.
+    pub minimum: Minimum,
     /// How long a guard renews the lock.
-    pub(crate) max_hold: Option<Duration>,
+    pub max_hold: Option<Duration>,
     /// The time after which the lock of a guard ends. It is checked when the request becomes that of a guard.
-    pub(crate) time_limit: Option<Duration>,
-    pub(crate) cut: Option<Arc<LeaseCut>>,
-    pub(crate) wait: Wait,
+    pub time_limit: Option<Duration>,
+    /// How long it waits, and how often it tries.
+    pub wait: Wait,
     /// Whether it waits with a ticket, in the strict order of all processes.
-    pub(crate) fifo: bool,
-    /// The waiter's place from an earlier request, or for a later one.
-    pub(crate) place: Option<QueuePlace>,
-    pub(crate) caller: Caller,
+    pub fifo: bool,
+    /// What it waits for besides a busy lock depends on this.
+    pub caller: Caller,
     pub(crate) role: Role,
-    /// Counts the attempts for the caller and the observer.
-    pub(crate) counter: Option<AttemptCounter>,
-    /// Whether the caller has waited for any of its locks, if its other requests or the observer must know that.
-    pub(crate) has_waited: Option<Arc<AtomicBool>>,
-}
-
-/// For the conversion of a lock that has a time limit. It may wait, so each of its rounds asks for a shorter lease.
-pub(crate) struct LeaseCut {
-    pub(crate) limit: Arc<Mutex<TimeLimit>>,
-    /// The validity that the holder had when it asked.
-    pub(crate) valid_until: Moment,
 }
 
 /// The locks that a request is for, by their names.
-pub(crate) enum Locks<N = Resource> {
+#[derive(Clone, Debug)]
+pub enum Locks<N = Resource> {
+    /// A single lock.
     One(N),
     /// All of them or none. The caller may have named any number, and some of them twice.
     Several(Vec<N>),
@@ -77,7 +67,8 @@ pub(crate) enum Locks<N = Resource> {
 
 /// The minimum hold of a lock, and who sees to it. Its time is never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Minimum {
+pub enum Minimum {
+    /// The lock is free after its release.
     None,
     /// The nodes keep the lock for this time, also after its release.
     OnNodes(Duration),
@@ -103,28 +94,62 @@ pub(crate) enum Role {
 }
 
 impl Spec {
-    /// A request with the default plan of retries and a new owner id. `want` and `lease` must have been checked.
-    pub(crate) fn new(want: Want, lease: Duration) -> Self {
+    /// A request with the default lease, the default plan of retries and a new owner id.
+    pub const fn new(want: Want) -> Self {
         Self {
             want,
             is_writer: false,
             owner: None,
             note: None,
-            lease,
-            has_default_lease: false,
+            lease: DEFAULT_LEASE,
+            has_default_lease: true,
             min_validity: Duration::ZERO,
             minimum: Minimum::None,
             max_hold: None,
             time_limit: None,
-            cut: None,
             wait: Wait::DEFAULT,
             fifo: false,
-            place: None,
             caller: Caller::Application,
             role: Role::Alone,
-            counter: None,
-            has_waited: None,
         }
+    }
+
+    /// Sets the lease, unless the caller has chosen none.
+    #[must_use]
+    pub fn with_lease(self, lease: Option<Duration>) -> Self {
+        Self { lease: lease.unwrap_or(DEFAULT_LEASE), has_default_lease: lease.is_none(), ..self }
+    }
+
+    /// Fails if the note is too long. That does not depend on the client, so a caller may ask early.
+    pub fn check_note(&self) -> Result<(), InvalidName> {
+        self.note.as_ref().map_or(Ok(()), |note| bounded("note", note, MAX_NOTE_BYTES))
+    }
+
+    /// Checks the values for a client with this maximum lease, which also limits the default. The error names the first
+    /// one that is out of its bounds.
+    pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Self, Error> {
+        self.check_note()?;
+        ConfigError::check("min_hold", self.minimum.time(), Duration::ZERO..=MAX_MIN_HOLD)?;
+        if self.has_default_lease {
+            self.lease = self.lease.min(max_lease);
+        }
+        ConfigError::check_lease("lease", self.lease, MIN_LEASE..=max_lease)?;
+        self.wait.check()?;
+        check_want(self.want)?;
+        self.check_min_validity()?;
+        Ok(self)
+    }
+
+    fn check_min_validity(&self) -> Result<(), ConfigError> {
+        let bounds = if self.min_validity >= self.lease {
+            format!("less than the lease of {} ms", self.lease.as_millis())
+        } else if !self.min_validity.is_zero() && !self.is_plain() {
+            "0 ms with permits, shared or exclusive".to_owned()
+        } else {
+            return Ok(());
+        };
+        let value = format!("{} ms", self.min_validity.as_millis());
+        Err(ConfigError::out_of_bounds("min_validity", &value, bounds))
     }
 
     /// Whether it is for a lock that has no readers or permits.
@@ -132,7 +157,7 @@ impl Spec {
         self.want == Want::Whole && !self.is_writer
     }
 
-    /// The same for a section of `with_lock`, if sections can pass such a lock on. They share one owner id, and each
+    /// Makes it the request for a section of `with_lock`, if sections can pass such a lock on. They share one owner id, and each
     /// ends when its work does. A time limit needs a request of its own, since a lock that is passed on keeps its lease.
     pub(super) fn for_section(mut self) -> Self {
         let is_plain = self.is_plain() && self.minimum == Minimum::None;
@@ -142,19 +167,12 @@ impl Spec {
         self
     }
 
-    /// The lease of a round that begins `now`.
-    pub(super) fn lease_at(&self, now: Moment, drift: Drift) -> Duration {
-        let Some(cut) = &self.cut else { return self.lease };
-        let leases = Leases { full: self.lease, shortest: MIN_LEASE, drift };
-        cut.limit.lock().lease(leases, cut.valid_until, now).max(MIN_LEASE)
-    }
-
-    /// The same with one attempt.
+    /// A copy that makes one attempt.
     pub(super) fn once(&self) -> Self {
         Self { wait: self.wait.without_retries(), ..self.clone() }
     }
 
-    /// The same with any number of retries within this time.
+    /// A copy that makes any number of retries within this time.
     pub(super) fn within(&self, time: Duration) -> Self {
         Self { wait: self.wait.only_within(time), ..self.clone() }
     }
@@ -180,6 +198,12 @@ impl Spec {
     }
 }
 
+impl From<Vec<Resource>> for Locks {
+    fn from(names: Vec<Resource>) -> Self {
+        <[Resource; 1]>::try_from(names).map_or_else(Self::Several, |[name]| Self::One(name))
+    }
+}
+
 impl Locks {
     /// The names as the caller has given them.
     pub(super) fn names(&self) -> &[Resource] {
@@ -191,14 +215,14 @@ impl Locks {
 }
 
 impl Minimum {
-    /// Checks the minimum hold that a caller has asked for. The nodes don't know of it yet.
-    pub(crate) fn checked(time: Duration) -> Result<Self, ConfigError> {
-        ConfigError::check("min_hold", time, Duration::ZERO..=MAX_MIN_HOLD)?;
-        Ok(if time.is_zero() { Self::None } else { Self::ByLease(time) })
+    /// The minimum hold that a caller has asked for. The nodes don't know of it yet.
+    pub const fn of(time: Duration) -> Self {
+        if time.is_zero() { Self::None } else { Self::ByLease(time) }
     }
 
-    /// The same time, kept by the nodes.
-    pub(super) const fn on_nodes(self) -> Self {
+    /// Leaves it to the nodes, so that it also applies without a guard.
+    #[must_use]
+    pub const fn on_nodes(self) -> Self {
         if let Self::ByLease(time) = self { Self::OnNodes(time) } else { self }
     }
 
@@ -209,35 +233,4 @@ impl Minimum {
             Self::OnNodes(time) | Self::ByLease(time) => time,
         }
     }
-}
-
-/// Checks a lease for a client with this maximum, which also limits the default.
-pub(crate) fn checked_lease(
-    lease: Option<Duration>,
-    max_lease: Duration,
-) -> Result<Duration, ConfigError> {
-    let lease = lease.unwrap_or(DEFAULT_LEASE.min(max_lease));
-    ConfigError::check_lease("lease", lease, MIN_LEASE..=max_lease)?;
-    Ok(lease)
-}
-
-/// Checks the numbers of a request for permits.
-pub(crate) fn checked_want(want: Want) -> Result<Want, ConfigError> {
-    if let Want::Permits { count, total } = want {
-        check_total(total)?;
-        check_count(count, total)?;
-    }
-    Ok(want)
-}
-
-fn check_total(total: u32) -> Result<(), ConfigError> {
-    ConfigError::check_number("permits", total, 1..=MAX_PERMITS)
-}
-
-fn check_count(count: u32, total: u32) -> Result<(), ConfigError> {
-    if (1..=total).contains(&count) {
-        return Ok(());
-    }
-    let bounds = format!("1 to {total}, the number of permits");
-    Err(ConfigError::out_of_bounds("take", &count, bounds))
 }

@@ -179,7 +179,7 @@ async fn wait(
         request.spec.wait.jitter + group.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
     // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
     let quiet = group.settings.node_timeout.min(RENEW_EVERY / 2);
-    let is_ending = || request.spec.place.is_some() && group.remaining(request.end()) <= quiet;
+    let is_ending = || request.state.place.is_some() && group.remaining(request.end()) <= quiet;
     let (mut overdue, mut reservation) = (None, None);
     loop {
         let left = group.remaining(request.end());

@@ -1,6 +1,5 @@
 //! A place in a lock's queue that outlasts one request. The proxy gives it to its clients as text.
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -11,10 +10,6 @@ use crate::protocol::token::FencingToken;
 /// The ticket or the priority of a waiter, from one request to the next. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct QueuePlace(Arc<Mutex<State>>);
-
-// Options have these traits in all releases. No code can panic while the state is locked.
-impl UnwindSafe for QueuePlace {}
-impl RefUnwindSafe for QueuePlace {}
 
 #[derive(Debug, Default)]
 struct State {

@@ -15,10 +15,11 @@ use crate::client::hold::{Extension, Released};
 use crate::client::inspect::pause::Pause;
 use crate::client::inspect::presence::Presence;
 use crate::client::inspect::revoke::Revocation;
+use crate::client::spec::{CallState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
 use crate::cluster::{Cluster, NodeStatus, Placement};
+use crate::config::NodeTls;
 use crate::config::scope::Spelling;
-use crate::config::{AcquireOptions, AttemptCounter, NodeTls, QueuePlace};
 use crate::error::{ConfigError, Error};
 use crate::node::Node;
 use crate::node::redis::DataNode;
@@ -28,18 +29,6 @@ use crate::protocol::names::{NodeId, OwnerId, Resource};
 use crate::protocol::step::Step;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
-
-methods! {
-    AcquireOptionsInternal for AcquireOptions;
-    fn count_attempts(self: Self, counter: AttemptCounter) -> Self;
-    fn with_place(self: Self, place: QueuePlace) -> Self;
-    fn repeated_by_caller(self: Self) -> Self;
-    fn kept_by_nodes(self: Self, minimum: Duration) -> Self;
-    fn after(self: Self, step: &Step) -> Self;
-    fn like_handle(self: Self) -> Self;
-    fn with_time_limit(self: Self, time: Duration) -> Self;
-    fn with_note(self: Self, note: &str) -> Result<Self, Error>;
-}
 
 methods! {
     ClusterInternal for Cluster;
@@ -117,13 +106,9 @@ methods! {
     fn node_count(self: &Self) -> usize;
     fn pending_cleanups(self: &Self) -> usize;
     fn finish_rebuilds(self: &Self, within: Duration) -> impl Future<Output = ()>;
-    fn acquire_tentatively(self: &Self, name: Resource, options: AcquireOptions)
+    fn acquire_tentatively(self: &Self, locks: Locks, spec: Spec, state: CallState)
         -> impl Future<Output = Result<Tentative, Error>>;
-    fn acquire_all_tentatively[R: TryInto<Resource, Error: Into<Error>>](
-        self: &Self,
-        resources: impl IntoIterator<Item = R>,
-        options: AcquireOptions,
-    ) -> impl Future<Output = Result<Tentative, Error>>;
+    fn acquire_guard(self: &Self, locks: Locks, spec: Spec) -> impl Future<Output = Result<Guard, Error>>;
     fn release_step(self: &Self, held: LockRef)
         -> impl Future<Output = Result<(Released, Option<Step>), Error>>;
     fn revoke_linked(

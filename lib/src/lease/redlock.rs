@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::client::acquire::Tentative;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
-use crate::client::spec::{Locks, Spec, Wait, checked_lease};
+use crate::client::spec::{CallState, Locks, Spec, Wait};
 use crate::clock::{Clock, Moment};
 use crate::config::{Caller, MIN_LEASE};
 use crate::entropy;
@@ -87,14 +87,15 @@ impl RedlockBackend {
         let id = id.with_note(self.options.owner())?;
         let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
         for round in 1..=MAX_ROUNDS {
-            let lease = checked_lease(Some(self.ttl()), self.client.group().max_lease())?;
             let (owner, wait) = (Some(id.clone()), Wait::up_to(Duration::ZERO));
+            let spec = Spec { owner, wait, caller: Caller::Repeater, ..Spec::new(Want::Whole) };
             let spec =
-                Spec { owner, wait, caller: Caller::Repeater, ..Spec::new(Want::Whole, lease) };
+                spec.with_lease(Some(self.ttl())).checked(self.client.group().max_lease())?;
+            let locks = Locks::One(resource.clone());
             match self
                 .client
                 .acquirer
-                .enter(Locks::One(resource.clone()), spec)
+                .enter(locks, spec, CallState::default())
                 .await
                 .map(Tentative::take)
             {

@@ -1,12 +1,14 @@
 //! The kinds of locks that a request can ask for, and which of them can be held at the same time.
 
 use super::shared::{Access, MOST_PERMITS};
+use super::step::Step;
 
 /// What a request asks for. [`Access`] is the entry that the nodes store for it.
 ///
 /// A conversion `follows` the step with this sequence number, if its caller has named one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Want {
+#[allow(missing_docs, reason = "the variants explain their fields")]
+pub enum Want {
     /// A plain lock, which is also the write lock. It waits for all entries.
     Whole,
     /// The lock together with any number of other readers.
@@ -25,12 +27,21 @@ pub(crate) enum Want {
 impl Want {
     /// What a caller means by these numbers. The interfaces define a reader as one permit of the highest total,
     /// and this is the only place that knows it.
-    pub(crate) const fn permits(count: u32, total: u32) -> Self {
+    pub const fn permits(count: u32, total: u32) -> Self {
         if count == 1 && total == MOST_PERMITS as u32 {
             Self::Read
         } else {
             Self::Permits { count, total }
         }
+    }
+
+    /// Names the step that a conversion follows. Other kinds ignore it.
+    #[must_use]
+    pub fn after(mut self, step: &Step) -> Self {
+        if let Self::Upgrade { follows, .. } | Self::Downgrade { follows } = &mut self {
+            *follows = Some(step.only_number());
+        }
+        self
     }
 
     /// The entry to ask the nodes for; `None` for the whole lock. The numbers of permits must have been checked.

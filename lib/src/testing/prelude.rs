@@ -8,7 +8,6 @@ use tokio::io::DuplexStream;
 use crate::api::{Redlock, RedlockBuilder};
 use crate::clock::Clock;
 use crate::cluster::Cluster;
-use crate::config::{AcquireOptions, QueuePlace};
 use crate::entropy::Entropy;
 use crate::internal::methods::methods;
 pub use crate::internal::prelude::*;
@@ -16,11 +15,6 @@ use crate::node::Node;
 use crate::protocol::names::NodeId;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
-
-methods! {
-    AcquireOptionsTesting for AcquireOptions;
-    fn in_place(self: Self, place: QueuePlace) -> Self;
-}
 
 methods! {
     ClusterTesting for Cluster;

@@ -82,7 +82,7 @@ fn each_dependency_is_used_only_where_it_belongs() {
     let users =
         "src/node/redis src/cluster/upgrade src/api/builder src/internal/prelude.rs src/lib.rs";
     absent("src", redis, users);
-    absent("src/node", "crate::client", "");
+    absent("src/node", "crate::client::", "");
     let clocks = "Instant::now SystemTime clock_gettime elapsed()";
     absent("src", clocks, "src/clock.rs");
     let randomness = "rand:: getrandom now_v7 new_v4";
@@ -95,16 +95,18 @@ fn each_dependency_is_used_only_where_it_belongs() {
 /// Below the public methods, a request is a `Spec`. A lease is a caller like any other.
 #[test]
 fn only_one_file_below_the_public_methods_reads_the_options() {
-    let defined = "src/config.rs src/config/kinds.rs src/config/hidden.rs src/lib.rs";
-    let passed_on = "src/internal/ src/testing/ src/api/methods/";
+    let defined = "src/config.rs src/config/kinds.rs src/lib.rs";
+    let passed_on = "src/api/methods/";
     absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/client/spec/options.rs"));
     absent("src", "Spec::of(", "src/api/methods/");
+    absent("../proxy/src/routes", "AcquireOptions Spec::of(", "");
+    absent("../sdk/python/src", "AcquireOptions Spec::of(", "");
 }
 
 /// `Want::permits` alone knows which numbers stand for a reader. The other files use the highest number as a bound.
 #[test]
 fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
-    let bounds = "src/config.rs src/config/kinds.rs src/client/spec.rs src/api/methods/health.rs";
+    let bounds = "src/config.rs src/config/kinds.rs src/api/methods/health.rs";
     absent("src", "MAX_PERMITS", &format!("{bounds} src/internal.rs"));
     for folder in ["src/client", "src/api"] {
         absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/client/attempt/pace.rs");

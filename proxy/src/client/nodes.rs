@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock::internal::LONGEST_MAX_LEASE;
 use everlock::internal::prelude::*;
+use everlock::internal::{AttemptCounter, CallState, LONGEST_MAX_LEASE, Tentative, Want};
 use everlock::observer::{Event, Observer};
 use everlock::protocol::{Report, Step};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource};
@@ -51,15 +51,12 @@ pub(super) async fn acquire(
     let lease = if options.is_default_lease { options.lease.min(most) } else { options.lease };
     let request = options.request(lock, Some(lease), wait.min(MAX_WAIT));
     let request: AcquireRequest = serde_json::from_value(request).expect("all fields have values");
-    let (config, mut request) = request.check(MAX_WAIT, most, redlock.default_lease())?;
-    if let Some(step) = &config.step {
-        request = request.after(step);
-    }
-    let acquired = if lock.also.is_empty() {
-        redlock.acquire(lock.key.as_str(), request).await
-    } else {
-        redlock.acquire_all(lock.keys(), request).await
-    };
+    let (config, mut spec) = request.check(MAX_WAIT, most, redlock.default_lease())?;
+    spec.want = config.step.iter().fold(spec.want, Want::after);
+    let names = lock.keys().map(Resource::new).collect::<std::result::Result<Vec<_>, _>>();
+    let locks = names.map_err(Error::from)?.into();
+    let state = CallState::new(AttemptCounter::default(), config.place.clone());
+    let acquired = redlock.acquire_tentatively(locks, spec, state).await.map(Tentative::take);
     match acquired {
         Ok(grant) => {
             let prefix = (!lock.also.is_empty()).then_some(0);

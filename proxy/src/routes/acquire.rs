@@ -9,10 +9,10 @@ pub(crate) use self::response::AcquireResponse;
 
 use std::time::Duration;
 
+use everlock::Error;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{AttemptCounter, QueuePlace};
-use everlock::{AcquireOptions, Error};
+use everlock::internal::{AttemptCounter, CallState, QueuePlace, Spec};
 use futures_util::future::{Either, TryFutureExt as _};
 use hyper::StatusCode;
 
@@ -20,7 +20,7 @@ use self::request::AcquireConfig;
 use super::common::failure::failure;
 use super::common::held::receipt;
 use super::common::linked;
-use super::common::names::{NamedGrant, Names, after};
+use super::common::names::{NamedGrant, Names};
 use crate::app::App;
 use crate::identity::{Caller, Namespaces};
 use crate::insights::Outcome;
@@ -36,10 +36,7 @@ pub(crate) async fn handle(
     request: Box<AcquireRequest>,
     attempts: &AttemptCounter,
 ) -> Handled {
-    let (mut config, options) = check_acquire(app, caller, request)?;
-    if config.is_reader {
-        config.permits = Some(app.redlock.max_permits());
-    }
+    let (config, spec) = check_acquire(app, caller, request)?;
     // Each further key counts like another request.
     let more = config.also.len();
     let _keys = (app.identity_limits.more_keys(caller, more)?, app.more_keys(more)?);
@@ -53,11 +50,11 @@ pub(crate) async fn handle(
     // The attempts are counted until this is dropped, also if the client disconnects.
     let _metered = app.authenticator.meter(caller, attempts).await?;
     let namespaces = app.authenticator.namespaces_to_acquire(caller).await?;
-    let options = options.count_attempts(attempts.clone());
+    let state = CallState::new(attempts.clone(), config.place.clone());
     let (who, key) = (caller.identity.as_str(), &config.key);
     let mut pending =
         app.insights.begin_acquire(who, key, &config.uuid, config.setting(), attempts);
-    let acquiring = acquire_names(app, caller, &namespaces, &config, options);
+    let acquiring = acquire_names(app, caller, &namespaces, &config, spec, state);
     let acquired = tokio::select! {
         biased;
         acquired = acquiring => acquired,
@@ -98,7 +95,7 @@ fn check_acquire(
     app: &App,
     caller: &Caller,
     request: Box<AcquireRequest>,
-) -> Result<(AcquireConfig, AcquireOptions), Problem> {
+) -> Result<(AcquireConfig, Spec), Problem> {
     let max_wait = caller.max_wait(app.limits.max_wait);
     request.check(max_wait, caller.max_lease(app.max_lease()), renewal_lease(app, caller))
 }
@@ -114,13 +111,15 @@ fn acquire_names<'a>(
     caller: &'a Caller,
     namespaces: &'a Namespaces,
     config: &'a AcquireConfig,
-    options: AcquireOptions,
+    spec: Spec,
+    state: CallState,
 ) -> impl Future<Output = Result<NamedGrant, Error>> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
     // The boxes keep the future of other clients small.
     match namespaces {
         Namespaces::One => {
-            Either::Left(own.acquire(after(options, config.step.as_ref())).map_ok(|grant| {
+            Either::Left(own.acquire(spec, state, config.step.as_ref()).map_ok(|locks| {
+                let grant = locks.take();
                 let (step, receipt) = (grant.step(), receipt(&app.redlock, || grant.receipt()));
                 (grant, step, receipt)
             }))
@@ -128,7 +127,8 @@ fn acquire_names<'a>(
         Namespaces::Two { customer, user } => Either::Right(Box::pin(linked::acquire(
             own.under(customer),
             own.under(user),
-            options,
+            spec,
+            state,
             config.step.as_ref(),
             config.longest_wait(),
         ))),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::Error;
+use everlock::internal::prelude::*;
 use everlock_testkit::Dice;
 use everlock_testkit::history::{
     Event, Held, Kind, Starvation, Wait, check, longest_fair_wait, starved_by_time,
@@ -20,11 +21,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::counts::Counts;
-use crate::guards::options;
+use crate::guards::{lock_of, spec};
 use crate::http::View;
 use crate::plan::{Link, Plan, pick};
 use crate::time::{SECOND, simulate};
-use crate::world::{World, stored_name};
+use crate::world::World;
 use crate::zones::WEST;
 
 const CONTESTS: u64 = 8;
@@ -235,7 +236,7 @@ impl Contest {
             Wish { kind: Kind::Write, lease: LEASE, wait: 1 << 30, fifo: false, min_hold: 0 };
         // With the lock in its own hands, each of its requests is sure to wait.
         let (asked, client) = (notes.now(), world.client(0));
-        let guard = client.lock(stored_name(KEY), options(&wish)).await.unwrap();
+        let guard = client.acquire_guard(lock_of(KEY), spec(&wish)).await.unwrap();
         let from = notes.now();
         let hold = async |task| {
             let held = self.hold_by_guard(world, 0, format!("p0-{task}"), &wish).await;
@@ -260,13 +261,14 @@ impl Contest {
     ) -> Option<Held> {
         let (notes, asked, kind) = (&world.notes, world.notes.now(), wish.kind);
         let is_writer = self.lock != Lock::Mutex && kind == Kind::Write;
-        let options = if is_writer { options(wish).exclusive() } else { options(wish) };
+        let mut spec = spec(wish);
+        spec.is_writer = is_writer;
         let patience = match self.habit {
             Habit::Cancels(wait) if process == 0 => Duration::from_millis(wait),
             _ => Duration::MAX,
         };
         let client = world.client(process);
-        let guard = match timeout(patience, client.lock(stored_name(KEY), options)).await.ok()? {
+        let guard = match timeout(patience, client.acquire_guard(lock_of(KEY), spec)).await.ok()? {
             Err(Error::Contended { .. }) => return None,
             result => result.unwrap_or_else(|error| panic!("{self:?}: {error}")),
         };

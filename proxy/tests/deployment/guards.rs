@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use everlock::internal::{Caller, Locks, Spec, Wait, Want};
 use everlock::testing::prelude::*;
-use everlock::{AcquireOptions, Error, Guard, LossReason};
+use everlock::{Error, Guard, LossReason};
 use everlock_testkit::Dice;
 use everlock_testkit::history::{Event, Held, Kind};
 use everlock_testkit::workload::{Turn, Verb, Wish};
@@ -18,16 +19,23 @@ const READ_EVERY: u64 = 100_000;
 const CANCELS_ONE_IN: u64 = 5;
 const CANCELS_WITHIN: u64 = 80;
 
-/// The options with which a handle, such as a mutex, would make this request.
-pub(crate) fn options(wish: &Wish) -> AcquireOptions {
+/// The request that a handle, such as a mutex, would make.
+pub(crate) fn spec(wish: &Wish) -> Spec {
     let [lease, wait] = [wish.lease, wish.wait].map(Duration::from_millis);
-    let options = AcquireOptions::new().like_handle().lease(lease).wait(wait).fifo(wish.fifo);
-    match wish.kind {
-        Kind::Write => options,
-        Kind::Read => options.shared(),
-        Kind::Upgradable => options.upgradable(),
-        Kind::Permits { of, take } => options.permits(of).take(take),
-    }
+    let want = match wish.kind {
+        Kind::Write => Want::Whole,
+        Kind::Read => Want::Read,
+        Kind::Upgradable => Want::UpgradableRead,
+        Kind::Permits { of, take } => Want::permits(take, of),
+    };
+    let mut spec = Spec::new(want).with_lease(Some(lease));
+    (spec.wait, spec.fifo, spec.caller) = (Wait::up_to(wait), wish.fifo, Caller::Handle);
+    spec
+}
+
+/// The lock that has this key in the HTTP API.
+pub(crate) fn lock_of(key: &str) -> Locks {
+    Locks::One(everlock::Resource::new(stored_name(key)).unwrap())
 }
 
 /// Acquires the lock in this process, works, and then releases or drops the guard.
@@ -37,7 +45,9 @@ pub(crate) async fn take_turn(world: &World, process: usize, turn: &Turn) {
     let (key, owner) = (turn.keys[0].clone(), turn.owner.clone());
     notes.wait_until(|| process.time()).await;
     let asked = notes.now();
-    let locking = client.lock(stored_name(&key), options(wish).with_note(&owner).unwrap());
+    let mut spec = spec(wish);
+    spec.note = Some(owner.as_str().into());
+    let locking = client.acquire_guard(lock_of(&key), spec);
     let patience =
         if dice.one_in(CANCELS_ONE_IN) { dice.millis(0, CANCELS_WITHIN) } else { Duration::MAX };
     let guard = match timeout(patience, locking).await {

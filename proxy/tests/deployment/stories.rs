@@ -197,7 +197,10 @@ fn a_release_on_an_old_primary_leaves_the_minimum_hold_on_its_successor() {
     simulate(async {
         let world = World::open(&Plan::quiet(&[WEST], &[WEST])).await;
         let client = world.client(0);
-        let grant = client.acquire("job", once().kept_by_nodes(120 * SECOND)).await.unwrap();
+        let grant = everlock_testkit::Typed::job(once(), 120 * SECOND)
+            .acquire(&client, "job")
+            .await
+            .unwrap();
         world.servers.replace(0, WEST, Successor::Replica);
         world.servers.announce(|_| true);
         client.release((grant.resource(), grant.owner())).await.unwrap();
@@ -219,7 +222,8 @@ fn a_value_that_the_release_of_a_job_has_missed_is_deleted_after_the_minimum_hol
             Plan { distances: [49_000, 0, 0], ..Plan::quiet(&[WEST, WEST, EAST], &[WEST, 2]) };
         let world = World::open(&plan).await;
         let (west, near) = (world.client(0), world.client(1));
-        let grant = west.acquire("job", once().kept_by_nodes(2 * SECOND)).await.unwrap();
+        let grant =
+            everlock_testkit::Typed::job(once(), 2 * SECOND).acquire(&west, "job").await.unwrap();
         sleep(SECOND / 2).await;
         let extending = async {
             sleep(40 * MILLISECOND).await;

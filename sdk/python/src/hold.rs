@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use everlock::internal::MIN_LEASE;
 use everlock::internal::prelude::*;
-use everlock::{AcquireOptions, Error, Grant, Guard, Held, LossReason, Redlock, Resource};
+use everlock::internal::{
+    CallState, Caller, Locks, MIN_LEASE, Minimum, Spec, Tentative, Wait, Want,
+};
+use everlock::{Error, Grant, Guard, Held, LossReason, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
@@ -44,10 +46,9 @@ enum Sharing {
 #[pyclass(frozen)]
 #[derive(Clone)]
 pub(crate) struct Request {
-    names: Vec<Resource>,
-    options: AcquireOptions,
+    locks: Locks,
+    spec: Spec,
     min_hold: f64,
-    has_maximum: bool,
 }
 
 /// A lock with the name of a request, which its caller has acquired before.
@@ -73,19 +74,21 @@ impl Enclosing {
 }
 
 impl Request {
-    pub(crate) async fn acquire(self, redlock: Redlock, wait: Duration) -> Result<Hold, Error> {
-        let options = self.options.wait(wait);
-        let guard = match <[Resource; 1]>::try_from(self.names) {
-            Ok([name]) => redlock.lock(name, options).await?,
-            Err(names) => Box::pin(redlock.lock_all(names, options)).await?,
-        };
+    pub(crate) async fn acquire(mut self, redlock: Redlock, wait: Duration) -> Result<Hold, Error> {
+        self.spec.wait = Wait::up_to(wait);
+        let has_maximum = self.spec.max_hold.is_some();
+        let guard = redlock.acquire_guard(self.locks, self.spec).await?;
         let lasts = guard.lease().as_secs_f64().max(self.min_hold);
-        Ok(Hold::new(guard, lasts, self.has_maximum))
+        Ok(Hold::new(guard, lasts, has_maximum))
     }
 
-    /// Acquires its only name without a guard.
-    pub(crate) async fn grant(self, redlock: &Redlock, wait: Duration) -> Result<Grant, Error> {
-        redlock.acquire(self.names[0].clone(), self.options.wait(wait)).await
+    /// Acquires its lock without a guard.
+    pub(crate) async fn grant(mut self, redlock: &Redlock, wait: Duration) -> Result<Grant, Error> {
+        self.spec.wait = Wait::up_to(wait);
+        redlock
+            .acquire_tentatively(self.locks, self.spec, CallState::default())
+            .await
+            .map(Tentative::take)
     }
 }
 
@@ -100,28 +103,23 @@ impl Request {
         let _pass = Pass::new(names.py());
         let (names, sharing, fields): (Vec<String>, Option<Sharing>, Fields) =
             (names.extract()?, sharing.extract()?, fields.extract()?);
-        let names = names.into_iter().map(Resource::new).collect::<Result<_, _>>();
+        let names = names.into_iter().map(Resource::new).collect::<Result<Vec<_>, _>>();
         let names = names.map_err(|error| PyValueError::new_err(format!("name: {error}")))?;
-        let mut plain = AcquireOptions::new().fifo(fields.fifo).like_handle();
-        if let Some(note) = fields.note.filter(|note| !note.is_empty()) {
-            plain = plain.with_note(&note).map_err(|it| PyValueError::new_err(it.to_string()))?;
-        }
-        let mut options = sharing.into_iter().fold(plain, |options, sharing| match sharing {
-            Sharing::Permits(total, count) => options.permits(total).take(count),
-            Sharing::IsReader(true) => options.shared(),
-            Sharing::IsReader(false) => options.exclusive(),
-        });
-        let time = |seconds: Option<f64>| seconds.map(duration).into_iter();
-        options = time(fields.lease).fold(options, AcquireOptions::lease);
-        options = time(fields.min_hold).fold(options, AcquireOptions::min_hold);
-        options = time(fields.max_hold).fold(options, AcquireOptions::max_hold);
-        options = time(fields.time_limit).fold(options, AcquireOptions::with_time_limit);
-        Ok(Self {
-            names,
-            options,
-            min_hold: fields.min_hold.unwrap_or_default(),
-            has_maximum: fields.max_hold.is_some(),
+        let mut spec = Spec::new(match sharing {
+            Some(Sharing::Permits(total, count)) => Want::permits(count, total),
+            Some(Sharing::IsReader(true)) => Want::Read,
+            Some(Sharing::IsReader(false)) | None => Want::Whole,
         })
+        .with_lease(fields.lease.map(duration));
+        let min_hold = fields.min_hold.unwrap_or_default();
+        spec.is_writer = matches!(sharing, Some(Sharing::IsReader(false)));
+        spec.note = fields.note.filter(|note| !note.is_empty()).map(Into::into);
+        spec.minimum = Minimum::of(duration(min_hold));
+        spec.max_hold = fields.max_hold.map(duration);
+        spec.time_limit = fields.time_limit.map(duration);
+        (spec.fifo, spec.caller) = (fields.fifo, Caller::Handle);
+        spec.check_note().map_err(|error| PyValueError::new_err(Error::from(error).to_string()))?;
+        Ok(Self { locks: names.into(), spec, min_hold })
     }
 }
 

@@ -1,18 +1,20 @@
-//! The methods for the proxy and the tests. The modules `internal` and `testing` export them.
+//! The methods for the proxy, the Python package and the tests. The modules `internal` and `testing` export them.
 
+use std::future::ready;
 use std::time::Duration;
 
-use super::names_of;
+use futures_util::future::Either;
+
 use crate::api::Redlock;
 use crate::client::acquire::Tentative;
 use crate::client::grant::lock_ref::LockRef;
+use crate::client::guard::Guard;
 use crate::client::hold::Released;
 use crate::client::inspect::pause::Pause;
 use crate::client::inspect::presence::Presence;
 use crate::client::inspect::revoke::Revocation;
-use crate::client::spec::{Locks, Spec};
+use crate::client::spec::{CallState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
-use crate::config::AcquireOptions;
 use crate::error::Error;
 use crate::node::redis::DataNode;
 use crate::protocol::inspect::survey::Acquisition;
@@ -20,30 +22,34 @@ use crate::protocol::names::Resource;
 use crate::protocol::step::Step;
 
 impl Redlock {
-    /// Like [`Redlock::acquire`], but the caller decides afterwards whether it takes the lock. This is for the proxy.
-    pub(crate) async fn acquire_tentatively(
+    /// Acquires what `spec` describes, without a guard. The caller decides afterwards whether it takes the locks.
+    pub(crate) fn acquire_tentatively(
         &self,
-        name: Resource,
-        options: AcquireOptions,
-    ) -> Result<Tentative, Error> {
-        self.client
-            .acquirer
-            .enter(Locks::One(name), Spec::of(options, self.client.group().max_lease())?)
-            .await
+        locks: Locks,
+        spec: Spec,
+        state: CallState,
+    ) -> impl Future<Output = Result<Tentative, Error>> {
+        // In an async function, the future of each waiter would keep room for another copy of the request.
+        match self.checked(spec) {
+            Ok(spec) => Either::Left(self.client.acquirer.enter(locks, spec, state)),
+            Err(error) => Either::Right(ready(Err(error))),
+        }
     }
 
-    /// Like [`Redlock::acquire_all`], but the caller decides afterwards whether it takes the locks. This is for the
-    /// proxy.
-    pub(crate) async fn acquire_all_tentatively<R>(
+    /// Acquires what `spec` describes, with a guard.
+    pub(crate) fn acquire_guard(
         &self,
-        resources: impl IntoIterator<Item = R>,
-        options: AcquireOptions,
-    ) -> Result<Tentative, Error>
-    where
-        R: TryInto<Resource, Error: Into<Error>>,
-    {
-        let spec = Spec::of(options, self.client.group().max_lease())?;
-        self.client.acquirer.enter(Locks::Several(names_of(resources)?), spec).await
+        locks: Locks,
+        spec: Spec,
+    ) -> impl Future<Output = Result<Guard, Error>> {
+        match self.checked(spec) {
+            Ok(spec) => Either::Left(self.client.renewer.acquire_guard(locks, spec)),
+            Err(error) => Either::Right(ready(Err(error))),
+        }
+    }
+
+    pub(super) fn checked(&self, spec: Spec) -> Result<Spec, Error> {
+        spec.checked(self.client.group().max_lease())
     }
 
     /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns the

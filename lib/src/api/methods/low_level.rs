@@ -9,7 +9,7 @@ use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::guard::{Guard, Held, Outcome};
 use crate::client::hold::{Extension, Released};
-use crate::client::spec::{Locks, Spec};
+use crate::client::spec::{CallState, Locks, Spec};
 use crate::config::AcquireOptions;
 use crate::error::Error;
 use crate::protocol::names::Resource;
@@ -50,11 +50,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let name = name_of(resource)?;
-        let locking = self
-            .client
-            .renewer
-            .acquire_guard(Locks::One(name), Spec::of(options, self.client.group().max_lease())?);
+        let locking = self.acquire_guard(Locks::One(name_of(resource)?), Spec::of(options)?);
         locking.await
     }
 
@@ -89,8 +85,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let spec = Spec::of(options, self.client.group().max_lease())?;
-        self.client.renewer.acquire_guard(Locks::Several(names_of(resources)?), spec).await
+        self.acquire_guard(Locks::Several(names_of(resources)?), Spec::of(options)?).await
     }
 
     /// Runs `work` under a lock, but does not make a loss an error, unlike
@@ -156,7 +151,7 @@ impl Redlock {
         let resource = name_of(resource)?;
         let running = self.client.renewer.run_section(
             Locks::One(resource),
-            Spec::of(options, self.client.group().max_lease())?,
+            self.checked(Spec::of(options)?)?,
             work,
         );
         running.await
@@ -186,10 +181,8 @@ impl Redlock {
     {
         let name = name_of(resource)?;
         // In one statement, the future of each waiter would keep room for another copy of the request.
-        let acquiring = self
-            .client
-            .acquirer
-            .enter(Locks::One(name), Spec::of(options, self.client.group().max_lease())?);
+        let acquiring =
+            self.acquire_tentatively(Locks::One(name), Spec::of(options)?, CallState::default());
         acquiring.await.map(Tentative::take)
     }
 
@@ -208,7 +201,8 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.acquire_all_tentatively(resources, options).await.map(Tentative::take)
+        let (locks, spec) = (Locks::Several(names_of(resources)?), Spec::of(options)?);
+        self.acquire_tentatively(locks, spec, CallState::default()).await.map(Tentative::take)
     }
 
     /// Extends the lease, so that it lasts for at least `lease` from now. A longer lease stays as it is.

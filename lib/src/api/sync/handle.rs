@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::guard::{Guard, Held, Renewer};
-use crate::client::spec::{Locks, Minimum, Spec, Wait, checked_lease, checked_want};
+use crate::client::spec::{Locks, Minimum, Spec, Wait};
 use crate::config::Caller;
-use crate::config::process_note::MAX_NOTE_BYTES;
 use crate::error::Error;
-use crate::protocol::names::{Resource, bounded};
+use crate::protocol::names::Resource;
 use crate::protocol::want::Want;
 
 #[derive(Clone, derive_more::Debug)]
@@ -109,23 +108,18 @@ impl Handle {
     /// Describes one request. It has no owner id, or requests would not exclude each other.
     fn spec(&self, want: Want, max_wait: Duration) -> Result<Spec, Error> {
         let settings = &self.settings;
-        if let Some(note) = &settings.note {
-            bounded("note", note, MAX_NOTE_BYTES)?;
-        }
-        let minimum = Minimum::checked(settings.min_hold)?;
-        let lease = checked_lease(settings.lease, self.renewer.group.max_lease())?;
-        Ok(Spec {
+        let spec = Spec {
             is_writer: self.has_readers && want == Want::Whole,
             note: settings.note.clone(),
-            has_default_lease: settings.lease.is_none(),
-            minimum,
+            minimum: Minimum::of(settings.min_hold),
             max_hold: settings.max_hold,
             time_limit: settings.time_limit,
             wait: Wait::up_to(max_wait),
             fifo: settings.fifo,
             caller: Caller::Handle,
-            ..Spec::new(checked_want(want)?, lease)
-        })
+            ..Spec::new(want).with_lease(settings.lease)
+        };
+        spec.checked(self.renewer.group.max_lease())
     }
 }
 

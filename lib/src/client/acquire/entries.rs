@@ -8,20 +8,25 @@ use super::Acquirer;
 use super::tentative::Tentative;
 use crate::client::attempt::request::Names;
 use crate::client::grant::lock_ref::LockRef;
-use crate::client::spec::Spec;
+use crate::client::spec::{CallState, Spec};
 use crate::error::Error;
 use crate::protocol::want::Want;
 
 impl Acquirer {
     /// Acquires the entry of a reader, of permits or of a conversion.
-    pub(super) async fn acquire_entry(&self, names: Names, spec: Spec) -> Result<Tentative, Error> {
+    pub(super) async fn acquire_entry(
+        &self,
+        names: Names,
+        spec: Spec,
+        state: CallState,
+    ) -> Result<Tentative, Error> {
         let keeper = self.holds.keeper(&names.1);
         let (key, want) = (names.1.clone(), spec.want);
         let downgrade = match want {
             Want::Downgrade { follows } => spec.owner.clone().zip(follows),
             _ => None,
         };
-        let acquired = match (self.acquire_key(names, spec).await, downgrade) {
+        let acquired = match (self.acquire_key(names, spec, state).await, downgrade) {
             (Err(error @ Error::NotHeld { .. }), Some((owner, step))) => {
                 return Err(keeper
                     .error_of_downgrade(&LockRef::by_key(key, owner), step, error)

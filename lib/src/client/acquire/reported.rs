@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::client::spec::Spec;
+use crate::client::spec::CallState;
 use crate::clock::Moment;
 use crate::config::AttemptCounter;
 use crate::environment::Environment;
@@ -21,12 +21,12 @@ pub(super) struct Reported<'a> {
 
 impl<'a> Reported<'a> {
     /// `None` if the client has no observer.
-    pub(super) fn begin(environment: &'a Environment, spec: &mut Spec) -> Option<Self> {
+    pub(super) fn begin(environment: &'a Environment, state: &mut CallState) -> Option<Self> {
         environment.observer.is_some().then(|| Self {
             environment,
             started: environment.clock.now(),
-            attempts: spec.counter.get_or_insert_default().clone(),
-            has_waited: Arc::clone(spec.has_waited.get_or_insert_default()),
+            attempts: state.counter.get_or_insert_default().clone(),
+            has_waited: Arc::clone(state.has_waited.get_or_insert_default()),
             outcome: AcquireOutcome::Cancelled,
         })
     }

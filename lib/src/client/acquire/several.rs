@@ -14,7 +14,7 @@ use super::Acquirer;
 use super::tentative::Tentative;
 use crate::client::attempt::Acquired;
 use crate::client::attempt::request::Names;
-use crate::client::spec::{Role, Spec};
+use crate::client::spec::{CallState, Role, Spec};
 use crate::clock::Moment;
 use crate::entropy;
 use crate::error::Error;
@@ -48,6 +48,7 @@ impl Acquirer {
         &self,
         locks: Vec<Names>,
         spec: Spec,
+        state: CallState,
     ) -> Result<Tentative, Error> {
         let clock = &self.first().clock;
         let deadline = clock.now() + spec.wait.longest();
@@ -63,7 +64,7 @@ impl Acquirer {
                 held[index] = Some(lock);
             }
             let started = clock.now();
-            let Err((index, error)) = self.complete(&locks, &mut held, &spec).await else {
+            let Err((index, error)) = self.complete(&locks, &mut held, &spec, &state).await else {
                 if let Some(grant) = join(held) {
                     return Ok(grant);
                 }
@@ -87,12 +88,12 @@ impl Acquirer {
             waits_in_vain += u32::from(has_waited);
             if waits_in_vain >= WAITS_IN_VAIN {
                 waits_in_vain = 0;
-                if let Some(grant) = self.acquire_in_order(&locks, &spec, deadline).await {
+                if let Some(grant) = self.acquire_in_order(&locks, &spec, &state, deadline).await {
                     return Ok(grant);
                 }
             }
             let waiting = spec.within(self.first().remaining(deadline));
-            let lock = self.acquire_key(locks[index].clone(), waiting).await?;
+            let lock = self.acquire_key(locks[index].clone(), waiting, state.clone()).await?;
             awaited = Some((index, lock));
         }
     }
@@ -104,6 +105,7 @@ impl Acquirer {
         locks: &[Names],
         held: &mut [Option<Acquired>],
         spec: &Spec,
+        state: &CallState,
     ) -> Result<(), (usize, Error)> {
         for adoption in [Adoption::Deferred, Adoption::AtOnce] {
             let holds_other = held.iter().any(Option::is_some);
@@ -111,7 +113,8 @@ impl Acquirer {
             let tries = locks.iter().zip(&mut *held).map(async |(names, lock)| {
                 lock.take_if(|lock| adoption == Adoption::AtOnce && lock.is_adoptable());
                 if lock.is_none() {
-                    *lock = Some(self.acquire_key(names.clone(), once.clone()).await?);
+                    *lock =
+                        Some(self.acquire_key(names.clone(), once.clone(), state.clone()).await?);
                 }
                 Ok(())
             });
@@ -126,6 +129,7 @@ impl Acquirer {
         &self,
         locks: &[Names],
         spec: &Spec,
+        state: &CallState,
         mut deadline: Moment,
     ) -> Option<Tentative> {
         let mut held: Vec<_> = locks.iter().map(|_| None).collect();
@@ -134,14 +138,14 @@ impl Acquirer {
         for (index, (names, lock)) in order.into_iter().enumerate() {
             let role = part(index > 0, Adoption::Deferred);
             let waiting = Spec { role, ..spec.within(self.first().remaining(deadline)) };
-            *lock = Some(self.acquire_key(names.clone(), waiting).await.ok()?);
+            *lock = Some(self.acquire_key(names.clone(), waiting, state.clone()).await.ok()?);
             deadline = deadline.min(self.first().clock.now() + LONGEST_KEEP.min(spec.lease / 2));
         }
         // The first locks have used up a part of their lease. After an extension, no undo would delete them.
         let again = locks.iter().zip(&held).map(async |(names, lock)| {
             let renews = lock.as_ref()?.request();
             let role = Role::Part { holds_other: true, adoption: Adoption::IfNeeded, renews };
-            self.acquire_key(names.clone(), Spec { role, ..spec.once() }).await.ok()
+            self.acquire_key(names.clone(), Spec { role, ..spec.once() }, state.clone()).await.ok()
         });
         join(join_all(again).await)
     }

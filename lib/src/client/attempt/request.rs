@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use super::Proposer;
 use crate::client::group::Group;
 use crate::client::heal::Healer;
-use crate::client::spec::{Minimum, Role, Spec};
+use crate::client::spec::{CallState, Minimum, Role, Spec};
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::observer::{Event, Trace};
@@ -43,6 +43,7 @@ pub(crate) struct Request {
     pub(crate) key: Resource,
     pub(crate) owner: OwnerId,
     pub(crate) spec: Spec,
+    pub(crate) state: CallState,
     pub(crate) began: Moment,
     /// A random number.
     pub(crate) id: u64,
@@ -57,7 +58,7 @@ pub(crate) struct Request {
     pub(crate) has_missed_turn: AtomicBool,
     /// Whether it has only read the lock in place of its first attempt.
     has_looked: AtomicBool,
-    /// Whether it has waited, unless its `spec` records that.
+    /// Whether it has waited, unless its `state` records that.
     has_waited: AtomicBool,
     /// Whether it has ended, and leaves its reservation to the next request of its waiter.
     pub(crate) leaves_reservation: AtomicBool,
@@ -73,7 +74,12 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    pub(crate) fn new(proposer: &Arc<Proposer>, (name, key): Names, spec: Spec) -> Arc<Self> {
+    pub(crate) fn new(
+        proposer: &Arc<Proposer>,
+        (name, key): Names,
+        spec: Spec,
+        state: CallState,
+    ) -> Arc<Self> {
         let (group, now) = (&proposer.group, proposer.group.now());
         Arc::new(Self {
             proposer: Arc::clone(proposer),
@@ -103,6 +109,7 @@ impl Request {
             limit_for_others: OnceLock::new(),
             conversions: AtomicU32::new(0),
             spec,
+            state,
         })
     }
 
@@ -134,7 +141,7 @@ impl Request {
     }
 
     fn waited(&self) -> &AtomicBool {
-        self.spec.has_waited.as_deref().unwrap_or(&self.has_waited)
+        self.state.has_waited.as_deref().unwrap_or(&self.has_waited)
     }
 
     /// The number of attempts to report: at most 1 + the caller's retries.
@@ -190,7 +197,7 @@ impl Request {
             }
             _ if self.is_revoked.load(Ordering::Relaxed) => Error::Revoked { report },
             Failure::Contended { free_in, .. } => {
-                if let Some(place) = &self.spec.place {
+                if let Some(place) = &self.state.place {
                     place.time_out();
                     // A request for several locks tries each once, and then waits.
                     let goes_on = self.tries_once() && !self.spec.wait.is_single_try();

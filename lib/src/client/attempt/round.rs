@@ -159,7 +159,7 @@ impl Round {
         let take = request.take(turn, kind.into_permits(), adopts);
         let (number, token) = request.propose(take.as_ref(), above, started);
         let share = take.as_ref().map(|take| Arc::new(PermitNumbers::any(take.access)));
-        let lease = request.spec.lease_at(started, group.settings.drift);
+        let lease = request.state.lease_at(request.spec.lease, started, group.settings.drift);
         let nodes = group.nodes.len();
         let votes = VoteCount::new(Terms {
             nodes,

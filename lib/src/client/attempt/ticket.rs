@@ -41,7 +41,7 @@ impl Ticket {
     pub(crate) fn new(request: &Arc<Request>) -> Arc<Self> {
         let group = request.group();
         let ticket = FencingToken::new(group.number());
-        let earlier = request.spec.place.as_ref().and_then(QueuePlace::turn);
+        let earlier = request.state.place.as_ref().and_then(QueuePlace::turn);
         let new = || Turn { request: group.entropy.bits(), ticket, accepted: false };
         Arc::new(Self {
             request: Arc::clone(request),
@@ -77,7 +77,7 @@ impl Ticket {
         let mut turn = self.turn.lock();
         if !turn.accepted && count.accepted() >= group.quorum() {
             turn.accepted = true;
-            if let Some(place) = &self.request.spec.place {
+            if let Some(place) = &self.request.state.place {
                 place.accept(*turn);
             }
             let took = group.clock.now().saturating_since(self.asked);
@@ -101,7 +101,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let (request, turn) = (&self.request, *self.turn.get_mut());
-        if request.spec.place.as_ref().is_some_and(|place| place.keeps(turn)) {
+        if request.state.place.as_ref().is_some_and(|place| place.keeps(turn)) {
             return;
         }
         for node in 0..request.group().nodes.len() {

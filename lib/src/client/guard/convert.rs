@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Guard;
 use super::held::Loss;
 use crate::client::acquire::Tentative;
-use crate::client::spec::{Locks, Spec, Wait, checked_lease};
+use crate::client::spec::{CallState, Locks, Spec, Wait};
 use crate::clock::Moment;
 use crate::error::{ConfigError, Error};
 use crate::protocol::want::Want;
@@ -176,11 +176,11 @@ impl Guard {
         valid_until: Moment,
     ) -> Result<Tentative, Error> {
         let renewer = &self.hold.renewer;
+        let spec = Spec { owner: Some(self.owner().clone()), wait: limits, ..Spec::new(want) };
         // The maximum lease may have been lowered since the acquisition.
-        let lease = checked_lease(Some(self.hold.lease()), renewer.group.max_lease())?;
-        let (owner, cut) = (Some(self.owner().clone()), self.hold.limit.cut(valid_until));
-        let spec = Spec { owner, cut, wait: limits, ..Spec::new(want, lease) };
-        renewer.acquirer.enter(Locks::One(self.resource().clone()), spec).await
+        let spec = spec.with_lease(Some(self.hold.lease())).checked(renewer.group.max_lease())?;
+        let state = CallState { cut: self.hold.limit.cut(valid_until), ..CallState::default() };
+        renewer.acquirer.enter(Locks::One(self.resource().clone()), spec, state).await
     }
 }
 

@@ -12,7 +12,7 @@
 use super::Holds;
 use crate::client::grant::lock_ref::{LockRef, Stated};
 use crate::client::group::Group;
-use crate::client::spec::checked_want;
+use crate::config::check_want;
 use crate::error::Error;
 use crate::protocol::shared::Access;
 use crate::protocol::step::{Sighting, UNKNOWN};
@@ -52,7 +52,7 @@ impl Holds {
         let group = self.group(&held.resource);
         group.learn_time().await?;
         if let Some(want) = held.permits {
-            checked_want(want)?;
+            check_want(want)?;
             let stated = std::mem::take(&mut held.stated);
             held = held.entry(Access::Read);
             held.stated = stated;

@@ -9,7 +9,7 @@ use crate::protocol::wait::schedule::{Plan, SHORTEST_DELAY};
 
 /// A request ends at the earlier of its two limits. If it has neither, it has [`DEFAULT_RETRIES`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wait {
+pub struct Wait {
     time: Option<Duration>,
     retries: Option<u32>,
     pub(crate) delay: Duration,
@@ -31,23 +31,32 @@ impl Wait {
     };
 
     /// For a caller that waits for this time, with any number of retries. With zero, it makes one attempt.
-    pub(crate) const fn up_to(time: Duration) -> Self {
+    pub const fn up_to(time: Duration) -> Self {
         Self { time: Some(time), is_single_try: time.is_zero(), ..Self::DEFAULT }
     }
 
-    /// Checks the limits and the pauses that a caller has chosen.
-    pub(super) fn checked(
+    /// With the limits and the pauses that a caller has chosen.
+    pub fn new(
         time: Option<Duration>,
         retries: Option<u32>,
         delay: Duration,
         jitter: Duration,
-    ) -> Result<Self, ConfigError> {
-        ConfigError::check("delay", delay, Duration::ZERO..=MAX_DELAY)?;
-        ConfigError::check("jitter", jitter, Duration::ZERO..=MAX_DELAY)?;
-        ConfigError::check_number("retries", retries.unwrap_or(0), 0..=MAX_RETRIES)?;
+    ) -> Self {
         let wait =
             Self { time, retries, delay: delay.max(SHORTEST_DELAY), jitter, ..Self::DEFAULT };
-        Ok(Self { is_single_try: wait.most_retries() == 0, ..wait })
+        Self { is_single_try: wait.most_retries() == 0, ..wait }
+    }
+
+    /// Replaces the limit of its time.
+    #[must_use]
+    pub fn with_time(self, time: Duration) -> Self {
+        Self::new(Some(time), self.retries, self.delay, self.jitter)
+    }
+
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        ConfigError::check("delay", self.delay, Duration::ZERO..=MAX_DELAY)?;
+        ConfigError::check("jitter", self.jitter, Duration::ZERO..=MAX_DELAY)?;
+        ConfigError::check_number("retries", self.retries.unwrap_or(0), 0..=MAX_RETRIES)
     }
 
     /// For a part of the request that makes one attempt.

@@ -7,7 +7,7 @@ use super::Waiters;
 use super::reservation::EarlierReservation;
 use crate::client::attempt::Acquired;
 use crate::client::attempt::request::{Names, Request};
-use crate::client::spec::Spec;
+use crate::client::spec::{CallState, Spec};
 use crate::clock::Moment;
 use crate::entropy::roll;
 use crate::error::Error;
@@ -19,8 +19,9 @@ impl Waiters {
         self: &Arc<Self>,
         names: Names,
         spec: Spec,
+        state: CallState,
     ) -> impl Future<Output = Result<Acquired, Error>> {
-        let request = Request::new(&self.proposer, names, spec);
+        let request = Request::new(&self.proposer, names, spec, state);
         self.rests.lock().note_request(request.began);
         async move {
             self.group().require_thread()?;

@@ -33,7 +33,7 @@ impl Reservation {
         Some(Self {
             request: Arc::clone(request),
             limit,
-            turn: request.spec.place.as_ref().and_then(QueuePlace::turn).unwrap_or(own),
+            turn: request.state.place.as_ref().and_then(QueuePlace::turn).unwrap_or(own),
             due: Moment::default(),
         })
     }
@@ -62,7 +62,7 @@ pub(crate) struct EarlierReservation<'a>(&'a Request, Turn);
 
 impl<'a> EarlierReservation<'a> {
     pub(crate) fn of(request: &'a Request) -> Option<Self> {
-        let turn = request.spec.place.as_ref()?.turn()?;
+        let turn = request.state.place.as_ref()?.turn()?;
         Some(Self(request, turn))
     }
 }

@@ -12,7 +12,10 @@ async fn a_late_extension_does_not_keep_the_next_round_from_its_undo() {
     }
     timeout(ms(5), stalled.extend((&name, grant.owner()), MINUTE)).await.unwrap_err();
     client.release((&name, grant.owner())).await.unwrap();
-    let next = client.acquire_tentatively(name, once().owner(grant.owner().clone())).await.unwrap();
+    let next = Typed::of(once().owner(grant.owner().clone()))
+        .acquire_tentatively(&client, name.as_str())
+        .await
+        .unwrap();
     sleep(ms(100)).await;
     drop(next);
     sleep(ms(100)).await;

@@ -196,7 +196,8 @@ async fn a_downgrade_is_not_denied_if_the_node_with_its_later_step_fails() {
     assert_unavailable(&client.extend(&writer, MINUTE).await);
     of_other[0].plan(only(is_inspection, CUT));
     of_other[1].plan(only(is_acquire, Mishap::ReplyDelayed(ms(1))));
-    assert_unavailable(&other.acquire("r", as_owner().downgrade().after(&writer.step())).await);
+    let downgrade = Typed::of(as_owner().downgrade()).after(&writer.step());
+    assert_unavailable(&downgrade.acquire(&other, "r").await);
 }
 
 #[tokio::test(start_paused = true)]

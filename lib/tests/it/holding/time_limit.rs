@@ -129,8 +129,10 @@ async fn a_revoked_lock_stays_until_its_limit_but_not_for_a_late_renewal() {
 async fn the_release_at_the_limit_spares_a_later_acquisition_of_the_owner() {
     let (_world, client, other) = pair_of_format(3, 3).await;
     let options = once().owner(OwnerId::fresh());
-    let limited = options.clone().with_time_limit(SECOND * 5);
-    let guard = client.lock_all(["r", "s"], limited).await.unwrap();
+    let mut limited = everlock::internal::Spec::of(options.clone()).unwrap();
+    limited.time_limit = Some(SECOND * 5);
+    let names = ["r", "s"].map(|name| Resource::new(name).unwrap());
+    let guard = client.acquire_guard(names.to_vec().into(), limited).await.unwrap();
     let grant: &everlock::Grant = &guard;
     client.extend(grant, MINUTE).await.unwrap();
     other.revoke("r", None).await.unwrap();

@@ -269,8 +269,10 @@ async fn fifty_acquires_that_fail_around_the_retirement_do_not_move() {
     full_turn(&client, "first").await;
     let moving = operator(old.urls()).move_to(&operator(new.urls()));
     let acquire = async |number: usize| {
-        let kinds = [once().kept_by_nodes(60 * MINUTE), once().permits(1)];
-        assert_unavailable(&client.acquire(format!("r{number}"), kinds[number % 2].clone()).await);
+        let kinds = [Typed::job(once(), 60 * MINUTE), Typed::of(once().permits(1))];
+        assert_unavailable(
+            &kinds[number % 2].clone().acquire(&client, &format!("r{number}")).await,
+        );
     };
     // The client learns of the retirement before it can send its undos.
     link.replies(Flow::Stall);

@@ -173,10 +173,11 @@ async fn a_former_holder_does_not_bring_back_its_lock_through_a_node_that_was_do
     };
     let (holder, hour) = (connect().await, 60 * MINUTE);
     let kinds =
-        [("whole", once()), ("permit", once().permits(1)), ("job", once().kept_by_nodes(hour))];
+        [("whole", once(), ms(0)), ("permit", once().permits(1), ms(0)), ("job", once(), hour)];
     let mut grants = Vec::new();
-    for (name, kind) in kinds {
-        grants.push(holder.acquire(name, kind.lease(MAX_LEASE).retries(20)).await.unwrap());
+    for (name, kind, minimum) in kinds {
+        let request = Typed::job(kind.lease(MAX_LEASE).retries(20), minimum);
+        grants.push(request.acquire(&holder, name).await.unwrap());
         holder.drained(SLOW_STEP).await;
         assert!(eventually(SLOW_STEP, async || cluster[2].get(name).is_some()).await);
     }

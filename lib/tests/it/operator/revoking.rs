@@ -296,7 +296,7 @@ async fn a_revocation_ends_the_minimum_hold_that_a_downgrade_has_kept() {
     let (_world, in_memory, _) = pair_of_format(3, 3).await;
     for client in [on_servers, in_memory] {
         let own = || once().owner(OwnerId::new("daily").unwrap()).retries(20);
-        let _writer = client.acquire("r", own().kept_by_nodes(24 * 60 * MINUTE)).await.unwrap();
+        let _writer = Typed::job(own(), 24 * 60 * MINUTE).acquire(&client, "r").await.unwrap();
         let reader = client.acquire("r", own().downgrade()).await.unwrap();
         let other = client.acquire("r", once().shared().retries(20)).await.unwrap();
         client.drained(SLOW_STEP).await;

@@ -60,7 +60,13 @@ async fn fifty_locks_that_are_given_back_after_rebuilds_are_free_and_the_others_
         let name = Resource::new(format!("r{number}")).unwrap();
         // With its own owner id, a request asks all nodes at once.
         let owner = OwnerId::new(format!("owner {number}")).unwrap();
-        (number, client.acquire_tentatively(name, options.owner(owner)).await.unwrap())
+        (
+            number,
+            Typed::of(options.owner(owner))
+                .acquire_tentatively(&client, name.as_str())
+                .await
+                .unwrap(),
+        )
     };
     let locks = join_all((0..100).map(acquire)).await;
     assert!(client.drained(SLOW_STEP).await);

@@ -9,7 +9,7 @@ const MINIMUM: Duration = Duration::from_secs(10);
 async fn released_job(mishap: Mishap) -> (World, Redlock, Redlock, Vec<FaultyNode>) {
     let (world, other, _) = pair_of_format(3, 3).await;
     let (client, links) = world.client_with_links(3).await;
-    let job = client.acquire("r", as_owner().kept_by_nodes(MINIMUM)).await.unwrap();
+    let job = Typed::job(as_owner(), MINIMUM).acquire(&client, "r").await.unwrap();
     sleep(ms(100)).await;
     links[2].plan(only(is_release, mishap));
     client.release(LockRef::from(&job).min_hold(MINIMUM)).await.unwrap();
@@ -41,7 +41,7 @@ async fn the_late_release_of_a_job_ends_the_copies_of_rebuilds() {
 async fn a_job_that_finishes_between_the_passes_of_a_rebuild_is_finished_on_the_node() {
     let (world, other, _) = pair_of_format(3, 3).await;
     let (client, links) = world.client_with_links(3).await;
-    let job = client.acquire("r", as_owner().kept_by_nodes(MINIMUM)).await.unwrap();
+    let job = Typed::job(as_owner(), MINIMUM).acquire(&client, "r").await.unwrap();
     sleep(ms(100)).await;
     links[0].always(CUT);
     let release = async {
@@ -63,7 +63,7 @@ async fn a_late_copy_does_not_lengthen_a_job_that_has_finished() {
         let mishap = if is_copy { Mishap::RequestDelayed(MINIMUM * 2) } else { CUT };
         Some(if is_acquire(command) { Mishap::ReplyLost } else { mishap })
     });
-    let job = client.acquire("r", as_owner().kept_by_nodes(MINIMUM)).await.unwrap();
+    let job = Typed::job(as_owner(), MINIMUM).acquire(&client, "r").await.unwrap();
     sleep(SECOND).await;
     let held = LockRef::from((job.resource(), job.owner()));
     other.release(held.min_hold(MINIMUM)).await.unwrap();

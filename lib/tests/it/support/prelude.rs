@@ -17,7 +17,7 @@ pub(crate) use everlock::{
 pub(crate) use everlock_testkit::nodes::faulty::{FaultyNode, Mishap};
 pub(crate) use everlock_testkit::{
     Dice, Door, FaultProxy, Flow, InitNew, InitialiseNew, RedisCluster, RedisServer, SETTLED,
-    TokioClock, eventually, new_servers,
+    TokioClock, Typed, eventually, new_servers,
 };
 pub(crate) use futures_util::future::join_all;
 pub(crate) use tokio::task::{JoinHandle, JoinSet, yield_now};

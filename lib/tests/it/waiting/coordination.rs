@@ -60,8 +60,8 @@ async fn requests_for_several_locks_report_no_more_attempts_than_they_may_make()
     for retries in [0, 3] {
         let counter = AttemptCounter::default();
         let options = once().retries(retries).delay(ms(1)).wait(SECOND);
-        let options = options.permits(3).count_attempts(counter.clone());
-        let refused = client.acquire("r", options.clone()).await.unwrap_err();
+        let request = Typed::counted(options.permits(3), counter.clone());
+        let refused = request.acquire(&client, "r").await.unwrap_err();
         assert!(matches!(refused, Error::Contended { .. }), "{refused}");
         assert!((1..=retries + 1).contains(&refused.attempts()), "{refused}");
         assert_eq!(refused.attempts(), counter.made());

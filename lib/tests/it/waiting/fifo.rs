@@ -294,7 +294,10 @@ async fn a_waiter_that_would_keep_its_place_leaves_it_with_the_lock_after_a_refu
     let (client, _) = world.lagging_client(3, ms(50)).await;
     let grant = hold(&holder).await;
     let place = QueuePlace::new(None, true).unwrap();
-    let waiting = acquiring(&client, in_turn().in_place(place));
+    let waiting = tokio::spawn({
+        let client = client.clone();
+        async move { Typed::in_place(in_turn(), place).acquire(&client, "r").await }
+    });
     queue_reaches(&holder, 1).await;
     holder.release(&grant).await.unwrap();
     client.release(&woken(waiting).await).await.unwrap();
@@ -317,12 +320,16 @@ async fn a_request_that_keeps_its_place_does_not_bring_it_back_after_the_next_on
         // Behind another waiter, a request makes no last attempt.
         let ahead = acquiring(&far, patient());
         sleep(ms(10)).await;
-        assert_contended(&far.acquire("r", in_turn().wait(wait).in_place(place.clone())).await);
+        assert_contended(
+            &Typed::in_place(in_turn().wait(wait), place.clone()).acquire(&far, "r").await,
+        );
         ahead.abort();
         yield_now().await;
         holder.release(&grant).await.unwrap();
         let last = QueuePlace::new(place.text().as_deref(), false).unwrap();
-        near.release(&near.acquire("r", in_turn().in_place(last)).await.unwrap()).await.unwrap();
+        near.release(&Typed::in_place(in_turn(), last).acquire(&near, "r").await.unwrap())
+            .await
+            .unwrap();
         sleep(ms(50)).await;
         assert_eq!(holder.queue_length("r").await.unwrap(), 0);
     }
@@ -340,8 +347,8 @@ async fn fifty_waiters_keep_their_places_through_other_clients_with_a_dead_node(
         let mut text = None;
         for client in clients.iter().cycle().skip(number).take(600) {
             let place = QueuePlace::new(text.as_deref(), true).unwrap();
-            let options = in_turn().wait(ms(200)).in_place(place.clone());
-            let Ok(grant) = client.acquire("r", options).await else {
+            let request = Typed::in_place(in_turn().wait(ms(200)), place.clone());
+            let Ok(grant) = request.acquire(client, "r").await else {
                 continued.fetch_add(u64::from(text.is_none()), Ordering::Relaxed);
                 text = place.text();
                 continue;

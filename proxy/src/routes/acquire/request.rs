@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use everlock::internal::prelude::*;
 use everlock::internal::{
-    DEFAULT_LEASE, LONGEST_MAX_LEASE, MAX_DELAY, MAX_MIN_HOLD, MAX_OWNER_BYTES, MAX_PERMITS,
-    MAX_RETRIES, MIN_LEASE, QueuePlace, SHORTEST_DELAY,
+    Caller, DEFAULT_LEASE, KindOptions, LONGEST_MAX_LEASE, MAX_DELAY, MAX_MIN_HOLD,
+    MAX_OWNER_BYTES, MAX_PERMITS, MAX_RETRIES, MIN_LEASE, Minimum, QueuePlace, SHORTEST_DELAY,
+    Spec, Wait,
 };
 use everlock::protocol::Step;
-use everlock::{AcquireOptions, OwnerId};
+use everlock::{Error, OwnerId};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
@@ -20,7 +20,7 @@ use crate::insights::advisor::Setting;
 use crate::millis::millis;
 use crate::problem::Problem;
 use crate::routes::common::fields::{
-    MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer, lease_time,
+    MAX_KEY_BYTES, check_also, check_length, check_step, integer, lease_time,
 };
 
 /// Time for the attempts themselves, in addition to the delays between them.
@@ -136,7 +136,7 @@ impl AcquireRequest {
         max_wait: Duration,
         max_lease: Duration,
         renewal_lease: Duration,
-    ) -> Result<(AcquireConfig, AcquireOptions), Problem> {
+    ) -> Result<(AcquireConfig, Spec), Problem> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
         let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
@@ -157,15 +157,25 @@ impl AcquireRequest {
         let (retry_delay, retry_jitter) = (delay.unwrap_or(RETRY_DELAY), jitter.unwrap_or(0));
         let step = (retry_delay + retry_jitter).max(millis(SHORTEST_DELAY));
         let default_retries = RETRY_ATTEMPTS.min(millis(max_wait) / step);
-        let [upgradable, upgrade, downgrade] =
-            [self.upgradable, self.upgrade, self.downgrade].map(|it| it == Some(true));
-        if upgrade && downgrade || (upgradable || downgrade) && self.permits.is_some() {
-            return Err(Problem::invalid(
-                "upgrade, downgrade, upgradable and permits can't be combined",
-            ));
-        }
-        let take = integer("take", self.take, 1..=MAX_PERMITS.into())?;
-        let is_reader = self.shared == Some(true) || upgradable || downgrade;
+        let count = |field, given| {
+            let count = integer(field, given, 1..=MAX_PERMITS.into())?;
+            Ok::<_, Problem>(count.and_then(|count| u32::try_from(count).ok()))
+        };
+        let (take, permits) = (count("take", self.take)?, count("permits", self.permits)?);
+        let [fifo, shared, exclusive, upgradable, upgrade, downgrade] =
+            [self.fifo, self.shared, self.exclusive, self.upgradable, self.upgrade, self.downgrade]
+                .map(|it| it == Some(true));
+        let kind = KindOptions {
+            permits,
+            take: take.unwrap_or(1),
+            shared,
+            exclusive,
+            upgradable,
+            upgrade,
+            downgrade,
+        };
+        let spec = Spec::of_kind(kind, Some(owner.clone()), fifo);
+        let spec = spec.map_err(|error| Problem::invalid(Error::from(error).to_string()))?;
         let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
         let precedence = check_precedence(self.keep_precedence, self.precedence.as_deref())?;
         let mut config = AcquireConfig {
@@ -173,13 +183,12 @@ impl AcquireRequest {
             is_renewed: false,
             step: check_step(self.step.as_deref(), self.acquired, self.extended)?
                 .filter(|_| upgrade || downgrade),
-            place: if self.fifo == Some(true) { place } else { precedence },
-            take: take.and_then(|take| take.try_into().ok()),
-            is_reader,
+            place: if fifo { place } else { precedence },
+            take,
             is_downgrade: downgrade,
             also: check_also(self.also)?,
-            permits: check_permits(self.permits, Some(is_reader))?,
-            exclusive: self.exclusive.unwrap_or(false),
+            permits: permits.or((shared || upgradable || downgrade).then_some(MAX_PERMITS)),
+            exclusive,
             key: self.key,
             lease: lease.unwrap_or(millis(DEFAULT_LEASE).min(max_lease)),
             wait,
@@ -187,7 +196,7 @@ impl AcquireRequest {
             retry_delay,
             uuid: owner.as_str().to_owned(),
             retry_jitter,
-            fifo: self.fifo.unwrap_or(false),
+            fifo,
             soft_fail: self.soft_fail.unwrap_or(false),
         };
         config.check_retries(max_wait).map_err(with_max_wait)?;
@@ -201,16 +210,8 @@ impl AcquireRequest {
             config.lease = config.lease.max(millis(renewal_lease).min(most));
             config.is_renewed = true;
         }
-        let mut options = config.options(max_wait).owner(owner);
-        if upgradable {
-            options = options.upgradable();
-        }
-        if upgrade {
-            options = options.upgrade();
-        } else if downgrade {
-            options = options.downgrade();
-        }
-        Ok((config, options))
+        let spec = config.complete(spec, max_wait);
+        Ok((config, spec))
     }
 }
 
@@ -286,9 +287,6 @@ pub(crate) struct AcquireConfig {
     pub(crate) take: Option<u32>,
     #[serde(skip)]
     #[schema(ignore)]
-    pub(crate) is_reader: bool,
-    #[serde(skip)]
-    #[schema(ignore)]
     pub(crate) is_downgrade: bool,
     /// Whether `leaseUpTo` applies, so that a grant has `renewalLease`.
     #[serde(skip)]
@@ -329,32 +327,17 @@ impl AcquireConfig {
         }
     }
 
-    /// The options for the library, without the owner and the conversions.
-    fn options(&self, max_wait: Duration) -> AcquireOptions {
-        let mut options = AcquireOptions::new()
-            .lease(Duration::from_millis(self.lease))
-            .delay(Duration::from_millis(self.retry_delay))
-            .jitter(Duration::from_millis(self.retry_jitter))
-            .wait(self.wait.map_or(max_wait + ATTEMPTS_TIME, Duration::from_millis))
-            .repeated_by_caller()
-            .fifo(self.fifo)
-            .take(self.take.unwrap_or(1));
-        if let Some(permits) = self.permits {
-            options = options.permits(permits);
-        }
-        if self.exclusive {
-            options = options.exclusive();
-        }
-        if let Some(min_hold) = self.min_hold {
-            options = options.kept_by_nodes(Duration::from_millis(min_hold));
-        }
-        if let Some(place) = self.place.clone() {
-            options = options.with_place(place);
-        }
-        if let Some(retries) = self.retry_attempts {
-            options = options.retries(u32::try_from(retries).unwrap_or(MAX_RETRIES));
-        }
-        options
+    /// Gives the library's request these times.
+    fn complete(&self, spec: Spec, max_wait: Duration) -> Spec {
+        let [lease, delay, jitter, min_hold] =
+            [self.lease, self.retry_delay, self.retry_jitter, self.min_hold.unwrap_or(0)]
+                .map(Duration::from_millis);
+        let time = self.wait.map_or(max_wait + ATTEMPTS_TIME, Duration::from_millis);
+        let retries = self.retry_attempts.map(|it| u32::try_from(it).unwrap_or(MAX_RETRIES));
+        let mut spec = spec.with_lease(Some(lease));
+        spec.wait = Wait::new(Some(time), retries, delay, jitter);
+        (spec.minimum, spec.caller) = (Minimum::of(min_hold).on_nodes(), Caller::Repeater);
+        spec
     }
 
     /// The longest time between two attempts, in milliseconds.

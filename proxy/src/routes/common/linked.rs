@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{MIN_LEASE, NewLease, Tentative};
+use everlock::internal::{CallState, MIN_LEASE, NewLease, Spec, Tentative, Wait, Want};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
-use everlock::{AcquireOptions, Error, Extension, LockRef};
+use everlock::{Error, Extension, LockRef};
 
 use super::held::{Held, receipt};
 use super::names::{Ended, NamedGrant, Names};
@@ -34,16 +34,19 @@ const fn is_free(status: &LockStatus) -> bool {
 pub(in crate::routes) async fn acquire(
     customer: Names<'_>,
     user: Names<'_>,
-    mut options: AcquireOptions,
+    spec: Spec,
+    state: CallState,
     step: Option<&Step>,
     longest_wait: Duration,
 ) -> Result<NamedGrant, Error> {
     let deadline = SystemClock.now() + longest_wait;
     let left = || deadline.saturating_since(SystemClock.now());
     let (steps, count) = (customer.split(step), customer.count());
-    let acquire = async |half: usize, options| {
+    let acquire = async |half: usize, wait| {
+        let mut spec = spec.clone();
+        spec.wait = wait;
         let acquired =
-            [customer, user][half].acquire_tentatively(options, steps[half].as_ref()).await;
+            [customer, user][half].acquire(spec, state.clone(), steps[half].as_ref()).await;
         acquired.map_err(|error| match (error, &steps) {
             (Error::StepOutdated { step }, [Some(first), Some(second)]) => {
                 let halves = if half == 0 { [&step, second] } else { [first, &step] };
@@ -59,14 +62,15 @@ pub(in crate::routes) async fn acquire(
             receipt(&customer.app.redlock, || Some(first.receipt()?.join(second.receipt()?)));
         (first, step, both)
     };
+    let mut wait = spec.wait;
     loop {
-        let first = acquire(0, options.clone()).await?;
-        let error = match acquire(1, options.clone().wait(left().min(TURN))).await {
+        let first = acquire(0, wait).await?;
+        let error = match acquire(1, wait.with_time(left().min(TURN))).await {
             Ok(second) if second.grant().attempts() == 1 && first.grant().is_valid() => {
                 return Ok(take(first, second));
             }
             // The wait has used a part of the first lease, or all of it.
-            Ok(second) => match acquire(0, options.clone().wait(Duration::ZERO)).await {
+            Ok(second) => match acquire(0, wait.with_time(Duration::ZERO)).await {
                 Ok(renewed) => return Ok(take(renewed, second)),
                 Err(error) => error,
             },
@@ -75,7 +79,7 @@ pub(in crate::routes) async fn acquire(
         if left().is_zero() || !matches!(error, Error::Contended { .. }) {
             return Err(error);
         }
-        options = options.wait(left());
+        wait = wait.with_time(left());
     }
 }
 
@@ -98,13 +102,12 @@ pub(in crate::routes) async fn extend(
     let (mut first, second) = (step(&of_customer), step(&of_user));
     let extension = match (of_user, of_customer) {
         (Ok(extension), Err(Error::NotHeld { .. })) => {
-            let once = AcquireOptions::new().wait(Duration::ZERO).owner(held.owner.clone());
-            let mut options = once.lease(extension.remaining().max(MIN_LEASE));
-            if let Some(permits) = held.permits {
-                options = options.permits(permits);
-            }
+            let want = held.permits.map_or(Want::Whole, |total| Want::permits(1, total));
+            let mut spec = Spec::new(want).with_lease(Some(extension.remaining().max(MIN_LEASE)));
+            (spec.owner, spec.wait) = (Some(held.owner.clone()), Wait::up_to(Duration::ZERO));
             // If this fails, the user's name still keeps others out, and the next extension tries again.
-            first = customer.acquire(options).await.map_or(first, |grant| grant.step());
+            let acquired = customer.acquire(spec, CallState::default(), None).await;
+            first = acquired.map_or(first, |locks| locks.take().step());
             Ok(extension)
         }
         // A rival that does not know the user's name relies on the customer's name.

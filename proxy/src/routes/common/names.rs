@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use everlock::internal::prelude::*;
-use everlock::internal::{NewLease, Tentative};
+use everlock::internal::{CallState, NewLease, Spec, Tentative, Want};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
-use everlock::{AcquireOptions, Error, Extension, Grant, LockRef, Receipt, Released};
-use futures_util::future::Either;
+use everlock::{Error, Extension, Grant, LockRef, Receipt, Released};
 
 use super::held::Held;
 use crate::app::App;
@@ -32,16 +31,15 @@ impl<'a> Names<'a> {
         keys.map(|key| self.app.resource(self.identity, key)).collect()
     }
 
+    /// Acquires all names, or none. A conversion follows this `step`.
     pub(in crate::routes) fn acquire(
         self,
-        options: AcquireOptions,
-    ) -> impl Future<Output = Result<Grant, Error>> {
-        let redlock = &self.app.redlock;
-        if self.also.is_empty() {
-            Either::Left(redlock.acquire(self.app.resource(self.identity, self.key), options))
-        } else {
-            Either::Right(Box::pin(redlock.acquire_all(self.resources(), options)))
-        }
+        mut spec: Spec,
+        state: CallState,
+        step: Option<&Step>,
+    ) -> impl Future<Output = Result<Tentative, Error>> + use<'a> {
+        spec.want = step.into_iter().fold(spec.want, Want::after);
+        self.app.redlock.acquire_tentatively(self.resources().into(), spec, state)
     }
 
     pub(in crate::routes) fn lock(self, held: &Held, step: Option<&Step>) -> LockRef {
@@ -87,19 +85,6 @@ impl<'a> Names<'a> {
         self.also.iter().map(String::as_str).chain([self.key]).collect::<BTreeSet<_>>().len()
     }
 
-    pub(in crate::routes) async fn acquire_tentatively(
-        self,
-        options: AcquireOptions,
-        step: Option<&Step>,
-    ) -> Result<Tentative, Error> {
-        let (redlock, options) = (&self.app.redlock, after(options, step));
-        if self.also.is_empty() {
-            redlock.acquire_tentatively(self.app.resource(self.identity, self.key), options).await
-        } else {
-            redlock.acquire_all_tentatively(self.resources(), options).await
-        }
-    }
-
     /// The parts of a step for the customer's name and the user's name.
     pub(in crate::routes) fn split(self, step: Option<&Step>) -> [Option<Step>; 2] {
         step.map_or([None, None], |step| step.split(self.count()).map(Some))
@@ -111,10 +96,3 @@ pub(in crate::routes) type Ended = (Released, Option<Step>);
 
 /// A grant, its step and its receipt.
 pub(in crate::routes) type NamedGrant = (Grant, Step, Option<String>);
-
-pub(in crate::routes) fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
-    match step {
-        Some(step) => options.after(step),
-        None => options,
-    }
-}

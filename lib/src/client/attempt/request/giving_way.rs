@@ -22,7 +22,7 @@ impl Request {
             && !spec.fifo
             && !spec.want.is_plain_reader()
             && !self.progress.lock().blocks_others
-            && spec.place.as_ref().is_none_or(|place| place.turn().is_none())
+            && self.state.place.as_ref().is_none_or(|place| place.turn().is_none())
     }
 
     /// Whether a quorum shows that the given owner does not hold the lock. A holder that repeats its request must not wait.
@@ -62,7 +62,7 @@ impl Request {
             ..FailedAttempt::behind_others(free_in, now)
         };
         self.has_looked.store(true, Ordering::Relaxed);
-        if let Some(counter) = &self.spec.counter {
+        if let Some(counter) = &self.state.counter {
             counter.raise(1);
         }
         true

@@ -24,7 +24,8 @@ impl Request {
         }
         let is_urgent = spec.holds_something()
             || spec.fifo
-                && spec
+                && self
+                    .state
                     .place
                     .as_ref()
                     .is_some_and(|it| it.turn().is_some() && self.attempts() == 0);

@@ -37,7 +37,7 @@ impl Request {
                 self.group().number()
             }
         };
-        let kept = || match self.spec.place.as_ref().filter(|_| !self.spec.fifo) {
+        let kept = || match self.state.place.as_ref().filter(|_| !self.spec.fifo) {
             Some(place) => place.priority_or(first(), self.id),
             None => first(),
         };
