@@ -18,10 +18,10 @@ use crate::error::messages::FOR_LOCKS;
 use crate::node::redis::LONGEST_DNS_DELAY;
 use crate::node::{Admission, Node};
 use crate::protocol::members::admission::{IS_REPLICA, mismatch};
-use crate::protocol::members::look_up_faults::is_slow_dns;
 use crate::protocol::members::marker::ClusterInfo;
 use crate::protocol::members::moving::AWAITS_MOVE;
 use crate::protocol::names::NodeId;
+use crate::protocol::vote::look_up_faults::is_slow_dns;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// A node whose first connection still waits for DNS is checked again after this time.

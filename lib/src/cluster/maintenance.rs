@@ -5,6 +5,8 @@
 //!
 //! Invariant: a round may be dropped at any await point, and several clients may make one at once.
 
+pub(super) mod rebuild;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;

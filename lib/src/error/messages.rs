@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use crate::protocol::members::look_up_faults::is_slow_dns;
 use crate::protocol::names::NodeId;
+use crate::protocol::vote::look_up_faults::is_slow_dns;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote, majority};
 
 /// The `need` of nodes that a client needs for its locks. It goes without saying.

@@ -6,7 +6,6 @@ pub(crate) mod generation;
 pub(crate) mod groups;
 pub(crate) mod init;
 pub(crate) mod layout;
-pub(crate) mod look_up_faults;
 pub(crate) mod marker;
 pub(crate) mod moving;
 pub(crate) mod recovery;

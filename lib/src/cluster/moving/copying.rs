@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::checks::Survey;
 use super::side::{CHANGED, Side, count_locks};
 use super::{INTERRUPTED, MoveStep};
-use crate::cluster::rebuild::witness::Peers;
+use crate::cluster::maintenance::rebuild::witness::Peers;
 use crate::error::ConfigError;
 use crate::protocol::members::groups::group_of;
 use crate::protocol::members::moving::{Source, Stage};

@@ -9,9 +9,9 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 
 use super::codec::keys::Keys;
-use super::connect::dns_delay::timeout_beside_dns;
 use super::connect::link::Connect;
-use super::locate::sentinel::Sentinels;
+use super::dns::delay::timeout_beside_dns;
+use super::look_up::sentinel::Sentinels;
 use crate::protocol::members::marker::Marker;
 
 /// A node, for data of its user.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::connect::connection::Connection;
-use super::locate::sentinel::Sentinels;
+use super::look_up::sentinel::Sentinels;
 use crate::environment::Environment;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::change::Change;

@@ -5,7 +5,6 @@ pub(crate) mod listing;
 pub(crate) mod rebuilding;
 pub(crate) mod replies;
 pub(crate) mod shares;
-pub(crate) mod waiting_list;
 
 use std::time::Duration;
 

@@ -5,7 +5,6 @@
 pub(crate) mod back_off;
 mod batch;
 mod checks;
-pub(crate) mod discovery;
 mod hidden_failover;
 pub(crate) mod hints;
 pub(crate) mod idle;
@@ -18,7 +17,6 @@ mod retirement;
 pub(crate) mod status;
 pub(crate) mod task;
 mod under_way;
-pub(crate) mod waking;
 mod writes;
 
 use std::time::Duration;
@@ -27,7 +25,6 @@ use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use redis::Pipeline;
 use tokio::sync::watch;
 
-use self::discovery::{Discovery, Dns, Progress};
 use self::idle::{Activity, Unwritten, asks_for_vote};
 use self::late::LateReply;
 use self::overlap::{Overlap, after_woken_tasks};
@@ -38,7 +35,8 @@ use self::writes::Answered;
 use super::connect::connection::{Connection, FirstAnswers};
 use super::connect::listener::Channels;
 use super::inspect::check::Check;
-use super::inspect::marker::CachedMarker;
+use super::look_up::schedule::{Discovery, Dns, Progress};
+use super::marker::CachedMarker;
 use crate::clock::{Moment, WallTime};
 use crate::node::ReplyReceiver;
 use crate::protocol::members::marker::stored::{Marked, StoredMarker};

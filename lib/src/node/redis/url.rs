@@ -5,6 +5,7 @@
 
 #[cfg(feature = "internal")]
 pub(super) mod advice;
+mod configs;
 mod forms;
 mod parameters;
 mod statements;

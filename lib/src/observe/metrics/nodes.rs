@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use super::{Counters, Source, names};
 use crate::observer::Event;
 use crate::observer::health::{ClusterMonitor, NodeHealth};
-use crate::protocol::members::look_up_faults::is_warning;
 use crate::protocol::names::NodeId;
+use crate::protocol::vote::look_up_faults::is_warning;
 use crate::protocol::vote::{FaultKind, Vote};
 
 pub(super) struct Nodes {

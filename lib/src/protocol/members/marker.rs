@@ -27,7 +27,6 @@
 //!   another reason ([`admission`](super::admission)). Clients send it no commands. They don't ask a node for
 //!   locks either until a quorum of nodes names the same cluster.
 
-mod active_text;
 pub(crate) mod change;
 mod clock_behind;
 mod command;

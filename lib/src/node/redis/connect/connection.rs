@@ -3,6 +3,7 @@
 //! A server that restarts has a new run id, and closes the connection. So the run id of a connection is valid
 //! for all of its replies.
 
+pub(crate) mod facts;
 mod sections;
 
 use std::net::SocketAddr;

@@ -10,9 +10,9 @@ use futures_util::future::BoxFuture;
 use redis::Pipeline;
 
 use super::connection::{Connection, FirstAnswers, FirstQuestions};
-use super::dns_delay::timeout_beside_dns;
 use super::link::Connect;
 use crate::node::redis::codec::values;
+use crate::node::redis::dns::delay::timeout_beside_dns;
 use crate::protocol::vote::Fault;
 
 /// The shortest time for a connection, its TLS handshake and the first commands.

@@ -23,11 +23,11 @@ use super::handshake::Handshakes;
 use super::link::Link;
 use super::listener::Listener;
 use super::login::{Login, auth};
-use super::previous_answer::PreviousAnswer;
-use super::probe::Probe;
-use super::resolver::Resolver;
+use super::twemproxy::Probe;
 use crate::config::Credentials;
 use crate::node::redis::codec::errors;
+use crate::node::redis::dns::previous_answer::PreviousAnswer;
+use crate::node::redis::dns::resolver::Resolver;
 use crate::node::redis::url::{Access, Address};
 use crate::protocol::vote::{Fault, FaultKind};
 

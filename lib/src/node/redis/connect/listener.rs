@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use redis::{Msg, PushInfo, PushKind};
 use tokio::sync::mpsc;
 
-use super::dns_delay::timeout_beside_dns;
 use super::feed::{Feed, Heard};
+use crate::node::redis::dns::delay::timeout_beside_dns;
 use crate::node::subscribers::{OnRelease, Subscribers};
 use crate::protocol::names::Resource;
 

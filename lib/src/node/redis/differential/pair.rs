@@ -20,7 +20,7 @@ use crate::clock::{Clock, Moment, WallTime};
 use crate::node::memory::MemoryNode;
 use crate::node::recovery::{RecoveryClient, Request, Response};
 use crate::node::redis::codec::values;
-use crate::node::redis::inspect::marker::SHORTEST_ALLOWANCE;
+use crate::node::redis::marker::SHORTEST_ALLOWANCE;
 use crate::node::redis::ops::commands;
 use crate::node::{Node as _, Subscription};
 use crate::protocol::members::marker::stored::StoredMarker;

@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures_util::future::{OptionFuture, join3};
 
 use super::first::Findings;
-use super::marker::Found;
 use crate::clock::{Moment, WallTime};
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::lineage::Lineage;
+use crate::node::redis::marker::Found;
 use crate::node::{Admission, Checked};
 use crate::protocol::members::admission::{
     ServerFacts, UNCHECKED_REPLICA, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,

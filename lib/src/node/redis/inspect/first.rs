@@ -3,13 +3,13 @@
 
 use redis::{Pipeline, Value};
 
-use super::facts::{ask_for_settings, lacking_in, try_commands};
-use super::marker::{Found, ask_for_marker};
 use super::sign::{ask_for_sign, shows_sign};
 use crate::config::scope::Sign;
 use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::connect::connection::facts::{ask_for_settings, lacking_in, try_commands};
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::{Facts, Sections};
+use crate::node::redis::marker::{Found, ask_for_marker};
 use crate::protocol::vote::Fault;
 
 /// The problem if the server lacks a command, its marker, and whether it has the sign of API keys.

@@ -12,7 +12,7 @@ use crate::node::redis::client_context::Named;
 use crate::node::redis::connect::connector::LOOK_UP_AGE;
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::inspect::check::{Check, Checker};
-use crate::node::redis::inspect::marker::CachedMarker;
+use crate::node::redis::marker::CachedMarker;
 use crate::node::{Admission, Checked};
 use crate::observer::Event;
 use crate::protocol::confirmation::Terms;

@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::discovery::{Dns, until_moved};
 use super::status::StatusWriter;
 use super::task::{NodeTask, QueuedOp};
 use super::{End, Session};
 use crate::clock::Moment;
 use crate::node::Admission;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
-use crate::node::redis::connect::dns_delay::DnsDelay;
 use crate::node::redis::connect::login::Renewal;
+use crate::node::redis::dns::delay::DnsDelay;
 use crate::node::redis::inspect::first;
-use crate::node::redis::locate::moves::Signals;
+use crate::node::redis::look_up::moves::Signals;
+use crate::node::redis::look_up::schedule::{Dns, until_moved};
 use crate::observer::Event;
-use crate::protocol::members::look_up_faults::{is_slow_dns, slow_dns};
 use crate::protocol::vote::Fault;
+use crate::protocol::vote::look_up_faults::{is_slow_dns, slow_dns};
 
 /// The back-off between two attempts to connect. It is short, so that a node that is back is used soon.
 const SHORTEST_BACK_OFF: Duration = Duration::from_millis(25);

@@ -9,22 +9,22 @@ use tokio::sync::{mpsc, watch};
 use super::back_off::BackOff;
 use super::hints::Hints;
 use super::status::StatusWriter;
-use super::waking::Waking;
 use crate::clock::Moment;
 use crate::entropy::roll;
 use crate::node::ReplySender;
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connector::Connector;
-use crate::node::redis::connect::previous_answer::PreviousAnswer;
 use crate::node::redis::data::DataNode;
+use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::lineage::Lineage;
-use crate::node::redis::locate::moves::Moves;
+use crate::node::redis::look_up::moves::Moves;
+use crate::node::redis::look_up::waking::Waking;
 use crate::node::subscribers::Subscribers;
-use crate::protocol::members::look_up_faults::is_slow_dns;
 use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::vote::Fault;
+use crate::protocol::vote::look_up_faults::is_slow_dns;
 
 /// A submitted command.
 pub(crate) struct QueuedOp {

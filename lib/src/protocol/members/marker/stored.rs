@@ -5,6 +5,8 @@
 //!
 //! Invariant: a server that may have lost data votes only with a new generation, after that was announced.
 
+mod active_text;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 
 use super::Checker;
 use crate::entropy::uuid_v7;
-use crate::node::redis::inspect::marker::Found;
+use crate::node::redis::marker::Found;
 use crate::observer::Event;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::ClusterInfo;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::clock::{Clock, Moment, RuntimeClock};
-use crate::protocol::members::look_up_faults::slow_dns;
+use crate::protocol::vote::look_up_faults::slow_dns;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The most time that DNS can add to a timeout. It is enough for two names of 5 s each, such as those of a Sentinel and
@@ -168,7 +168,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::protocol::members::look_up_faults::is_slow_dns;
+    use crate::protocol::vote::look_up_faults::is_slow_dns;
 
     const SECOND: Duration = Duration::from_secs(1);
 

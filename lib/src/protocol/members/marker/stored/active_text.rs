@@ -11,11 +11,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::evictions::EvictionRecord;
-use super::stored::{Claim, NO_POSITION, Phase, Recovery, StoredMarker};
-use super::text;
-use super::text::NONE;
+use super::{Claim, NO_POSITION, Phase, Recovery, StoredMarker};
 use crate::protocol::members::generation::Generations;
+use crate::protocol::members::marker::evictions::EvictionRecord;
+use crate::protocol::members::marker::text;
+use crate::protocol::members::marker::text::NONE;
 use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::time::{WallTime, millis_ceil};
 

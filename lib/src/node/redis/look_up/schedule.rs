@@ -26,18 +26,18 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use parking_lot::Mutex;
 
-use super::hints::Hints;
-use super::idle::IDLE_INTERVAL;
+use super::moves::Signals;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
 use crate::node::redis::connect::connector::LookUp;
-use crate::node::redis::connect::dns_delay::DnsDelay;
-use crate::node::redis::locate::moves::Signals;
+use crate::node::redis::dns::delay::DnsDelay;
+use crate::node::redis::session::hints::Hints;
+use crate::node::redis::session::idle::IDLE_INTERVAL;
 use crate::protocol::confirmation::{Confirmation, Terms};
-use crate::protocol::members::look_up_faults;
-use crate::protocol::members::look_up_faults::{is_slow_dns, slow_dns};
 use crate::protocol::members::settings::SHORT_DISCOVERY;
 use crate::protocol::op::Op;
+use crate::protocol::vote::look_up_faults;
+use crate::protocol::vote::look_up_faults::{is_slow_dns, slow_dns};
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 
 /// A look-up that failed is repeated after this time.

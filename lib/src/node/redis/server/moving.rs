@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
-use super::marker::text;
 use crate::node::redis::codec::{errors, values};
 use crate::node::redis::connect::info::Sections;
 use crate::node::redis::format::{Server, refusal, unreadable};
+use crate::node::redis::marker::text;
 use crate::node::redis::ops::commands;
 use crate::protocol::clocks::Span;
 use crate::protocol::members::clock_monitor::ClockSample;

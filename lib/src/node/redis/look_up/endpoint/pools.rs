@@ -3,8 +3,6 @@
 //! Invariant: each connection is new. An idle one of the pool may lead to another server than its address does now, and
 //! the application may have kept a clone of it.
 
-mod configs;
-
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -16,7 +14,7 @@ use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{Cmd, Pipeline, RedisError};
 use tokio::runtime::Handle;
 
-use super::endpoint::Endpoint;
+use super::Endpoint;
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::feed::Feed;
 use crate::node::redis::connect::link::Link;

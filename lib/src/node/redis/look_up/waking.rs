@@ -14,7 +14,7 @@ use crate::protocol::confirmation::Confirmation;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The last look-up must count for this much longer, so that the request's reply arrives in time, too.
-pub(super) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
+pub(crate) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
 
 /// Shared by a node and its task.
 #[derive(Default)]
@@ -23,11 +23,11 @@ pub(crate) struct Waking {
     confirmation: Mutex<Option<Confirmation>>,
     /// A `watch` channel would wake the requests in a random order, so a simulation could not be replayed.
     changed: Notify,
-    pub(super) asked: Notify,
+    pub(crate) asked: Notify,
 }
 
 impl Waking {
-    pub(super) fn publish(&self, confirmation: Option<Confirmation>) {
+    pub(crate) fn publish(&self, confirmation: Option<Confirmation>) {
         *self.confirmation.lock() = confirmation;
         self.changed.notify_waiters();
     }

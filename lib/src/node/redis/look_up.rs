@@ -2,6 +2,7 @@
 
 pub(crate) mod endpoint;
 pub(crate) mod moves;
-pub(crate) mod pools;
+pub(crate) mod schedule;
 pub(crate) mod sentinel;
 pub(crate) mod slots;
+pub(crate) mod waking;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::vote::{Fault, FaultKind};
+use super::{Fault, FaultKind};
 
 const LOOK_UPS_FAIL: &str = "look-ups of the node's address fail, so it may lead to another server";
 const OF_CONNECTIONS: &str = "new connections fail: check DNS, the password and maxclients; if a NAT \

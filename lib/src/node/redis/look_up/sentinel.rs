@@ -23,11 +23,11 @@ use crate::node::redis::codec::errors;
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
 use crate::node::redis::connect::dialer::Dialer;
-use crate::node::redis::connect::dns_delay::{DnsDelay, timeout_beside_dns};
 use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
+use crate::node::redis::dns::delay::{DnsDelay, timeout_beside_dns};
 use crate::node::redis::url::{Access, Address};
-use crate::protocol::members::look_up_faults::of_sentinels;
+use crate::protocol::vote::look_up_faults::of_sentinels;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// After the first Sentinel has answered or failed, the others have this much time to make a majority.

@@ -18,7 +18,7 @@ use crate::clock::Clock;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::Connector;
 use crate::node::redis::connect::dialer::Dialer;
-use crate::node::redis::locate::moves::Moves;
+use crate::node::redis::look_up::moves::Moves;
 use crate::node::redis::url::Address;
 use crate::protocol::vote::{Fault, FaultKind};
 

@@ -21,7 +21,7 @@ use redis::io::AsyncDNSResolver;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::dns_delay::{DnsWait, Stopwatch};
+use super::delay::{DnsWait, Stopwatch};
 use super::previous_answer::{PATIENCE, PreviousAnswer};
 
 /// The most calls that run at once for one name.
@@ -39,7 +39,7 @@ type Answer = Arc<[SocketAddr]>;
 
 /// Clones share their limits.
 #[derive(Clone)]
-pub(super) struct Resolver {
+pub(crate) struct Resolver {
     call: Call,
     names: Arc<Mutex<HashMap<String, Arc<Name>>>>,
     previous: PreviousAnswer,
@@ -54,7 +54,7 @@ struct Name {
 }
 
 impl Resolver {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let call: Call = |host, port| Ok((host, port).to_socket_addrs()?.collect());
         Self {
             call,
@@ -65,24 +65,24 @@ impl Resolver {
     }
 
     /// For a resolver that is only asked for one name.
-    pub(super) fn using(self, previous: PreviousAnswer) -> Self {
+    pub(crate) fn using(self, previous: PreviousAnswer) -> Self {
         Self { previous, ..self }
     }
 
     /// A clone with its own [last answer](Self::last_answer).
-    pub(super) fn for_one_connection(&self) -> Self {
+    pub(crate) fn for_one_connection(&self) -> Self {
         Self { last: Arc::default(), ..self.clone() }
     }
 
     /// The last addresses that a name has led to. They are sorted, since name servers rotate them.
-    pub(super) fn last_answer(&self) -> Option<Answer> {
+    pub(crate) fn last_answer(&self) -> Option<Answer> {
         let mut addresses = self.last.lock().as_deref()?.to_vec();
         addresses.sort_unstable();
         Some(addresses.into())
     }
 
     /// The addresses of a host, which may be an IP address itself. There is at least one.
-    pub(super) async fn addresses(&self, host: &str, port: u16) -> io::Result<Answer> {
+    pub(crate) async fn addresses(&self, host: &str, port: u16) -> io::Result<Answer> {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok([(address, port).into()].into());
         }

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
+use super::codec::errors;
+use super::codec::keys::Keys;
+use super::codec::values;
+use super::connect::connection::Connection;
+use super::connect::info::Sections;
+use super::format;
+use super::format::unreadable;
+use super::ops::commands;
 use crate::clock::Moment;
 use crate::node::Checked;
-use crate::node::redis::codec::errors;
-use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::codec::values;
-use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::connect::info::Sections;
-use crate::node::redis::format;
-use crate::node::redis::format::unreadable;
-use crate::node::redis::ops::commands;
 use crate::protocol::members::marker::MarkerCommand;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::{Marked, ServerRun, StoredMarker};

@@ -1,5 +1,7 @@
 //! How a node finds its server: at a fixed address, or through Sentinels.
 
+mod pools;
+
 use std::sync::Arc;
 
 use futures_util::future::FutureExt;
@@ -12,7 +14,7 @@ use crate::node::redis::connect::connector::Route;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::link::Connect;
 use crate::node::redis::connect::login::Login;
-use crate::node::redis::connect::previous_answer::PreviousAnswer;
+use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::url::{Access, Address, Encryption, Servers, Target};
 use crate::protocol::members::statements::Statements;
 use crate::protocol::names::NodeId;

@@ -3,7 +3,7 @@
 use deadpool_redis::ConnectionInfo;
 use redis::IntoConnectionInfo;
 
-use crate::node::redis::url::{Access, Address, Servers, Target};
+use super::{Access, Address, Servers, Target};
 #[cfg(any(feature = "sentinel", feature = "cluster"))]
 use crate::protocol::members::statements::Statements;
 

@@ -7,7 +7,7 @@
 //! Invariant: the peers are read only after they have the node's new generation and a look-up has found them. They
 //! are checked after the last read.
 
-pub(super) mod witness;
+pub(crate) mod witness;
 
 use std::collections::{BTreeMap, HashSet};
 use std::slice::from_ref;
@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 
-use super::STEP_TIMEOUT;
-use super::maintenance::Maintenance;
+use super::Maintenance;
 use crate::clock::Moment;
+use crate::cluster::STEP_TIMEOUT;
 use crate::config::DEFAULT_NODE_TIMEOUT;
 use crate::node::RecoveryClient;
 use crate::observer::Event;

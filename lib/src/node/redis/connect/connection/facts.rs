@@ -6,10 +6,10 @@ use std::collections::HashMap;
 
 use redis::{Pipeline, Value, from_redis_value};
 
+use super::Connection;
 use crate::clock::{Moment, WallTime};
 use crate::node::redis::codec::errors::{REMEDY, is_unknown};
 use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::info::{Facts, Info, Sections, text};
 use crate::node::redis::ops::commands;
 use crate::protocol::members::admission::ServerFacts;
@@ -30,7 +30,7 @@ impl Connection {
     }
 
     /// Reads the answers to `INFO` and to [`ask_for_settings`].
-    pub(super) fn facts_in(
+    pub(crate) fn facts_in(
         &self,
         info: Value,
         settings: impl Iterator<Item = Value>,
@@ -77,14 +77,14 @@ impl Connection {
     }
 }
 
-pub(super) fn ask_for_settings(write: &mut Pipeline) {
+pub(crate) fn ask_for_settings(write: &mut Pipeline) {
     for name in ["appendonly", "appendfsync", "no-appendfsync-on-rewrite"] {
         write.cmd("CONFIG").arg("GET").arg(name);
     }
 }
 
 /// Tries the commands that each lock needs.
-pub(super) fn try_commands(keys: &Keys) -> Pipeline {
+pub(crate) fn try_commands(keys: &Keys) -> Pipeline {
     // No marker has this text, and no lock has an empty name, so this changes nothing.
     let mut write = commands::mark(keys, "-", "-", WallTime::default());
     write.cmd("ZADD").arg(keys.tokens()).arg(&["XX", "GT", "0", ""]).cmd("TIME");
@@ -92,7 +92,7 @@ pub(super) fn try_commands(keys: &Keys) -> Pipeline {
 }
 
 /// The problem, by the answers to [`try_commands`].
-pub(super) fn lacking_in(answers: Vec<Value>, facts: &ServerFacts) -> Option<String> {
+pub(crate) fn lacking_in(answers: Vec<Value>, facts: &ServerFacts) -> Option<String> {
     let lacks = |(name, answer): (&str, Value)| {
         let Value::ServerError(error) = answer else { return None };
         let Fault { kind, detail, .. } = error.into();
