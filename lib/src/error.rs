@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::protocol::names::{InvalidName, NodeId};
 use crate::protocol::step::Step;
-use crate::protocol::stored::codes::Blocker;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote, majority};
 use crate::runtime::executor::CannotBlock;
 use crate::runtime::misuse::advice_for_loss;

@@ -139,7 +139,7 @@ pub trait Node: Send + Sync + fmt::Debug {
     }
 
     /// Direct access to the server, for upgrades and waiting lists. Only Redis nodes have it.
-    fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
+    fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::server::Server>> {
         Box::pin(async { Ok(None) })
     }
 

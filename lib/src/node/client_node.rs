@@ -233,7 +233,7 @@ impl Node for ClientNode {
         self.0.node.facts()
     }
 
-    fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
+    fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::server::Server>> {
         self.0.node.server()
     }
 

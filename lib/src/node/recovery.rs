@@ -2,6 +2,9 @@
 //!
 //! Their content is private, so that the format can change. A node that wraps another one passes them on.
 
+#[cfg(feature = "test-util")]
+mod simulation;
+
 use std::sync::Arc;
 use std::time::Duration;
 

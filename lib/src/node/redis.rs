@@ -6,6 +6,7 @@
 //! Invariant: each new connection is checked before a command for a lock is sent on it. The redis crate never
 //! reconnects by itself.
 
+mod access;
 mod client_context;
 pub(crate) mod codec;
 mod connect;
@@ -28,6 +29,7 @@ pub use self::ops::replies::read_answer;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -38,25 +40,28 @@ pub(crate) use self::client_context::ClientContext;
 use self::codec::keys::Keys;
 pub(crate) use self::connect::certificates::ClientCertificates;
 use self::connect::connection::Connection;
-use self::connect::connector::{Connector, LookUp};
+use self::connect::connector::Connector;
 pub(crate) use self::connect::link::{Connect, from_function};
 #[cfg(feature = "test-util")]
 pub(crate) use self::connect::{link::Link, listener::Listener};
 pub use self::data::DataNode;
 pub(crate) use self::dns::delay::{LONGEST_DNS_DELAY, timeout_beside_dns};
 use self::lineage::Lineage;
-pub(crate) use self::look_up::endpoint::{Endpoint, Located};
+use self::look_up::LookUp;
+pub(crate) use self::look_up::endpoint::Endpoint;
 pub(crate) use self::look_up::sentinel::Asker;
 pub(crate) use self::look_up::slots::HashSlots;
 use self::look_up::waking::Waking;
+use self::ops::{listing, rebuilding};
 use self::session::back_off::BackOff;
-use self::session::hints::Hints;
+use self::session::hints::{self, Hints};
 use self::session::reconnect::{self, along_with};
 use self::session::status::{SharedStatus, Status, StatusWriter};
 use self::session::task::{NodeTask, QueuedOp};
 pub(crate) use self::url::Target;
 #[cfg(feature = "internal")]
 pub use self::url::advice::not_initialised;
+pub(crate) use self::url::locate::Located;
 use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
 use super::{
@@ -126,14 +131,15 @@ impl RedisNode {
         let node_timeout = settings.node_timeout;
         let data = DataNode::new(Arc::clone(&connect), keys.clone(), fails_over, node_timeout);
         let data = data.under(sentinels.clone());
+        let look_up = look_up.unwrap_or_else(|| Arc::clone(&connect));
+        let look_up = LookUp::new(look_up, route.clone(), node_timeout);
         let connector = Connector::new(connect, node_timeout).through(route);
-        let connector = connector.looking_up_with(look_up);
-        let (look_up, hints) = (connector.look_up(), Arc::default());
-        let waking = Arc::<Waking>::default();
+        let (hints, waking) = (Arc::default(), Arc::<Waking>::default());
         let task = NodeTask {
             id: id.clone(),
             index,
             connector,
+            look_up: look_up.clone(),
             keys,
             moves: moves.clone(),
             data: data.clone(),
@@ -159,7 +165,7 @@ impl RedisNode {
             let (task, moves) = (Arc::clone(&task), moves.clone());
             let watching =
                 sentinels.clone().map(|it| async move { it.watch(&moves).await }.boxed());
-            async move { Box::pin(along_with(task.lock().await.run(), watching)).await }
+            async move { Box::pin(along_with(reconnect::run(&mut *task.lock().await), watching)).await }
         });
         let subscriptions = subscribers.map(|subscribers| (subscribers, change_sender));
         let context = Arc::clone(context);
@@ -216,7 +222,9 @@ impl Node for RedisNode {
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {
         let change = Change::Command(command);
-        Box::pin(async move { Ok(self.connection().await?.mark(&change).await?.to_public()) })
+        Box::pin(async move {
+            Ok(marker::mark(&mut self.connection().await?, &change).await?.to_public())
+        })
     }
 
     fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
@@ -225,30 +233,37 @@ impl Node for RedisNode {
             let response = match request.for_server(&connection.run_id)? {
                 Request::Mark(change) => {
                     let change = self.lineage.complete(change, &mut connection).await?;
-                    let marked = connection.mark_for_maintenance(change, &self.hints).await?;
+                    let marked =
+                        hints::mark_for_maintenance(&mut connection, change, &self.hints).await?;
                     self.data.note_marker(marked.marker());
                     Response::Marked(Box::new(marked))
                 }
-                Request::Scan(cursor) => connection.scan(cursor).await?,
-                Request::Read(names) => connection.read(&names).await?,
-                Request::Find { start, cursor } => connection.find(&start, cursor).await?,
-                Request::Lacking(names) => connection.lacking(&names).await?,
+                Request::Scan(cursor) => rebuilding::scan(&mut connection, cursor).await?,
+                Request::Read(names) => rebuilding::read(&mut connection, &names).await?,
+                Request::Find { start, cursor } => {
+                    listing::find(&mut connection, &start, cursor).await?
+                }
+                Request::Lacking(names) => listing::lacking(&mut connection, &names).await?,
                 Request::Shorten { lock, owner, most } => {
-                    connection.shorten(&lock, &owner, most).await?
+                    listing::shorten(&mut connection, &lock, &owner, most).await?
                 }
-                Request::Survey(names) => connection.survey(&names).await?,
-                Request::Store { claim, locks } => connection.store(claim, &locks).await?,
+                Request::Survey(names) => listing::survey(&mut connection, &names).await?,
+                Request::Store { claim, locks } => {
+                    rebuilding::store(&mut connection, claim, &locks).await?
+                }
                 Request::DeleteShares { claim, ended } => {
-                    connection.delete_shares(claim, &ended).await?
+                    rebuilding::delete_shares(&mut connection, claim, &ended).await?
                 }
-                Request::HighestToken(up_to) => connection.highest_token(up_to).await?,
+                Request::HighestToken(up_to) => {
+                    rebuilding::highest_token(&mut connection, up_to).await?
+                }
                 Request::LookUp => {
                     let is_same = self.look_up.run_id().await? == connection.run_id;
-                    self.hints.lock().has_moved |= !is_same;
+                    self.waking.has_moved.fetch_or(!is_same, Ordering::Relaxed);
                     Response::Done(is_same)
                 }
                 Request::Confirm(at) => {
-                    self.hints.lock().confirmed = Some((connection.run_id, at));
+                    *self.waking.peers_agreed.lock() = Some((connection.run_id, at));
                     Response::Done(true)
                 }
             };
@@ -292,8 +307,8 @@ impl Node for RedisNode {
         Box::pin(async move { self.connection().await?.facts().await })
     }
 
-    fn server(&self) -> NodeFuture<'_, Option<format::Server>> {
-        Box::pin(async move { Ok(Some(format::Server(self.connection().await?))) })
+    fn server(&self) -> NodeFuture<'_, Option<server::Server>> {
+        Box::pin(async move { Ok(Some(server::Server(self.connection().await?))) })
     }
 
     fn data(&self) -> Option<DataNode> {

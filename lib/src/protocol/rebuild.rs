@@ -14,10 +14,11 @@ pub(crate) mod witness;
 use std::time::Duration;
 
 use self::shares::StoredShare;
-use super::stored::codes::{Blocker, StoredOwner};
+use super::stored::codes::StoredOwner;
 use super::stored::entry::Entry;
 use super::stored::heir::Heir;
 use super::vote::majority;
+use crate::protocol::vote::blocker::Blocker;
 
 /// The time between the two passes of a rebuild. Attempts that fail are undone within it, so their copies can be deleted.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(450);

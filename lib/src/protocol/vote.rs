@@ -2,6 +2,8 @@
 //!
 //! Invariant: a node that fails is *unknown*. Its vote counts neither for a free lock nor for a held one.
 
+pub(crate) mod blocker;
+mod explanations;
 pub(crate) mod look_up_faults;
 
 use std::fmt;

@@ -23,11 +23,11 @@ use crate::protocol::members::moving::{Source, Stage};
 use crate::protocol::names::Resource;
 use crate::protocol::rebuild::SETTLE_TIME;
 use crate::protocol::rebuild::StoredLock;
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::revocation;
 use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The number of locks in one request.

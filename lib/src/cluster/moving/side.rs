@@ -6,7 +6,7 @@ use futures_util::future::{join_all, try_join_all};
 
 use crate::cluster::{Cluster, STEP_TIMEOUT, within};
 use crate::error::ConfigError;
-use crate::node::redis::format::Server;
+use crate::node::redis::server::Server;
 use crate::node::{Node, RecoveryClient};
 use crate::protocol::members::moving::{Source, Staged};
 use crate::protocol::names::{NodeId, Resource};

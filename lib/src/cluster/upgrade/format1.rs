@@ -23,7 +23,8 @@ use redis::{Pipeline, Value};
 
 use super::raw::{Converted, PAGE, call, decode, last_answer};
 use crate::node::redis::codec::keys::{MARKER_KEY, TOKENS_KEY};
-use crate::node::redis::format::{Connection, UPGRADING, damaged, unreadable};
+use crate::node::redis::format::{UPGRADING, damaged, unreadable};
+use crate::node::redis::server::Connection;
 use crate::protocol::members::marker::{Marker, text};
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind};

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use super::raw::{PAGE, call};
 use crate::node::recovery::Response;
-use crate::node::redis::format::{Server, refusal};
+use crate::node::redis::format::refusal;
+use crate::node::redis::server::Server;
 use crate::protocol::members::generation::FIRST_GENERATION;
 use crate::protocol::members::marker::stored::{
     Marked, NO_POSITION, Recovery, ServerRun, StoredMarker,
@@ -85,7 +86,7 @@ pub(super) async fn highest_token(
     server: &mut Server,
     most: FencingToken,
 ) -> Result<FencingToken, Fault> {
-    match server.0.highest_token(most).await? {
+    match server.highest_token(most).await? {
         Response::Token(token) => Ok(token),
         _ => Ok(most),
     }

@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use redis::Pipeline;
 
 use super::raw::{PAGE, call, decode, last_answer};
-use crate::node::redis::format::{Connection, Server};
+use crate::node::redis::server::{Connection, Server};
 use crate::protocol::names::Resource;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::unconverted::{CONVERTED, SUFFIX};

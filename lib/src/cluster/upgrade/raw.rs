@@ -3,8 +3,9 @@
 use redis::{FromRedisValue, Pipeline, Script, Value};
 
 use crate::node::redis::codec::values;
-use crate::node::redis::format::{Connection, unreadable};
+use crate::node::redis::format::unreadable;
 use crate::node::redis::scripts::assemble_text;
+use crate::node::redis::server::Connection;
 use crate::protocol::time::WallTime;
 use crate::protocol::vote::{Fault, FaultKind};
 

@@ -4,7 +4,8 @@ use redis::{Pipeline, Value};
 
 use super::{format1, format2};
 use crate::node::redis::codec::values;
-use crate::node::redis::format::{Connection, FORMAT, damaged, format_of, refusal, unreadable};
+use crate::node::redis::format::{FORMAT, damaged, format_of, refusal, unreadable};
+use crate::node::redis::server::Connection;
 use crate::protocol::members::marker::Marker;
 use crate::protocol::members::marker::stored::StoredMarker;
 use crate::protocol::vote::Fault;

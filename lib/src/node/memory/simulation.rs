@@ -5,13 +5,10 @@
 use std::sync::Arc;
 
 use super::MemoryNode;
-use crate::node::RecoveryRequest;
-use crate::node::recovery::Request;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::StoredMarker;
 use crate::protocol::members::marker::{DataLoss, MarkerCommand};
 use crate::protocol::members::recovery::Markers;
-use crate::protocol::names::Resource;
 use crate::protocol::node_state::NodeState;
 
 impl MemoryNode {
@@ -40,36 +37,5 @@ impl MemoryNode {
         let read = |node: &Self| Some(node.mark_now(Change::READ));
         let markers: Vec<_> = nodes.into_iter().map(read).collect();
         (0..markers.len()).map(|node| Markers(&markers).votes(node)).collect()
-    }
-}
-
-impl RecoveryRequest {
-    /// Whether it only reads the marker, or confirms the server.
-    pub fn is_routine(&self) -> bool {
-        matches!(&self.request, Request::Confirm(_))
-            || matches!(&self.request, Request::Mark(change) if *change == Change::READ)
-    }
-
-    /// Whether it asks if the node's address leads to this server.
-    pub const fn is_look_up(&self) -> bool {
-        matches!(self.request, Request::LookUp)
-    }
-
-    /// Whether it is the last step of a rebuild.
-    pub const fn ends_rebuild(&self) -> bool {
-        matches!(self.request, Request::Mark(Change::Finish { .. }))
-    }
-
-    /// The locks that it copies to a node.
-    pub fn copies(&self) -> Vec<Resource> {
-        let Request::Store { locks, .. } = &self.request else { return Vec::new() };
-        locks.iter().filter(|(_, lock)| lock.is_some()).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Removes the locks that it copies to a node.
-    pub fn drop_copies(&mut self) {
-        if let Request::Store { locks, .. } = &mut self.request {
-            locks.retain(|(_, lock)| lock.is_none());
-        }
     }
 }

@@ -3,7 +3,6 @@
 //! A marker is a text that begins with its format, or with `upgrading` and the old format. `cluster/upgrade.rs` has all
 //! other knowledge of earlier formats.
 
-pub(crate) use super::connect::connection::Connection;
 use crate::protocol::members::marker::text;
 use crate::protocol::members::moving::Stage;
 use crate::protocol::vote::{Fault, FaultKind};
@@ -14,11 +13,6 @@ pub(crate) const OLDEST: u32 = 3;
 pub(crate) const FORMAT: u32 = 4;
 /// The first word of the marker during an upgrade.
 pub(crate) const UPGRADING: &str = "upgrading";
-
-/// Direct access to the data of a node, for upgrades and to count waiters. It is bound to one run of the server.
-#[derive(derive_more::Debug)]
-#[debug("Server")]
-pub struct Server(pub(crate) Connection);
 
 /// The format that a marker's text has or is upgraded to, and the old format if the upgrade is not finished.
 pub(crate) fn format_of(text: &str) -> Option<(u32, Option<u32>)> {

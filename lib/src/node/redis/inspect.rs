@@ -1,7 +1,7 @@
-//! Checks whether a server can be a node, and reads and changes its marker.
+//! Checks whether a server can be a node.
 
 pub(crate) mod check;
+mod commands;
 pub(crate) mod first;
-mod replication_id;
 mod sign;
 mod texts;

@@ -6,6 +6,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::connect::connection::Connection;
 use super::look_up::sentinel::Sentinels;
+use super::marker;
 use crate::environment::Environment;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::change::Change;
@@ -86,11 +87,11 @@ impl Lineage {
     ) -> Result<Change, Fault> {
         Ok(match change {
             Change::Returned { generation } => {
-                let marked = connection.find_marker(true).await?.marked;
+                let marked = marker::find(connection, true).await?.marked;
                 self.returned(generation, connection, &marked)
             }
             Change::Guard(..) => {
-                let marked = connection.find_marker(true).await?.marked;
+                let marked = marker::find(connection, true).await?.marked;
                 self.see(connection, &marked);
                 self.outwaiting(change)
             }

@@ -126,109 +126,103 @@ impl Found {
     }
 }
 
-impl Connection {
-    /// Reads or changes the marker.
-    pub(crate) async fn mark(&mut self, change: &Change) -> Result<Marked, Fault> {
-        // The other changes may record the server's history.
-        let is_routine = matches!(
-            change,
-            Change::Command(MarkerCommand::Read | MarkerCommand::Raise | MarkerCommand::Clock(_))
-        );
-        let found = self.find_marker(!is_routine).await?;
-        Ok(self.change(found, change).await?.marked)
-    }
+/// Reads or changes the marker.
+pub(crate) async fn mark(connection: &mut Connection, change: &Change) -> Result<Marked, Fault> {
+    // The other changes may record the server's history.
+    let is_routine = matches!(
+        change,
+        Change::Command(MarkerCommand::Read | MarkerCommand::Raise | MarkerCommand::Clock(_))
+    );
+    let found = find(connection, !is_routine).await?;
+    Ok(apply(connection, found, change).await?.marked)
+}
 
-    /// Reads the marker, and `INFO` if that is asked for or the marker needs it.
-    pub(crate) async fn find_marker(&mut self, mut with_info: bool) -> Result<Found, Fault> {
-        with_info |= !Sections::NONE.cover(self.sections_for(None))
-            || self.latest().asked_at.is_none_or(|at| at + INFO_AGE <= self.clock.now());
-        loop {
-            let mut read = Pipeline::new();
-            ask_for_marker(&mut read, &self.keys);
-            let asked_at = self.clock.now();
-            let all = Sections::All { asked_at };
-            let sections = if with_info { all } else { Sections::NONE };
-            sections.add_to(&mut read);
-            let answers = self.send(&read).await?;
-            let found = self.found(answers, sections, [asked_at, self.clock.now()])?;
-            if sections.cover(self.sections_for(found.marked.stored.as_ref())) {
-                return Ok(found);
-            }
-            with_info = true;
+/// Reads the marker, and `INFO` if that is asked for or the marker needs it.
+pub(crate) async fn find(connection: &mut Connection, mut with_info: bool) -> Result<Found, Fault> {
+    with_info |= !Sections::NONE.cover(connection.sections_for(None))
+        || connection.latest().asked_at.is_none_or(|at| at + INFO_AGE <= connection.clock.now());
+    loop {
+        let mut read = Pipeline::new();
+        ask_for_marker(&mut read, &connection.keys);
+        let asked_at = connection.clock.now();
+        let all = Sections::All { asked_at };
+        let sections = if with_info { all } else { Sections::NONE };
+        sections.add_to(&mut read);
+        let answers = connection.send(&read).await?;
+        let found = in_answers(connection, answers, sections, [asked_at, connection.clock.now()])?;
+        if sections.cover(connection.sections_for(found.marked.stored.as_ref())) {
+            return Ok(found);
         }
+        with_info = true;
     }
+}
 
-    /// Reads the answers to [`ask_for_marker`] and to these `sections`.
-    pub(super) fn found(
-        &self,
-        mut answers: Vec<Value>,
-        sections: Sections,
-        [sent, received]: [Moment; 2],
-    ) -> Result<Found, Fault> {
-        self.known.note_round_trip(received.saturating_since(sent));
-        let run = self.run(sections, &mut answers)?;
-        Found::new(&answers, run, [sent, received])
-    }
+/// Reads the answers to [`ask_for_marker`] and to these `sections`.
+pub(super) fn in_answers(
+    connection: &Connection,
+    mut answers: Vec<Value>,
+    sections: Sections,
+    [sent, received]: [Moment; 2],
+) -> Result<Found, Fault> {
+    connection.known.note_round_trip(received.saturating_since(sent));
+    let run = connection.run(sections, &mut answers)?;
+    Found::new(&answers, run, [sent, received])
+}
 
-    /// Changes a marker that was just read.
-    pub(crate) async fn change(
-        &mut self,
-        mut found: Found,
-        change: &Change,
-    ) -> Result<Found, Fault> {
-        let mut allowance =
-            (2 * self.known.round_trip()).clamp(SHORTEST_ALLOWANCE, LONGEST_ALLOWANCE);
-        for _ in 0..=MAX_TRIES {
-            let Marked { time, run, stored } = &found.marked;
-            let latest = time.plus(allowance);
-            let mut changed = stored.clone();
-            change.clone().apply(&mut changed, run, latest);
-            let is_raise = *change == Change::RAISE;
-            let is_due = |it: &StoredMarker| is_raise && it.lacks_statistics(run, *time);
-            let is_changed = changed != *stored || stored.as_ref().is_some_and(is_due);
-            let Some(mut changed) = changed.filter(|_| is_changed) else { return Ok(found) };
-            changed.follow_statistics(run, *time);
-            let after = changed.to_string();
-            let write = commands::mark(&self.keys, &found.text, &after, latest);
-            let sent = self.clock.now();
-            let mut answers = self.send(&write).await?;
-            if answers.iter().any(commands::lacks_script) {
-                self.load_scripts().await?;
-                answers = self.send(&write).await?;
+/// Changes a marker that was just read.
+pub(crate) async fn apply(
+    connection: &mut Connection,
+    mut found: Found,
+    change: &Change,
+) -> Result<Found, Fault> {
+    let mut allowance =
+        (2 * connection.known.round_trip()).clamp(SHORTEST_ALLOWANCE, LONGEST_ALLOWANCE);
+    for _ in 0..=MAX_TRIES {
+        let Marked { time, run, stored } = &found.marked;
+        let latest = time.plus(allowance);
+        let mut changed = stored.clone();
+        change.clone().apply(&mut changed, run, latest);
+        let is_raise = *change == Change::RAISE;
+        let is_due = |it: &StoredMarker| is_raise && it.lacks_statistics(run, *time);
+        let is_changed = changed != *stored || stored.as_ref().is_some_and(is_due);
+        let Some(mut changed) = changed.filter(|_| is_changed) else { return Ok(found) };
+        changed.follow_statistics(run, *time);
+        let after = changed.to_string();
+        let write = commands::mark(&connection.keys, &found.text, &after, latest);
+        let sent = connection.clock.now();
+        let mut answers = connection.send_with_scripts(&write).await?;
+        found = match answers.pop() {
+            Some(Value::Array(answer)) => {
+                Found::new(&answer, found.marked.run, [sent, connection.clock.now()])?
             }
-            found = match answers.pop() {
-                Some(Value::Array(answer)) => {
-                    Found::new(&answer, found.marked.run, [sent, self.clock.now()])?
-                }
-                Some(Value::ServerError(error)) => return Err(errors::of_answer("EVALSHA", error)),
-                _ => return Err(unreadable()),
-            };
-            if found.text == after {
-                return Ok(found);
-            }
-            // Another client has changed the marker, or this one was too slow. Statistics must be later than it.
-            let needed = self.sections_for(found.marked.stored.as_ref());
-            if found.marked.run.statistics.is_some() || !Sections::NONE.cover(needed) {
-                found = self.find_marker(true).await?;
-            }
-            allowance = LONGEST_ALLOWANCE.min(allowance * 4);
+            Some(Value::ServerError(error)) => return Err(errors::of_answer("EVALSHA", error)),
+            _ => return Err(unreadable()),
+        };
+        if found.text == after {
+            return Ok(found);
         }
-        let detail = "the node's marker keeps changing";
-        Err(Fault::maybe_executed(FaultKind::Unexpected, detail))
+        // Another client has changed the marker, or this one was too slow. Statistics must be later than it.
+        let needed = connection.sections_for(found.marked.stored.as_ref());
+        if found.marked.run.statistics.is_some() || !Sections::NONE.cover(needed) {
+            found = find(connection, true).await?;
+        }
+        allowance = LONGEST_ALLOWANCE.min(allowance * 4);
     }
+    let detail = "the node's marker keeps changing";
+    Err(Fault::maybe_executed(FaultKind::Unexpected, detail))
+}
 
-    /// Raises the marker's highest time and records the server's statistics, if either is due.
-    pub(crate) async fn raise(&mut self, found: Found) -> Result<Checked, Fault> {
-        let Found { marked, times: [sent, received], .. } =
-            self.change(found, &Change::RAISE).await?;
-        Ok(Checked { marked, sent, received })
-    }
+/// Raises the marker's highest time and records the server's statistics, if either is due.
+pub(crate) async fn raise(connection: &mut Connection, found: Found) -> Result<Checked, Fault> {
+    let Found { marked, times: [sent, received], .. } =
+        apply(connection, found, &Change::RAISE).await?;
+    Ok(Checked { marked, sent, received })
+}
 
-    /// Deletes all old tokens. If the server refuses, they only use memory.
-    pub(crate) async fn trim(mut self) {
-        let trim = commands::trim(&self.keys);
-        while let Ok([Value::Int(1..)]) = self.send(&trim).await.as_deref() {}
-    }
+/// Deletes all old tokens. If the server refuses, they only use memory.
+pub(crate) async fn trim(mut connection: Connection) {
+    let trim = commands::trim(&connection.keys);
+    while let Ok([Value::Int(1..)]) = connection.send(&trim).await.as_deref() {}
 }
 
 pub(super) fn ask_for_marker(write: &mut Pipeline, keys: &Keys) {

@@ -12,9 +12,10 @@ use crate::protocol::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 use crate::protocol::rebuild::shared_value;
 use crate::protocol::rebuild::tombstone;
 use crate::protocol::shared::UPGRADABLE_PERMIT;
-use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::protocol::stored::{entry, heir, revocation, unconverted};
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::wait::list;
 
 /// The prefix of the members of `everlock~tokens` that are no locks. Scripts and clients skip

@@ -35,7 +35,7 @@ use self::writes::Answered;
 use super::connect::connection::{Connection, FirstAnswers};
 use super::connect::listener::Channels;
 use super::inspect::check::Check;
-use super::look_up::schedule::{Discovery, Dns, Progress};
+use super::look_up::schedule::{Dns, LookUpSchedule, Progress};
 use super::marker::CachedMarker;
 use crate::clock::{Moment, WallTime};
 use crate::node::ReplyReceiver;
@@ -98,7 +98,7 @@ pub(super) struct Session<'a> {
     check_number: u64,
     /// The warnings that were reported last; `None` if the node was reported as down since.
     reported: Option<Vec<String>>,
-    discovery: Discovery,
+    look_ups: LookUpSchedule,
     late: Vec<LateReply>,
     /// The number of changes of the server that the last check has seen.
     changes: u64,
@@ -128,14 +128,8 @@ impl<'a> Session<'a> {
         (started, dns): (Moment, Dns),
         first: Option<FirstAnswers>,
     ) -> Self {
-        let (look_up, run_id) = (task.connector.look_up(), connection.run_id.clone());
-        let discovery = Discovery::new(
-            look_up,
-            task.hints.clone(),
-            task.waking.clone(),
-            run_id,
-            (started, dns),
-        );
+        let (look_up, run_id) = (task.look_up.clone(), connection.run_id.clone());
+        let look_ups = LookUpSchedule::new(look_up, task.waking.clone(), run_id, (started, dns));
         Self {
             overlap: Overlap::new(task.context.nodes()),
             task,
@@ -158,7 +152,7 @@ impl<'a> Session<'a> {
             check: Fuse::terminated(),
             check_number: 0,
             reported: None,
-            discovery,
+            look_ups,
             late: Vec::new(),
             changes: 0,
             info_asked_at: None,
@@ -223,7 +217,7 @@ impl<'a> Session<'a> {
                     self.await_next_commands(commands).await;
                 }
                 check = &mut self.check => self.checked(check?),
-                progress = &mut self.discovery.running => self.looked_up(progress)?,
+                progress = &mut self.look_ups.running => self.looked_up(progress)?,
                 () = &mut asked => {
                     asked.set(waking.asked.notified());
                     self.wake();
@@ -289,22 +283,22 @@ impl<'a> Session<'a> {
         }
         self.activity.asked(now);
         let needs_look_up = (self.task.waiting.iter())
-            .any(|request| asks_for_vote(&request.op) && !self.discovery.covers(&request.op, now));
+            .any(|request| asks_for_vote(&request.op) && !self.look_ups.covers(&request.op, now));
         if needs_look_up {
-            self.discovery.used();
+            self.look_ups.used();
         }
         let is_outdated = self.marker.is_outdated(now) || self.is_emptied();
         if is_outdated {
             self.begin_short_check();
         }
-        !(needs_look_up && self.discovery.must_wait(now) || is_outdated)
+        !(needs_look_up && self.look_ups.must_wait(now) || is_outdated)
     }
 
     /// Prepares for the vote of a request that waits for a look-up.
     fn wake(&mut self) {
         let now = self.now();
         self.activity.asked(now);
-        self.discovery.wake(now);
+        self.look_ups.wake(now);
         if self.marker.is_outdated(now) {
             self.begin_short_check();
         }
@@ -341,15 +335,15 @@ impl<'a> Session<'a> {
     /// After a look-up that failed, the other nodes may confirm the server. The next check reports a change.
     fn looked_up(&mut self, progress: Progress) -> Result<(), Fault> {
         self.note_running(self.now());
-        let was_failing = self.discovery.warning().is_some();
+        let was_failing = self.look_ups.warning().is_some();
         match progress {
-            Progress::Slow(rest) => self.discovery.run_on(rest),
+            Progress::Slow(rest) => self.look_ups.run_on(rest),
             Progress::Ended(run_id, dns) => {
                 self.task.record_connect(run_id.as_ref().err());
-                self.discovery.ended(run_id, dns, self.now())?;
+                self.look_ups.ended(run_id, dns, self.now())?;
             }
         }
-        let has_failed = self.discovery.warning().is_some();
+        let has_failed = self.look_ups.warning().is_some();
         self.needs_check |= has_failed != was_failing;
         if has_failed {
             self.task.context.environment.maintenance_due.notify_one();
@@ -416,10 +410,10 @@ impl<'a> Session<'a> {
             self.begin_check();
         }
         if self.is_far() {
-            self.discovery.used();
+            self.look_ups.used();
         }
-        self.discovery.refresh_within(self.task.previous_answer.refresh_within(), now);
-        let look_up_in = self.discovery.tick(now, is_idle, self.task.back_off.time());
+        self.look_ups.refresh_within(self.task.previous_answer.refresh_within(), now);
+        let look_up_in = self.look_ups.tick(now, is_idle, self.task.back_off.time());
         if !is_idle && self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.writes.is_empty() {
             // The answer shows whether the connection works, and whether the marker was lost.
             self.task.waiting.push(QueuedOp {

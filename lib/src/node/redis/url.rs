@@ -7,6 +7,7 @@
 pub(super) mod advice;
 mod configs;
 mod forms;
+pub(super) mod locate;
 mod parameters;
 mod statements;
 #[cfg(test)]
@@ -14,16 +15,14 @@ mod tests;
 mod tls;
 
 use std::collections::HashMap;
-use std::fmt;
 use std::net::IpAddr;
-use std::path::PathBuf;
 
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use self::parameters::{PARAMETERS, decoded};
-use self::tls::TlsFiles;
+use super::access::{Access, Address, Encryption};
+use crate::config;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
-use crate::config::{self, Credentials};
 use crate::protocol::members::init::{Init, PrefixMistake};
 use crate::protocol::members::statements::Statements;
 use crate::protocol::names::NodeId;
@@ -48,74 +47,6 @@ const SENTINEL_TLS: &str = "the URL's sentinel_tls is neither true nor false";
 const TWICE: &str = "the URL names the same host and port twice";
 const NO_DATABASE: &str = "a Redis Cluster has only database 0: end the URL after its hosts, and \
      separate applications with ?prefix=";
-
-/// Where a server listens.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) enum Address {
-    Tcp(String, u16),
-    Unix(PathBuf),
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(host, port) if host.contains(':') => write!(f, "[{host}]:{port}"),
-            Self::Tcp(host, port) => write!(f, "{host}:{port}"),
-            Self::Unix(path) => path.display().fmt(f),
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Encryption {
-    #[default]
-    None,
-    Tls,
-    /// TLS that accepts any certificate.
-    Insecure,
-}
-
-/// How to connect to servers and to log in, whatever their address.
-#[derive(Clone, Default)]
-pub(crate) struct Access {
-    pub(super) encryption: Encryption,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
-    pub(super) db: i64,
-    /// Whether RESP3 is not even tried.
-    pub(super) is_resp2: bool,
-    pub(super) files: TlsFiles,
-}
-
-impl Access {
-    /// The address and the access of these settings of the redis crate.
-    pub(super) fn of(info: &ConnectionInfo) -> Result<(Address, Self), &'static str> {
-        let (address, encryption) = match info.addr().clone() {
-            ConnectionAddr::Tcp(host, port) => (Address::Tcp(host, port), Encryption::None),
-            ConnectionAddr::TcpTls { host, port, insecure, .. } => {
-                let encryption = if insecure { Encryption::Insecure } else { Encryption::Tls };
-                (Address::Tcp(host, port), encryption)
-            }
-            ConnectionAddr::Unix(path) => (Address::Unix(path), Encryption::None),
-            _ => return Err(NOT_A_URL),
-        };
-        let settings = info.redis_settings();
-        let access = Self { encryption, db: settings.db(), ..Self::default() };
-        Ok((address, access.with_login(settings.username(), settings.password())))
-    }
-
-    /// An empty user or password counts as none, since templates leave them so.
-    pub(super) fn with_login(self, user: Option<&str>, password: Option<&str>) -> Self {
-        let given = |text: Option<&str>| text.filter(|it| !it.is_empty()).map(ToOwned::to_owned);
-        Self { user: given(user), password: given(password), ..self }
-    }
-
-    /// `None` if there is no login. A user without a password can log in with any.
-    pub(super) fn credentials(&self) -> Option<Credentials> {
-        let password = self.password.clone().or_else(|| self.user.as_ref().map(|_| String::new()));
-        Some(Credentials { user: self.user.clone(), password: password? })
-    }
-}
 
 /// The servers that a URL names.
 #[derive(Clone)]
@@ -265,6 +196,22 @@ impl Target {
     }
 }
 
+/// The address and the access of these settings of the redis crate.
+fn access_of(info: &ConnectionInfo) -> Result<(Address, Access), &'static str> {
+    let (address, encryption) = match info.addr().clone() {
+        ConnectionAddr::Tcp(host, port) => (Address::Tcp(host, port), Encryption::None),
+        ConnectionAddr::TcpTls { host, port, insecure, .. } => {
+            let encryption = if insecure { Encryption::Insecure } else { Encryption::Tls };
+            (Address::Tcp(host, port), encryption)
+        }
+        ConnectionAddr::Unix(path) => (Address::Unix(path), Encryption::None),
+        _ => return Err(NOT_A_URL),
+    };
+    let settings = info.redis_settings();
+    let access = Access { encryption, db: settings.db(), ..Access::default() };
+    Ok((address, access.with_login(settings.username(), settings.password())))
+}
+
 /// A URL with one host.
 struct Server {
     address: Address,
@@ -312,8 +259,8 @@ impl Server {
         let info = url.into_connection_info().map_err(|_| NOT_A_URL)?;
         let info = if is_tls { tls::encrypted(info, is_insecure).ok_or(NOT_A_URL)? } else { info };
         let info = parameters::with_login(info, has_database, &parameters)?;
-        let (address, access) = Access::of(&info)?;
-        let files = TlsFiles::of(&parameters, access.encryption)?;
+        let (address, access) = access_of(&info)?;
+        let files = tls::files(&parameters, access.encryption)?;
         let init = parameters::init(&parameters)?;
         let access = Access { is_resp2, files, ..access };
         Ok(Self { address, access, parameters, statements, init })
@@ -358,7 +305,7 @@ impl<'a> List<'a> {
             let url = redis::parse_redis_url(&url).ok_or(NOT_A_URL)?;
             let port = url.port().unwrap_or(default_port);
             let info = url.into_connection_info().map_err(|_| NOT_A_URL)?;
-            let (Address::Tcp(host, _), _) = Access::of(&info)? else { return Err(NOT_A_URL) };
+            let (Address::Tcp(host, _), _) = access_of(&info)? else { return Err(NOT_A_URL) };
             let address = Address::Tcp(host, port);
             if hosts.contains(&address) {
                 return Err(TWICE);

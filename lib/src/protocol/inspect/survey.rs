@@ -8,8 +8,9 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::protocol::shared::UPGRADABLE_PERMIT;
-use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::majority;
 
 /// Identifies one acquisition of a lock, for [`Redlock::revoke`](crate::Redlock::revoke). It is no secret, and no

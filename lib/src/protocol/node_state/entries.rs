@@ -11,11 +11,11 @@ use super::{NodeState, Reading};
 use crate::protocol::names::Resource;
 use crate::protocol::rebuild::shares::ShareId;
 use crate::protocol::rebuild::tombstone;
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
+use crate::protocol::vote::blocker::Blocker;
 
 impl NodeState {
     pub(super) fn extend_entry(

@@ -15,12 +15,12 @@ use super::{NodeState, Reading};
 use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::rebuild::tombstone;
 use crate::protocol::shared::{PermitNumbers, UPGRADABLE_PERMIT};
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::revocation;
 use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
+use crate::protocol::vote::blocker::Blocker;
 
 /// The whole lock or an entry, in the way of a reclaim.
 struct Found {

@@ -15,12 +15,13 @@ use crate::protocol::op::Op;
 use crate::protocol::rebuild::shares::ShareId;
 use crate::protocol::rebuild::tombstone;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::{Call, Entry};
 use crate::protocol::stored::unconverted;
 use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
+use crate::protocol::vote::blocker::Blocker;
 
 /// The state of a lock's key.
 #[derive(Clone, Copy, PartialEq, Eq)]

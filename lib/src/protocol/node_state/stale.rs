@@ -9,11 +9,11 @@ use crate::protocol::members::settings::TOKEN_LEAD;
 use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::rebuild::tombstone::HolderId;
 use crate::protocol::shared::PermitNumbers;
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::stale::is_timely;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
+use crate::protocol::vote::blocker::Blocker;
 
 /// The vote on an extension that is cut off. It shows no more than a placeholder whether the owner has the lock.
 pub(super) const CUT_OFF: Vote = Vote::blocked_by(Blocker::Placeholder, Duration::ZERO);

@@ -10,9 +10,9 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use sha1_smol::Sha1;
 
-use super::codes::Blocker;
 use super::entry::digits;
 use crate::protocol::names::Resource;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Vote, majority};
 
 /// The beginning of the keys of all revocations.

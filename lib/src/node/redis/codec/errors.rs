@@ -198,3 +198,13 @@ pub(crate) fn lacks(name: &str, fault: Fault) -> Fault {
     }
     Fault::unsent(FaultKind::Unsuitable, format!("it lacks {name}: {REMEDY} ({})", fault.detail))
 }
+
+/// Whether the server does not know the script, so that it must be loaded again.
+pub(crate) fn lacks_script(answer: &Value) -> bool {
+    matches!(answer, Value::ServerError(error) if error.code() == "NOSCRIPT")
+}
+
+/// The fault of an answer that has an unexpected form.
+pub(crate) fn unreadable() -> Fault {
+    Fault::maybe_executed(FaultKind::Unexpected, "the server's answer can't be read")
+}

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::join3;
 use redis::aio::MultiplexedConnection;
-use redis::{Pipeline, RedisResult, Script, Value};
+use redis::{FromRedisValue, Pipeline, RedisResult, Script, Value};
 
 use super::info::{Info, Known, Sections, text};
 use super::link::{Connect, Link};
@@ -174,8 +174,43 @@ impl Connection {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    pub(crate) async fn load(&mut self, script: &Script) -> RedisResult<()> {
-        script.load_async(&mut self.redis).await.map(drop)
+    /// Sends calls of one script, and loads it if the server does not know it.
+    pub(crate) async fn call_all<T: FromRedisValue>(
+        &mut self,
+        script: &Script,
+        write: &Pipeline,
+    ) -> Result<Vec<T>, Fault> {
+        if write.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut answers = self.send(write).await?;
+        if answers.iter().any(errors::lacks_script) {
+            script.load_async(&mut self.redis).await?;
+            answers = self.send(write).await?;
+        }
+        let read = |answer: Value| {
+            redis::from_redis_value(answer.extract_error()?).map_err(|_| errors::unreadable())
+        };
+        answers.into_iter().map(read).collect()
+    }
+
+    /// Sends one call of a script, and loads the script if the server does not know it.
+    pub(crate) async fn call<T: FromRedisValue>(
+        &mut self,
+        script: &Script,
+        write: &Pipeline,
+    ) -> Result<T, Fault> {
+        self.call_all(script, write).await?.pop().ok_or_else(errors::unreadable)
+    }
+
+    /// Like [`Connection::send`]. If the server lacks a script, it loads all of them and sends the commands again.
+    pub(crate) async fn send_with_scripts(&mut self, write: &Pipeline) -> RedisResult<Vec<Value>> {
+        let answers = self.send(write).await?;
+        if !answers.iter().any(errors::lacks_script) {
+            return Ok(answers);
+        }
+        self.load_scripts().await?;
+        self.send(write).await
     }
 
     /// Loads the scripts into the server.

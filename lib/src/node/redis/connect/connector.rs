@@ -35,7 +35,6 @@ pub(crate) trait Route: Send + Sync {
 pub(crate) struct Connector {
     connect: Connect,
     route: Option<Arc<dyn Route>>,
-    look_up: Connect,
     connect_timeout: Duration,
     /// How long the server may take to answer before the connection is closed.
     response_timeout: Duration,
@@ -46,7 +45,6 @@ pub(crate) struct Connector {
 impl Connector {
     pub(crate) fn new(connect: Connect, node_timeout: Duration) -> Self {
         Self {
-            look_up: Arc::clone(&connect),
             connect,
             connect_timeout: connect_timeout(node_timeout),
             response_timeout: SHORTEST_RESPONSE_TIMEOUT.max(node_timeout * 4),
@@ -55,13 +53,9 @@ impl Connector {
         }
     }
 
-    /// Leaves the connections and look-ups to the route, if there is one.
+    /// Leaves the connections to the route, if there is one.
     pub(crate) fn through(self, route: Option<Arc<dyn Route>>) -> Self {
         Self { route, ..self }
-    }
-
-    pub(crate) fn looking_up_with(self, look_up: Option<Connect>) -> Self {
-        Self { look_up: look_up.unwrap_or(self.look_up), ..self }
     }
 
     /// Opens a connection, closes the earlier one, and loads the scripts.
@@ -107,40 +101,6 @@ impl Connector {
     /// The time for an attempt, apart from its waits for DNS.
     pub(crate) const fn timeout(&self) -> Duration {
         self.connect_timeout
-    }
-
-    pub(crate) fn look_up(&self) -> LookUp {
-        let (connect, route) = (Arc::clone(&self.look_up), self.route.clone());
-        LookUp { connect, route, timeout: self.connect_timeout }
-    }
-}
-
-/// Finds the server that a node's address leads to, with a new connection.
-#[derive(Clone)]
-pub(crate) struct LookUp {
-    connect: Connect,
-    route: Option<Arc<dyn Route>>,
-    timeout: Duration,
-}
-
-impl LookUp {
-    pub(crate) fn run_id(&self) -> BoxFuture<'static, Result<Arc<str>, Fault>> {
-        let look_up = self.clone();
-        let own = || -> BoxFuture<'static, _> {
-            Box::pin(async move { Ok(look_up.open().await?.run_id) })
-        };
-        self.route.as_ref().map_or_else(own, |route| route.run_id())
-    }
-
-    /// A new connection that is not meant for locks.
-    pub(crate) async fn open(&self) -> Result<Connection, Fault> {
-        let opened = Connection::open(Arc::clone(&self.connect), self.timeout);
-        timeout_beside_dns(self.timeout, opened).await?
-    }
-
-    /// The time for a look-up, apart from its waits for DNS.
-    pub(crate) const fn timeout(&self) -> Duration {
-        self.timeout
     }
 }
 

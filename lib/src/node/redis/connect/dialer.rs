@@ -20,15 +20,15 @@ use tokio::net::TcpStream;
 use super::certificates::ClientCertificates;
 use super::feed::{Feed, Heard};
 use super::handshake::Handshakes;
-use super::link::Link;
+use super::link::{Connect, Link};
 use super::listener::Listener;
 use super::login::{Login, auth};
 use super::twemproxy::Probe;
 use crate::config::Credentials;
+use crate::node::redis::access::{Access, Address};
 use crate::node::redis::codec::errors;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::dns::resolver::Resolver;
-use crate::node::redis::url::{Access, Address};
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The writes that a connection to a Redis Cluster can queue. It is enough for the sessions of all slots together, since
@@ -78,6 +78,15 @@ impl Dialer {
     /// For a single address, whose look-ups may use this answer while DNS is slow.
     pub(crate) fn using(self, previous: PreviousAnswer) -> Self {
         Self { resolver: self.resolver.using(previous), ..self }
+    }
+
+    /// The function that opens connections to this address.
+    pub(crate) fn connect_to(&self, address: &Address) -> Connect {
+        let (dialer, address) = (self.clone(), address.clone());
+        Arc::new(move || {
+            let (dialer, address) = (dialer.clone(), address.clone());
+            Box::pin(async move { dialer.open(&address).await })
+        })
     }
 
     pub(crate) async fn open(&self, address: &Address) -> Result<Link, Fault> {

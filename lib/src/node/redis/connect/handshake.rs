@@ -22,8 +22,8 @@ use tokio_rustls::client::TlsStream;
 use super::certificates::{Certificates, ClientCertificates};
 use crate::config::mistakes::{certificate_remedy, unknown_authority};
 use crate::config::{NodeTls, crypto_provider};
+use crate::node::redis::access::{Access, Encryption};
 use crate::node::redis::codec::errors::{NO_TLS, NOT_IN_FILE};
-use crate::node::redis::url::{Access, Encryption};
 
 /// A handshake is suspicious after this time.
 const SLOW: Duration = Duration::from_millis(300);

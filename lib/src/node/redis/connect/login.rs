@@ -11,7 +11,7 @@ use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 
 use crate::config::{Credentials, Provider};
-use crate::node::redis::url::Access;
+use crate::node::redis::access::Access;
 use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind};
 

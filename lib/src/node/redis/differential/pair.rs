@@ -31,9 +31,9 @@ use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::rebuild::shares::StoredShare;
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::time::millis_ceil;
 use crate::protocol::token::FencingToken;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Reply, Vote};
 
 const REMOVE_EXPIRED_TICKETS: &str = "

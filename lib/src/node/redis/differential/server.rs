@@ -22,7 +22,9 @@ use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::link::from_function;
+use crate::node::redis::marker;
 use crate::node::redis::ops::{KnownState, commands, replies, shares};
+use crate::node::redis::ops::{listing, rebuilding};
 use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
 use crate::protocol::names::Resource;
 use crate::protocol::node_state::Reading;
@@ -210,16 +212,22 @@ impl Server {
     pub(super) async fn recover(&mut self, request: Request) -> Result<Response, Fault> {
         let connection = &mut self.connection;
         match request {
-            Request::Mark(change) => Ok(Response::Marked(connection.mark(&change).await?.into())),
-            Request::Scan(cursor) => connection.scan(cursor).await,
-            Request::Read(names) => connection.read(&names).await,
-            Request::Find { start, cursor } => connection.find(&start, cursor).await,
-            Request::Lacking(names) => connection.lacking(&names).await,
-            Request::Shorten { lock, owner, most } => connection.shorten(&lock, &owner, most).await,
-            Request::Survey(names) => connection.survey(&names).await,
-            Request::Store { claim, locks } => connection.store(claim, &locks).await,
-            Request::DeleteShares { claim, ended } => connection.delete_shares(claim, &ended).await,
-            Request::HighestToken(up_to) => connection.highest_token(up_to).await,
+            Request::Mark(change) => {
+                Ok(Response::Marked(marker::mark(connection, &change).await?.into()))
+            }
+            Request::Scan(cursor) => rebuilding::scan(connection, cursor).await,
+            Request::Read(names) => rebuilding::read(connection, &names).await,
+            Request::Find { start, cursor } => listing::find(connection, &start, cursor).await,
+            Request::Lacking(names) => listing::lacking(connection, &names).await,
+            Request::Shorten { lock, owner, most } => {
+                listing::shorten(connection, &lock, &owner, most).await
+            }
+            Request::Survey(names) => listing::survey(connection, &names).await,
+            Request::Store { claim, locks } => rebuilding::store(connection, claim, &locks).await,
+            Request::DeleteShares { claim, ended } => {
+                rebuilding::delete_shares(connection, claim, &ended).await
+            }
+            Request::HighestToken(up_to) => rebuilding::highest_token(connection, up_to).await,
             Request::LookUp | Request::Confirm(_) => unreachable!("it is about the connection"),
         }
     }

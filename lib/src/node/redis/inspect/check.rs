@@ -11,12 +11,16 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join3};
 
-use super::first::Findings;
+use super::commands::lacking_command;
+use super::first::{self, Findings};
+use super::sign::has_sign;
+use super::texts::lacking_texts;
 use crate::clock::{Moment, WallTime};
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::lineage::Lineage;
+use crate::node::redis::marker;
 use crate::node::redis::marker::Found;
 use crate::node::{Admission, Checked};
 use crate::protocol::members::admission::{
@@ -68,7 +72,7 @@ impl Checker {
         let (facts, admission, found, loss) = loop {
             let (facts, findings) = match self.first.take() {
                 Some(first) => {
-                    self.connection.read_first(first).await.map(|it| (it.0, Some(it.1)))?
+                    first::read(&self.connection, first).await.map(|it| (it.0, Some(it.1)))?
                 }
                 None => (self.connection.facts_after(self.facts_after).await?, None),
             };
@@ -114,17 +118,18 @@ impl Checker {
         };
         if has_returned && let Some(generation) = found.marked.generations().map(|it| it.own) {
             let change = self.lineage.returned(generation, &self.connection, &found.marked);
-            found = self.connection.change(found, &change).await?;
+            found = marker::apply(&mut self.connection, found, &change).await?;
         }
         if let Some(stored) = &found.marked.stored
             && let Some(announcement) = self.context.note_generations(stored)
         {
-            found = self.connection.change(found, &announcement).await?;
+            found = marker::apply(&mut self.connection, found, &announcement).await?;
         }
         // Another client may have begun a wait that is too short for what this one has seen.
         self.lineage.see(&self.connection, &found.marked);
-        found = self.connection.change(found, &self.lineage.outwaiting(Change::READ)).await?;
-        let state = self.connection.raise(found).await?;
+        found = marker::apply(&mut self.connection, found, &self.lineage.outwaiting(Change::READ))
+            .await?;
+        let state = marker::raise(&mut self.connection, found).await?;
         if let Marked { stored: Some(stored), run, .. } = &state.marked {
             self.lineage.succession().note_generation(stored, run);
         }
@@ -159,18 +164,18 @@ impl Checker {
             findings
         } else {
             let mut probing = (!self.has_commands).then(|| connection.clone());
-            let lacking = OptionFuture::from(probing.as_mut().map(|it| it.lacking_command(facts)));
-            let is_signed = OptionFuture::from(sign.map(|it| connection.clone().has_sign(it)));
+            let lacking = OptionFuture::from(probing.as_mut().map(|it| lacking_command(it, facts)));
+            let is_signed = OptionFuture::from(sign.map(|it| has_sign(connection.clone(), it)));
             // A client that allows eviction needs the policy only here, to record that.
             let (lacking, found, is_signed) =
-                join3(lacking, connection.find_marker(facts.evicts().is_some()), is_signed).await;
+                join3(lacking, marker::find(connection, facts.evicts().is_some()), is_signed).await;
             (lacking.transpose()?.flatten(), found, is_signed.transpose()? == Some(true))
         };
         if let Some(problem) = lacking {
             return Ok(Err(problem));
         }
         if !self.has_commands
-            && let Some(problem) = Box::pin(connection.lacking_texts(facts)).await?
+            && let Some(problem) = Box::pin(lacking_texts(connection, facts)).await?
         {
             return Ok(Err(problem));
         }
@@ -223,11 +228,11 @@ impl Checker {
     /// Records a loss of data if the slot still has the generation that was seen to move.
     async fn renew_redirected(&mut self, found: Found) -> Result<Found, Fault> {
         let Some(generation) = self.redirected else { return Ok(found) };
-        self.connection.change(found, &Change::Renew { generation }).await
+        marker::apply(&mut self.connection, found, &Change::Renew { generation }).await
     }
 
     async fn guard(&mut self, loss: DataLoss) -> Result<Found, Fault> {
-        let found = self.connection.find_marker(true).await?;
+        let found = marker::find(&mut self.connection, true).await?;
         let Marked { time, run, stored } = &found.marked;
         let restored =
             self.voting.take().filter(|it| stored.is_none() && it.may_restore(run, *time));
@@ -238,7 +243,8 @@ impl Checker {
         };
         let is_restored = matches!(change, Change::Restore(_));
         self.lineage.see(&self.connection, &found.marked);
-        let found = self.connection.change(found, &self.lineage.outwaiting(change)).await?;
+        let found =
+            marker::apply(&mut self.connection, found, &self.lineage.outwaiting(change)).await?;
         if is_restored {
             until_tokens_fit(&found.marked).await;
         }

@@ -3,13 +3,14 @@
 
 use redis::{Pipeline, Value};
 
+use super::commands::{lacking_in, try_commands};
 use super::sign::{ask_for_sign, shows_sign};
 use crate::config::scope::Sign;
 use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::connect::connection::facts::{ask_for_settings, lacking_in, try_commands};
+use crate::node::redis::connect::connection::facts::ask_for_settings;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::{Facts, Sections};
-use crate::node::redis::marker::{Found, ask_for_marker};
+use crate::node::redis::marker::{self, Found, ask_for_marker};
 use crate::protocol::vote::Fault;
 
 /// The problem if the server lacks a command, its marker, and whether it has the sign of API keys.
@@ -27,24 +28,21 @@ pub(crate) fn questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {
     write
 }
 
-impl Connection {
-    /// Reads the answers to the [`questions`].
-    pub(super) async fn read_first(
-        &self,
-        answers: FirstAnswers,
-    ) -> Result<(Facts, Findings), Fault> {
-        let FirstAnswers { values, times: times @ [asked_at, _] } = answers;
-        let mut values = values.into_iter();
-        let [tried, settings, marker] =
-            [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());
-        let (info, sections) = (marker.last().cloned(), Sections::All { asked_at });
-        let facts = self.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), asked_at)?;
-        let findings = (
-            lacking_in(tried, &facts.server),
-            self.found(marker, sections, times),
-            shows_sign(values.next().as_ref()),
-        );
-        *self.known.facts.lock().await = Some(facts.clone());
-        Ok((facts, findings))
-    }
+/// Reads the answers to the [`questions`].
+pub(super) async fn read(
+    connection: &Connection,
+    answers: FirstAnswers,
+) -> Result<(Facts, Findings), Fault> {
+    let FirstAnswers { values, times: times @ [asked_at, _] } = answers;
+    let mut values = values.into_iter();
+    let [tried, settings, marker] = [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());
+    let (info, sections) = (marker.last().cloned(), Sections::All { asked_at });
+    let facts = connection.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), asked_at)?;
+    let findings = (
+        lacking_in(tried, &facts.server),
+        marker::in_answers(connection, marker, sections, times),
+        shows_sign(values.next().as_ref()),
+    );
+    *connection.known.facts.lock().await = Some(facts.clone());
+    Ok((facts, findings))
 }

@@ -16,10 +16,8 @@ pub(super) const fn shows_sign(answer: Option<&Value>) -> bool {
     matches!(answer, Some(Value::BulkString(_)))
 }
 
-impl Connection {
-    pub(super) async fn has_sign(mut self, sign: &Sign) -> Result<bool, Fault> {
-        let mut read = Pipeline::new();
-        ask_for_sign(&mut read, &self.keys, sign);
-        Ok(shows_sign(self.send(&read).await?.first()))
-    }
+pub(super) async fn has_sign(mut connection: Connection, sign: &Sign) -> Result<bool, Fault> {
+    let mut read = Pipeline::new();
+    ask_for_sign(&mut read, &connection.keys, sign);
+    Ok(shows_sign(connection.send(&read).await?.first()))
 }

@@ -21,18 +21,16 @@
 //! Invariant: that rule is checked both when a command that can grant a lock is sent, and when its reply arrives.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
-use parking_lot::Mutex;
 
+use super::LookUp;
 use super::moves::Signals;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
-use crate::node::redis::connect::connector::LookUp;
 use crate::node::redis::dns::delay::DnsDelay;
-use crate::node::redis::session::hints::Hints;
-use crate::node::redis::session::idle::IDLE_INTERVAL;
 use crate::protocol::confirmation::{Confirmation, Terms};
 use crate::protocol::members::settings::SHORT_DISCOVERY;
 use crate::protocol::op::Op;
@@ -40,11 +38,13 @@ use crate::protocol::vote::look_up_faults;
 use crate::protocol::vote::look_up_faults::{is_slow_dns, slow_dns};
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 
+/// An idle client stores a new baseline, and looks up the node's address, this often.
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 /// A look-up that failed is repeated after this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A recovery wait from this time on is [long](Discovery::has_long_wait).
+/// A recovery wait from this time on is [long](LookUpSchedule::has_long_wait).
 const LONG_WAIT: Duration = Duration::from_secs(20);
-/// A connection with up to so many uses between two look-ups is [seldom used](Discovery::is_seldom_used).
+/// A connection with up to so many uses between two look-ups is [seldom used](LookUpSchedule::is_seldom_used).
 const FEW_USES: u32 = 20;
 /// Its look-up ends this long before the discovery time does, if it is as fast as the fastest one.
 const MARGIN: Duration = TIME_FOR_REPLY.saturating_add(Duration::from_millis(30));
@@ -115,10 +115,9 @@ fn run(look_up: &LookUp) -> BoxFuture<'static, Progress> {
     first_part.boxed()
 }
 
-/// The look-ups for one connection.
-pub(crate) struct Discovery {
+/// Decides when to look up the address of one connection, and keeps the results.
+pub(crate) struct LookUpSchedule {
     look_up: LookUp,
-    hints: Arc<Mutex<Hints>>,
     run_id: Arc<str>,
     confirmation: Confirmation,
     waking: Arc<Waking>,
@@ -134,11 +133,10 @@ pub(crate) struct Discovery {
     pub(crate) running: Fuse<BoxFuture<'static, Progress>>,
 }
 
-impl Discovery {
+impl LookUpSchedule {
     /// For a connection whose address was looked up after `started`.
     pub(crate) fn new(
         look_up: LookUp,
-        hints: Arc<Mutex<Hints>>,
         waking: Arc<Waking>,
         run_id: Arc<str>,
         (started, dns): (Moment, Dns),
@@ -146,7 +144,6 @@ impl Discovery {
         let failure = (dns == Dns::Slow).then(slow_dns);
         Self {
             look_up,
-            hints,
             run_id,
             confirmation: Confirmation {
                 is_failing: failure.is_some(),
@@ -204,7 +201,7 @@ impl Discovery {
         } else {
             discovery_time / 2
         };
-        if std::mem::take(&mut self.hints.lock().has_moved) || self.started + interval <= now {
+        if self.waking.has_moved.swap(false, Ordering::Relaxed) || self.started + interval <= now {
             self.begin(now);
         }
         let left = (self.started + interval).saturating_since(now);
@@ -284,7 +281,7 @@ impl Discovery {
 
     /// The confirmation with the latest word of the other nodes.
     fn with_peers(&self) -> Confirmation {
-        let agreed = self.failure.as_ref().and_then(|_| self.hints.lock().confirmed.clone());
+        let agreed = self.failure.as_ref().and_then(|_| self.waking.peers_agreed.lock().clone());
         let peers_agreed_at = agreed.filter(|(id, _)| *id == self.run_id).map(|(_, at)| at);
         Confirmation { peers_agreed_at, ..self.confirmation }
     }
@@ -333,7 +330,7 @@ impl Discovery {
         })
     }
 
-    /// Like [`Discovery::refusal`], for a ping. It waits for no look-up, since it grants nothing.
+    /// Like [`LookUpSchedule::refusal`], for a ping. It waits for no look-up, since it grants nothing.
     pub(crate) fn refusal_of_ping(&mut self, now: Moment) -> Option<Fault> {
         if self.must_wait(now) { None } else { self.refusal(now) }
     }
@@ -344,7 +341,7 @@ impl Discovery {
     }
 }
 
-impl Drop for Discovery {
+impl Drop for LookUpSchedule {
     fn drop(&mut self) {
         self.waking.publish(None);
     }
@@ -353,7 +350,6 @@ impl Drop for Discovery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::redis::connect::connector::Connector;
 
     #[test]
     fn a_look_up_begins_late_only_for_few_votes_and_a_long_wait() {
@@ -366,15 +362,10 @@ mod tests {
             (30, 0, 20, 4_000),
             (300, 0, 20, 15_000),
         ] {
-            let connector =
-                Connector::new(Arc::new(|| std::future::pending().boxed()), RETRY_AFTER);
-            let mut it = Discovery::new(
-                connector.look_up(),
-                Arc::default(),
-                Arc::default(),
-                "S1".into(),
-                (at(0), Dns::NotUsed),
-            );
+            let look_up =
+                LookUp::new(Arc::new(|| std::future::pending().boxed()), None, RETRY_AFTER);
+            let mut it =
+                LookUpSchedule::new(look_up, Arc::default(), "S1".into(), (at(0), Dns::NotUsed));
             let (discovery_time, recovery_wait) = (SHORT_DISCOVERY, Duration::from_secs(wait));
             it.follow(
                 Terms { discovery_time, recovery_wait, has_peers: false, has_reclaims: true },

@@ -19,6 +19,7 @@ use self::coverage::Coverage;
 use self::view::{View, Views};
 use super::moves::Moves;
 use crate::config::Credentials;
+use crate::node::redis::access::{Access, Address};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
@@ -26,7 +27,6 @@ use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
 use crate::node::redis::dns::delay::{DnsDelay, timeout_beside_dns};
-use crate::node::redis::url::{Access, Address};
 use crate::protocol::vote::look_up_faults::of_sentinels;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 

@@ -1,5 +1,7 @@
 //! Lets requests see that a session needs a look-up, ask for it, and wait for its end.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,9 +16,9 @@ use crate::protocol::confirmation::Confirmation;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The last look-up must count for this much longer, so that the request's reply arrives in time, too.
-pub(crate) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
+pub(super) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
 
-/// Shared by a node and its task.
+/// What a node and its task tell each other about look-ups.
 #[derive(Default)]
 pub(crate) struct Waking {
     /// That of the present session. `None` between sessions.
@@ -24,10 +26,14 @@ pub(crate) struct Waking {
     /// A `watch` channel would wake the requests in a random order, so a simulation could not be replayed.
     changed: Notify,
     pub(crate) asked: Notify,
+    /// Whether a look-up of the maintenance has found another server.
+    pub(crate) has_moved: AtomicBool,
+    /// The run id that all other nodes have confirmed last, and when.
+    pub(crate) peers_agreed: Mutex<Option<(Arc<str>, Moment)>>,
 }
 
 impl Waking {
-    pub(crate) fn publish(&self, confirmation: Option<Confirmation>) {
+    pub(super) fn publish(&self, confirmation: Option<Confirmation>) {
         *self.confirmation.lock() = confirmation;
         self.changed.notify_waiters();
     }

@@ -6,7 +6,7 @@
 use std::iter;
 use std::time::Duration;
 
-use redis::{Cmd, Pipeline, Value};
+use redis::{Cmd, Pipeline};
 
 use super::{KnownState, shares};
 use crate::node::redis::codec::arguments::{Extension, Joined, release_sign};
@@ -242,9 +242,4 @@ pub(crate) fn trim(keys: &Keys) -> Pipeline {
     let trim = script(&mut write, &TRIM, &[keys.marker(), keys.tokens()]);
     trim.arg(micros(KEEP_TOKENS)).arg(TRIMMED_AT_ONCE);
     write
-}
-
-/// Whether the server does not know the script, so that it must be loaded again.
-pub(crate) fn lacks_script(answer: &Value) -> bool {
-    matches!(answer, Value::ServerError(error) if error.code() == "NOSCRIPT")
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
-use super::rebuilding::unreadable;
+use super::rebuilding::page;
 use super::shares;
 use crate::node::recovery::Response;
+use crate::node::redis::codec::errors::unreadable;
 use crate::node::redis::codec::values;
 use crate::node::redis::codec::values::number;
 use crate::node::redis::connect::connection::Connection;
@@ -22,57 +23,65 @@ use crate::protocol::vote::Fault;
 /// The most locks of one script call. Lua limits the arguments of a command.
 const MAX_KEYS: usize = 2_000;
 
-impl Connection {
-    /// The next held locks whose keys begin like this. It reads no other keys, so the user needs no access to them.
-    pub(crate) async fn find(&mut self, start: &str, cursor: u64) -> Result<Response, Fault> {
-        let pattern = pattern(&self.keys.of(start));
-        self.page(&SCAN, cursor, Some(&pattern)).await
-    }
+/// The next held locks whose keys begin like this. It reads no other keys, so the user needs no access to them.
+pub(crate) async fn find(
+    connection: &mut Connection,
+    start: &str,
+    cursor: u64,
+) -> Result<Response, Fault> {
+    let pattern = pattern(&connection.keys.of(start));
+    page(connection, &SCAN, cursor, Some(&pattern)).await
+}
 
-    pub(crate) async fn lacking(&mut self, names: &[Resource]) -> Result<Response, Fault> {
-        let mut lacking = Vec::new();
-        for names in names.chunks(MAX_KEYS) {
-            let keys: Vec<_> = names.iter().map(|name| self.keys.of(name.as_str())).collect();
-            let mut write = Pipeline::new();
-            script(&mut write, &LACKING, &keys);
-            let keys: Vec<String> = self.call(&LACKING, &write).await?;
-            lacking.extend(keys.iter().filter_map(|key| self.keys.lock(key)));
-        }
-        Ok(Response::Page { names: lacking, next: 0 })
-    }
-
-    pub(crate) async fn shorten(
-        &mut self,
-        lock: &Resource,
-        owner: &str,
-        most: Duration,
-    ) -> Result<Response, Fault> {
+pub(crate) async fn lacking(
+    connection: &mut Connection,
+    names: &[Resource],
+) -> Result<Response, Fault> {
+    let mut lacking = Vec::new();
+    for names in names.chunks(MAX_KEYS) {
+        let keys: Vec<_> = names.iter().map(|name| connection.keys.of(name.as_str())).collect();
         let mut write = Pipeline::new();
-        let call = shares::call(&mut write, &SHORTEN, (&self.keys, lock));
-        call.arg(owner).arg(millis_ceil(most));
-        self.call(&SHORTEN, &write).await.map(Response::Done)
+        script(&mut write, &LACKING, &keys);
+        let keys: Vec<String> = connection.call(&LACKING, &write).await?;
+        lacking.extend(keys.iter().filter_map(|key| connection.keys.lock(key)));
     }
+    Ok(Response::Page { names: lacking, next: 0 })
+}
 
-    pub(crate) async fn survey(&mut self, names: &[Resource]) -> Result<Response, Fault> {
-        let mut all = Vec::with_capacity(names.len());
-        for names in names.chunks(MAX_KEYS) {
-            let locks = names.iter().map(|name| self.keys.of(name.as_str()));
-            let keys: Vec<_> =
-                [Cow::Borrowed(self.keys.tokens())].into_iter().chain(locks).collect();
-            let mut write = Pipeline::new();
-            script(&mut write, &SURVEY, &keys).arg(self.keys.prefix()).arg(self.numsub());
-            let locks: Value = self.call(&SURVEY, &write).await?;
-            for lock in locks.as_sequence().ok_or_else(unreadable)? {
-                all.push(seen(lock).ok_or_else(unreadable)?);
-            }
+pub(crate) async fn shorten(
+    connection: &mut Connection,
+    lock: &Resource,
+    owner: &str,
+    most: Duration,
+) -> Result<Response, Fault> {
+    let mut write = Pipeline::new();
+    let call = shares::call(&mut write, &SHORTEN, (&connection.keys, lock));
+    call.arg(owner).arg(millis_ceil(most));
+    connection.call(&SHORTEN, &write).await.map(Response::Done)
+}
+
+pub(crate) async fn survey(
+    connection: &mut Connection,
+    names: &[Resource],
+) -> Result<Response, Fault> {
+    let mut all = Vec::with_capacity(names.len());
+    for names in names.chunks(MAX_KEYS) {
+        let locks = names.iter().map(|name| connection.keys.of(name.as_str()));
+        let keys: Vec<_> =
+            [Cow::Borrowed(connection.keys.tokens())].into_iter().chain(locks).collect();
+        let mut write = Pipeline::new();
+        script(&mut write, &SURVEY, &keys).arg(connection.keys.prefix()).arg(numsub(connection));
+        let locks: Value = connection.call(&SURVEY, &write).await?;
+        for lock in locks.as_sequence().ok_or_else(unreadable)? {
+            all.push(seen(lock).ok_or_else(unreadable)?);
         }
-        Ok(Response::Surveyed(all))
     }
+    Ok(Response::Surveyed(all))
+}
 
-    /// The subcommand of `PUBSUB` that counts subscribers.
-    const fn numsub(&self) -> &'static str {
-        if self.keys.is_sharded { "SHARDNUMSUB" } else { "NUMSUB" }
-    }
+/// The subcommand of `PUBSUB` that counts subscribers.
+const fn numsub(connection: &Connection) -> &'static str {
+    if connection.keys.is_sharded { "SHARDNUMSUB" } else { "NUMSUB" }
 }
 
 /// Reads the answer of `survey.lua` for one lock.

@@ -5,10 +5,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use redis::{FromRedisValue, Pipeline, Script, Value};
+use redis::{Pipeline, Script};
 
-use super::{commands, shares};
+use super::shares;
 use crate::node::recovery::Response;
+use crate::node::redis::codec::errors::unreadable;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts;
 use crate::node::redis::scripts::{COPY_SHARES, READ, SCAN, STORE};
@@ -19,178 +20,143 @@ use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::time::millis_ceil;
 use crate::protocol::token::FencingToken;
-use crate::protocol::vote::{Fault, FaultKind};
+use crate::protocol::vote::Fault;
 
 /// The number of names that one script call looks at, so that other commands wait about a millisecond at most.
 const PAGE: u32 = 500;
 
-impl Connection {
-    /// Sends calls of one script, and loads it if the server does not know it.
-    async fn call_all<T: FromRedisValue>(
-        &mut self,
-        script: &Script,
-        write: &Pipeline,
-    ) -> Result<Vec<T>, Fault> {
-        if write.is_empty() {
-            return Ok(Vec::new());
+/// Sends writes of a rebuild for shared locks. Returns whether the claim was valid for all.
+async fn write_shares(connection: &mut Connection, write: &Pipeline) -> Result<bool, Fault> {
+    Ok(connection.call_all::<bool>(&COPY_SHARES, write).await?.into_iter().all(|is_done| is_done))
+}
+
+pub(crate) async fn page(
+    connection: &mut Connection,
+    script: &Script,
+    cursor: u64,
+    pattern: Option<&str>,
+) -> Result<Response, Fault> {
+    let mut write = Pipeline::new();
+    let page = scripts::script(&mut write, script, &[connection.keys.tokens()]);
+    page.arg(cursor).arg(PAGE).arg(connection.keys.prefix()).arg(pattern);
+    let (next, names): (u64, Vec<Vec<u8>>) = connection.call(script, &write).await?;
+    // Other keys can't be locks of everlock.
+    let name = |name: Vec<u8>| connection.keys.lock(str::from_utf8(&name).ok()?);
+    Ok(Response::Page { names: names.into_iter().filter_map(name).collect(), next })
+}
+
+pub(crate) async fn scan(connection: &mut Connection, cursor: u64) -> Result<Response, Fault> {
+    page(connection, &SCAN, cursor, None).await
+}
+
+pub(crate) async fn read(
+    connection: &mut Connection,
+    names: &[Resource],
+) -> Result<Response, Fault> {
+    let keys: Vec<_> = names.iter().map(|name| connection.keys.of(name.as_str())).collect();
+    let mut write = Pipeline::new();
+    scripts::script(&mut write, &READ, &keys);
+    let locks: Vec<(Vec<u8>, u64)> = connection.call(&READ, &write).await?;
+    let lock = |(value, left)| {
+        (left > 0).then(|| StoredLock { value, lease: Duration::from_millis(left), shares: None })
+    };
+    let mut locks: Vec<_> = locks.into_iter().map(lock).collect();
+    let with_entries =
+        names.iter().zip(&mut locks).filter_map(|(name, lock)| Some((name, lock.as_mut()?)));
+    let with_entries: Vec<_> = with_entries.filter(|(_, lock)| lock.may_have_shares()).collect();
+    write.clear();
+    for (name, _) in &with_entries {
+        shares::call(&mut write, &COPY_SHARES, (&connection.keys, name)).arg("read");
+    }
+    let all: Vec<(u64, Vec<String>)> = connection.call_all(&COPY_SHARES, &write).await?;
+    for ((_, lock), (now, fields)) in with_entries.into_iter().zip(all) {
+        let shares = fields.chunks(2).map(|pair| stored_share(pair, now));
+        let mut shares = shares.collect::<Option<Vec<_>>>().ok_or_else(unreadable)?;
+        shares.retain(|share| !share.lease.is_zero());
+        lock.shares = Some(shares);
+    }
+    Ok(Response::Locks(locks))
+}
+
+pub(crate) async fn store(
+    connection: &mut Connection,
+    claim: u64,
+    locks: &[(Resource, Option<StoredLock>)],
+) -> Result<Response, Fault> {
+    let (shared, locks): (Vec<_>, Vec<_>) =
+        locks.iter().partition(|(_, lock)| lock.as_ref().is_some_and(StoredLock::may_have_shares));
+    let mut write = Pipeline::new();
+    for (name, lock) in shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?))) {
+        let call = shares::call(&mut write, &COPY_SHARES, (&connection.keys, name)).arg("store");
+        call.arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
+        call.arg(u8::from(lock.shares.is_some()));
+        for StoredShare { owner, entry, permits, lease } in lock.shares.iter().flatten() {
+            call.arg(shares::field(owner, permits.is_exclusive())).arg(entry.head());
+            call.arg(millis_ceil(*lease))
+                .arg(permits.total)
+                .arg(PermitNumbers::text(&permits.numbers));
         }
-        let mut answers = self.send(write).await?;
-        if answers.iter().any(commands::lacks_script) {
-            self.load(script).await?;
-            answers = self.send(write).await?;
-        }
-        let read = |answer: Value| {
-            redis::from_redis_value(answer.extract_error()?).map_err(|_| unreadable())
+    }
+    if !write_shares(connection, &write).await? {
+        return Ok(Response::Done(false));
+    }
+    let names = locks.iter().map(|(name, _)| connection.keys.of(name.as_str()));
+    let own = [connection.keys.marker(), connection.keys.tokens()].map(Cow::Borrowed);
+    let keys: Vec<_> = own.into_iter().chain(names).collect();
+    let mut write = Pipeline::new();
+    let call = scripts::script(&mut write, &STORE, &keys).arg(claim);
+    for (_, lock) in locks {
+        match lock {
+            Some(StoredLock { value, lease, .. }) => call.arg(&value[..]).arg(millis_ceil(*lease)),
+            None => call.arg("").arg(0),
         };
-        answers.into_iter().map(read).collect()
     }
+    connection.call(&STORE, &write).await.map(Response::Done)
+}
 
-    pub(crate) async fn call<T: FromRedisValue>(
-        &mut self,
-        script: &Script,
-        write: &Pipeline,
-    ) -> Result<T, Fault> {
-        self.call_all(script, write).await?.pop().ok_or_else(unreadable)
-    }
-
-    /// Sends writes of a rebuild for shared locks. Returns whether the claim was valid for all.
-    async fn write_shares(&mut self, write: &Pipeline) -> Result<bool, Fault> {
-        Ok(self.call_all::<bool>(&COPY_SHARES, write).await?.into_iter().all(|is_done| is_done))
-    }
-
-    pub(crate) async fn page(
-        &mut self,
-        script: &Script,
-        cursor: u64,
-        pattern: Option<&str>,
-    ) -> Result<Response, Fault> {
-        let mut write = Pipeline::new();
-        let page = scripts::script(&mut write, script, &[self.keys.tokens()]);
-        page.arg(cursor).arg(PAGE).arg(self.keys.prefix()).arg(pattern);
-        let (next, names): (u64, Vec<Vec<u8>>) = self.call(script, &write).await?;
-        // Other keys can't be locks of everlock.
-        let name = |name: Vec<u8>| self.keys.lock(str::from_utf8(&name).ok()?);
-        Ok(Response::Page { names: names.into_iter().filter_map(name).collect(), next })
-    }
-
-    pub(crate) async fn scan(&mut self, cursor: u64) -> Result<Response, Fault> {
-        self.page(&SCAN, cursor, None).await
-    }
-
-    pub(crate) async fn read(&mut self, names: &[Resource]) -> Result<Response, Fault> {
-        let keys: Vec<_> = names.iter().map(|name| self.keys.of(name.as_str())).collect();
-        let mut write = Pipeline::new();
-        scripts::script(&mut write, &READ, &keys);
-        let locks: Vec<(Vec<u8>, u64)> = self.call(&READ, &write).await?;
-        let lock = |(value, left)| {
-            (left > 0).then(|| StoredLock {
-                value,
-                lease: Duration::from_millis(left),
-                shares: None,
-            })
-        };
-        let mut locks: Vec<_> = locks.into_iter().map(lock).collect();
-        let with_entries =
-            names.iter().zip(&mut locks).filter_map(|(name, lock)| Some((name, lock.as_mut()?)));
-        let with_entries: Vec<_> =
-            with_entries.filter(|(_, lock)| lock.may_have_shares()).collect();
-        write.clear();
-        for (name, _) in &with_entries {
-            shares::call(&mut write, &COPY_SHARES, (&self.keys, name)).arg("read");
+pub(crate) async fn delete_shares(
+    connection: &mut Connection,
+    claim: u64,
+    ended: &[(Resource, Vec<Ended>)],
+) -> Result<Response, Fault> {
+    let mut write = Pipeline::new();
+    for (name, ids) in ended {
+        let call = shares::call(&mut write, &COPY_SHARES, (&connection.keys, name));
+        call.arg("delete").arg(claim);
+        for ((owner, is_exclusive), numbers) in ids {
+            call.arg(shares::field(owner, *is_exclusive)).arg(PermitNumbers::text(numbers));
         }
-        let all: Vec<(u64, Vec<String>)> = self.call_all(&COPY_SHARES, &write).await?;
-        for ((_, lock), (now, fields)) in with_entries.into_iter().zip(all) {
-            let shares = fields.chunks(2).map(|pair| stored_share(pair, now));
-            let mut shares = shares.collect::<Option<Vec<_>>>().ok_or_else(unreadable)?;
-            shares.retain(|share| !share.lease.is_zero());
-            lock.shares = Some(shares);
-        }
-        Ok(Response::Locks(locks))
     }
+    write_shares(connection, &write).await.map(Response::Done)
+}
 
-    pub(crate) async fn store(
-        &mut self,
-        claim: u64,
-        locks: &[(Resource, Option<StoredLock>)],
-    ) -> Result<Response, Fault> {
-        let (shared, locks): (Vec<_>, Vec<_>) = locks
-            .iter()
-            .partition(|(_, lock)| lock.as_ref().is_some_and(StoredLock::may_have_shares));
-        let mut write = Pipeline::new();
-        for (name, lock) in
-            shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?)))
-        {
-            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name)).arg("store");
-            call.arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
-            call.arg(u8::from(lock.shares.is_some()));
-            for StoredShare { owner, entry, permits, lease } in lock.shares.iter().flatten() {
-                call.arg(shares::field(owner, permits.is_exclusive())).arg(entry.head());
-                call.arg(millis_ceil(*lease))
-                    .arg(permits.total)
-                    .arg(PermitNumbers::text(&permits.numbers));
-            }
-        }
-        if !self.write_shares(&write).await? {
-            return Ok(Response::Done(false));
-        }
-        let names = locks.iter().map(|(name, _)| self.keys.of(name.as_str()));
-        let own = [self.keys.marker(), self.keys.tokens()].map(Cow::Borrowed);
-        let keys: Vec<_> = own.into_iter().chain(names).collect();
-        let mut write = Pipeline::new();
-        let call = scripts::script(&mut write, &STORE, &keys).arg(claim);
-        for (_, lock) in locks {
-            match lock {
-                Some(StoredLock { value, lease, .. }) => {
-                    call.arg(&value[..]).arg(millis_ceil(*lease))
-                }
-                None => call.arg("").arg(0),
-            };
-        }
-        self.call(&STORE, &write).await.map(Response::Done)
-    }
-
-    pub(crate) async fn delete_shares(
-        &mut self,
-        claim: u64,
-        ended: &[(Resource, Vec<Ended>)],
-    ) -> Result<Response, Fault> {
-        let mut write = Pipeline::new();
-        for (name, ids) in ended {
-            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name));
-            call.arg("delete").arg(claim);
-            for ((owner, is_exclusive), numbers) in ids {
-                call.arg(shares::field(owner, *is_exclusive)).arg(PermitNumbers::text(numbers));
-            }
-        }
-        self.write_shares(&write).await.map(Response::Done)
-    }
-
-    /// The highest token of any lock. This is the last read of a rebuild, so it also checks the server's role
-    /// and its eviction policy.
-    pub(crate) async fn highest_token(&mut self, up_to: FencingToken) -> Result<Response, Fault> {
-        let mut write = Pipeline::new();
-        write
-            .cmd("ZRANGE")
-            .arg(self.keys.tokens())
-            .arg(up_to.as_u64())
-            .arg(&["-inf", "BYSCORE", "REV"]);
-        write.arg(&["LIMIT", "0", "1", "WITHSCORES"]);
-        write.cmd("INFO");
-        let asked_at = self.clock.now();
-        let mut answers = self.send(&write).await?;
-        // A replica answers reads, but its data may be those of another server.
-        self.require_primary(answers.pop().ok_or_else(unreadable)?, asked_at)?;
-        let answer = answers.pop().ok_or_else(unreadable)?.extract_error()?;
-        let highest: Vec<(Vec<u8>, f64)> =
-            redis::from_redis_value(answer).map_err(|_| unreadable())?;
-        let highest = highest.first().map_or(0.0, |(_, score)| score.ceil());
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "the cast saturates"
-        )]
-        Ok(Response::Token(FencingToken::new(highest as u64)))
-    }
+/// The highest token of any lock. This is the last read of a rebuild, so it also checks the server's role
+/// and its eviction policy.
+pub(crate) async fn highest_token(
+    connection: &mut Connection,
+    up_to: FencingToken,
+) -> Result<Response, Fault> {
+    let mut write = Pipeline::new();
+    write
+        .cmd("ZRANGE")
+        .arg(connection.keys.tokens())
+        .arg(up_to.as_u64())
+        .arg(&["-inf", "BYSCORE", "REV"]);
+    write.arg(&["LIMIT", "0", "1", "WITHSCORES"]);
+    write.cmd("INFO");
+    let asked_at = connection.clock.now();
+    let mut answers = connection.send(&write).await?;
+    // A replica answers reads, but its data may be those of another server.
+    connection.require_primary(answers.pop().ok_or_else(unreadable)?, asked_at)?;
+    let answer = answers.pop().ok_or_else(unreadable)?.extract_error()?;
+    let highest: Vec<(Vec<u8>, f64)> = redis::from_redis_value(answer).map_err(|_| unreadable())?;
+    let highest = highest.first().map_or(0.0, |(_, score)| score.ceil());
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the cast saturates"
+    )]
+    Ok(Response::Token(FencingToken::new(highest as u64)))
 }
 
 /// Reads a field and its value in the hash of holders (see `holders.lua`), at this time in milliseconds.
@@ -203,8 +169,4 @@ fn stored_share(pair: &[String], now: u64) -> Option<StoredShare> {
     let lease = Duration::from_millis((expiry.parse::<u64>().ok()? + 1).saturating_sub(now));
     let permits = PermitNumbers::parse(numbers, total.parse().ok()?)?;
     Some(StoredShare { owner: field.get(1..)?.into(), entry, permits, lease })
-}
-
-pub(crate) fn unreadable() -> Fault {
-    Fault::maybe_executed(FaultKind::Unexpected, "the server's answer can't be read")
 }

@@ -2,8 +2,8 @@
 
 use redis::Pipeline;
 
+use super::Server;
 use crate::node::redis::connect::info::{Info, text};
-use crate::node::redis::format::Server;
 
 impl Server {
     /// The eviction policy, if it spares no key, and the server has evicted some.

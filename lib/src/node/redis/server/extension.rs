@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use redis::Pipeline;
 
+use super::Server;
 use crate::node::redis::codec::keys::PING_KEY;
-use crate::node::redis::format::Server;
+use crate::node::redis::ops::listing;
 use crate::protocol::names::Resource;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::vote::{Fault, FaultKind};
@@ -22,7 +23,7 @@ impl Server {
         self.0.send(&write).await.ok()?;
         // This script looks for a revocation as an extension does, and changes nothing without one.
         let (key, most) = (Resource::new(PING_KEY).ok()?, Duration::from_millis(LIFE_MILLIS));
-        let fault: Fault = self.0.shorten(&key, OWNER, most).await.err()?;
+        let fault: Fault = listing::shorten(&mut self.0, &key, OWNER, most).await.err()?;
         matches!(fault.kind, FaultKind::NoPermission | FaultKind::Unexpected).then(|| {
             format!(
                 "its scripts must be able to read keys that they don't declare: allow that, and the keys \

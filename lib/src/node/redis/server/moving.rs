@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
+use super::Server;
 use crate::node::redis::codec::{errors, values};
 use crate::node::redis::connect::info::Sections;
-use crate::node::redis::format::{Server, refusal, unreadable};
+use crate::node::redis::format::{refusal, unreadable};
 use crate::node::redis::marker::text;
 use crate::node::redis::ops::commands;
 use crate::protocol::clocks::Span;
@@ -63,11 +64,7 @@ impl Server {
         latest: WallTime,
     ) -> Result<(), Fault> {
         let write = commands::mark(&self.0.keys, seen, new, latest);
-        let mut answers = self.0.send(&write).await?;
-        if answers.iter().any(commands::lacks_script) {
-            self.0.load_scripts().await?;
-            answers = self.0.send(&write).await?;
-        }
+        let mut answers = self.0.send_with_scripts(&write).await?;
         match answers.pop() {
             Some(Value::ServerError(error)) => Err(errors::of_answer("EVALSHA", error)),
             _ => Ok(()),

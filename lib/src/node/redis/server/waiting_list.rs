@@ -2,8 +2,8 @@
 
 use redis::{Pipeline, Script};
 
+use super::Server;
 use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::format::Server;
 use crate::node::redis::scripts::{WAITING_LIST, script, variant};
 use crate::protocol::names::Resource;
 use crate::protocol::vote::Fault;

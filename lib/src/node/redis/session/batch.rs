@@ -16,6 +16,7 @@ use redis::{Pipeline, Value};
 
 use super::task::QueuedOp;
 use crate::node::redis::codec::arguments::is_renewal;
+use crate::node::redis::codec::errors;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::ops::{KnownState, commands, replies};
 use crate::protocol::op::{AcquireMode, Op};
@@ -173,7 +174,7 @@ impl Batch {
     pub(super) fn must_repeat(self, index: usize, answer: &Value) -> bool {
         let shares_script = self.releases > 1 && index < self.releases
             || self.renewals > 1 && self.renewals().contains(&index);
-        matches!(answer, Value::ServerError(_)) && (shares_script || commands::lacks_script(answer))
+        matches!(answer, Value::ServerError(_)) && (shares_script || errors::lacks_script(answer))
     }
 }
 

@@ -12,6 +12,7 @@ use crate::node::redis::client_context::Named;
 use crate::node::redis::connect::connector::LOOK_UP_AGE;
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::inspect::check::{Check, Checker};
+use crate::node::redis::marker;
 use crate::node::redis::marker::CachedMarker;
 use crate::node::{Admission, Checked};
 use crate::observer::Event;
@@ -105,7 +106,7 @@ impl Session<'_> {
         if highest_time.is_some()
             && std::mem::replace(&mut self.trimmed_for, highest_time) != highest_time
         {
-            self.trim = self.connection.clone().trim().boxed().fuse();
+            self.trim = marker::trim(self.connection.clone()).boxed().fuse();
         }
         let mut is_due = self.marker.has_news;
         if let Some(state @ Marked { stored: Some(stored), .. }) = &state {
@@ -115,7 +116,7 @@ impl Session<'_> {
                 is_due = true;
             }
             is_due |= self.marker.is_news(Some(stored));
-            self.discovery.follow(self.terms_of(stored), self.connection.latest().replicates);
+            self.look_ups.follow(self.terms_of(stored), self.connection.latest().replicates);
         }
         self.marker = CachedMarker::new(state, environment.clock.now());
         self.task.status.change(|status| {
@@ -140,7 +141,7 @@ impl Session<'_> {
             lineage.reclaim_refusal(environment).filter(|_| has_reclaims),
         ];
         let others = [
-            self.discovery.warning(),
+            self.look_ups.warning(),
             environment.settings.init.zip(stored).and_then(|(it, of)| it.mismatch(of)),
             settings.filter(|_| !environment.settings.allows_no_pause).and_then(unprotected),
             settings.and_then(|it| self.task.data.sentinel_warning(it.is_opt_out())),
@@ -173,18 +174,16 @@ impl Session<'_> {
                 Some(Fault::unsent(FaultKind::UnknownCluster, why))
             }
             _ if reclaim_refusal.is_some() => reclaim_refusal,
-            _ if self.discovery.covers(&request.op, self.last_sent_at) => None,
-            _ if request.op.can_grant() => self.discovery.refusal(self.last_sent_at),
+            _ if self.look_ups.covers(&request.op, self.last_sent_at) => None,
+            _ if request.op.can_grant() => self.look_ups.refusal(self.last_sent_at),
             // Nobody reads the vote of a heartbeat.
-            _ if self.discovery.has_long_wait()
+            _ if self.look_ups.has_long_wait()
                 && matches!(request.op, Op::Ping)
                 && !request.sender.is_awaited() =>
             {
                 None
             }
-            _ if matches!(request.op, Op::Ping) => {
-                self.discovery.refusal_of_ping(self.last_sent_at)
-            }
+            _ if matches!(request.op, Op::Ping) => self.look_ups.refusal_of_ping(self.last_sent_at),
             _ => None,
         }
     }

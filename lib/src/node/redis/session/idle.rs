@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use crate::clock::Moment;
+use crate::node::redis::look_up::schedule::IDLE_INTERVAL;
 use crate::protocol::clocks::{Baseline, ClockStep};
 use crate::protocol::members::marker::MarkerCommand;
 use crate::protocol::members::marker::change::Change;
@@ -17,8 +18,6 @@ use crate::protocol::vote::Vote;
 
 /// A session is idle after this time without a request for a lock, unless its client holds one.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
-/// An idle client stores a new baseline, and looks up the node's address, this often.
-pub(crate) const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Whether the client uses a node. The count of its locks is an estimate, since other processes may release them.
 #[derive(Default)]

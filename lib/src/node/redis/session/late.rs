@@ -25,11 +25,11 @@ impl Session<'_> {
     pub(super) fn pass_late_replies(&mut self) {
         let now = self.now();
         for late in std::mem::take(&mut self.late) {
-            if self.discovery.is_confirmed(late.arrived) {
+            if self.look_ups.is_confirmed(late.arrived) {
                 late.sender.reply_with(late.reply, late.details);
-            } else if self.discovery.must_wait(now) {
+            } else if self.look_ups.must_wait(now) {
                 self.late.push(late);
-            } else if let Some(fault) = self.discovery.refusal(now) {
+            } else if let Some(fault) = self.look_ups.refusal(now) {
                 late.sender.fail(Fault { maybe_done: true, ..fault });
             } else {
                 late.sender.reply_with(late.reply, late.details);

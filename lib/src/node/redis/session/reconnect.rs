@@ -34,131 +34,128 @@ pub(crate) const LONGEST_WATCHED_BACK_OFF: Duration = Duration::from_millis(400)
 
 type Opened = (Connection, Option<FirstAnswers>);
 
-impl NodeTask {
-    /// Runs until the node is dropped. If the future is dropped, it can be run again.
-    pub(crate) async fn run(&mut self) {
-        self.status.change(|status| status.connection = None);
-        let (mut last_fault, mut dns) = (None, Dns::NotUsed);
-        let (mut back_off, mut signals) = (Duration::ZERO, self.moves.watch());
-        loop {
-            // The process may be paused after it has looked up the address.
-            let started = self.context.environment.clock.now();
-            let connected = self.connect(back_off, last_fault.take(), &mut dns, &mut signals);
-            let Some(connected) = connected.await else { return };
-            self.record_connect(connected.as_ref().err());
-            let ended = match connected {
-                Ok((connection, first)) => {
-                    self.data.count_session();
-                    let connection = connection.for_client(&self.context.environment);
-                    let connected = Some(Ok(connection.clone()));
-                    self.status.change(|status| status.connection = connected);
-                    let began = (started, std::mem::take(&mut dns));
-                    let ended = self.serve((connection, first), began, &mut signals).await;
-                    // Otherwise the first check has failed, and will probably fail again.
-                    if !matches!(self.status.read().admission, Some(Admission::Unreachable(_))) {
-                        back_off = Duration::ZERO;
-                    }
-                    ended
+/// Runs until the node is dropped. If the future is dropped, it can be run again.
+pub(crate) async fn run(task: &mut NodeTask) {
+    task.status.change(|status| status.connection = None);
+    let (mut last_fault, mut dns) = (None, Dns::NotUsed);
+    let (mut back_off, mut signals) = (Duration::ZERO, task.moves.watch());
+    loop {
+        // The process may be paused after it has looked up the address.
+        let started = task.context.environment.clock.now();
+        let connected = connect(task, back_off, last_fault.take(), &mut dns, &mut signals);
+        let Some(connected) = connected.await else { return };
+        task.record_connect(connected.as_ref().err());
+        let ended = match connected {
+            Ok((connection, first)) => {
+                task.data.count_session();
+                let connection = connection.for_client(&task.context.environment);
+                let connected = Some(Ok(connection.clone()));
+                task.status.change(|status| status.connection = connected);
+                let began = (started, std::mem::take(&mut dns));
+                let ended = serve(task, (connection, first), began, &mut signals).await;
+                // Otherwise the first check has failed, and will probably fail again.
+                if !matches!(task.status.read().admission, Some(Admission::Unreachable(_))) {
+                    back_off = Duration::ZERO;
                 }
-                Err(fault) => Err(fault),
-            };
-            let fault = match ended {
-                Ok(End::Dropped) => return,
-                Ok(End::Closed) => {
-                    // Only the next attempt to connect shows whether the server is down.
-                    self.context.disconnected(self.index);
-                    self.status.change(|status| status.connection = None);
-                    continue;
-                }
-                Err(fault) => fault,
-            };
-            self.context.disconnected(self.index);
-            if !is_slow_dns(&fault) {
-                self.previous_answer.forget();
+                ended
             }
-            self.context.environment.event(&Event::NodeDown { node: &self.id, fault: &fault });
-            fail(&self.status, &mut self.waiting, &fault);
-            last_fault = Some(fault);
-            back_off = (back_off * 2).clamp(SHORTEST_BACK_OFF, self.longest_back_off);
+            Err(fault) => Err(fault),
+        };
+        let fault = match ended {
+            Ok(End::Dropped) => return,
+            Ok(End::Closed) => {
+                // Only the next attempt to connect shows whether the server is down.
+                task.context.disconnected(task.index);
+                task.status.change(|status| status.connection = None);
+                continue;
+            }
+            Err(fault) => fault,
+        };
+        task.context.disconnected(task.index);
+        if !is_slow_dns(&fault) {
+            task.previous_answer.forget();
         }
+        task.context.environment.event(&Event::NodeDown { node: &task.id, fault: &fault });
+        fail(&task.status, &mut task.waiting, &fault);
+        last_fault = Some(fault);
+        back_off = (back_off * 2).clamp(SHORTEST_BACK_OFF, task.longest_back_off);
     }
+}
 
-    /// Runs until the connection breaks, the address leads to another server, or the node was dropped.
-    async fn serve(
-        &mut self,
-        (connection, first): Opened,
-        began: (Moment, Dns),
-        signals: &mut Signals,
-    ) -> Result<End, Fault> {
-        let moved = until_moved(self.connector.look_up(), Arc::clone(&connection.run_id), signals);
-        let renewal = connection.renewal.clone().map(Renewal::run);
-        let session = Session::new(self, connection, began, first).run();
+/// Runs until the connection breaks, the address leads to another server, or the node was dropped.
+async fn serve(
+    task: &mut NodeTask,
+    (connection, first): Opened,
+    began: (Moment, Dns),
+    signals: &mut Signals,
+) -> Result<End, Fault> {
+    let moved = until_moved(task.look_up.clone(), Arc::clone(&connection.run_id), signals);
+    let renewal = connection.renewal.clone().map(Renewal::run);
+    let session = Session::new(task, connection, began, first).run();
+    tokio::select! {
+        biased;
+        ended = along_with(session, renewal) => ended,
+        fault = moved => Err(fault),
+    }
+}
+
+/// Connects after a back-off, or at once after a signal. After a failure, it answers requests meanwhile. `None` once
+/// the node was dropped. `dns` describes the last attempt, and then this one.
+async fn connect(
+    task: &mut NodeTask,
+    back_off: Duration,
+    mut last_fault: Option<Fault>,
+    dns: &mut Dns,
+    signals: &mut Signals,
+) -> Option<Result<Opened, Fault>> {
+    let (tls_back_off, is_urgent) = (task.back_off.time(), Notify::new());
+    let (delay, time) = (DnsDelay::default(), task.connector.timeout());
+    let questions = last_fault.is_none().then(|| first::questions(&task.keys, task.context.sign()));
+    let connecting = async {
+        let questions = questions.as_ref().map(|it| (it, &*task.context.environment.clock));
+        let attempt = async {
+            tokio::time::sleep(back_off).await;
+            if !tls_back_off.is_zero() {
+                _ = tokio::time::timeout(tls_back_off, is_urgent.notified()).await;
+            }
+            task.connector.connect_asking(questions).await
+        };
+        let connected = tokio::select! {
+            biased;
+            connected = attempt => connected,
+            // The attempt may hang at the earlier server. Further signals must not keep the next one from ending.
+            () = signals.next() => task.connector.connect_asking(None).await,
+        };
+        connected.map(|(connection, first)| (connection.with_keys(&task.keys), first))
+    };
+    let (connecting, slow) = (delay.measure(connecting), delay.until_slow(time));
+    tokio::pin!(connecting, slow);
+    let was_slow = std::mem::take(dns) == Dns::Slow;
+    loop {
         tokio::select! {
             biased;
-            ended = along_with(session, renewal) => ended,
-            fault = moved => Err(fault),
-        }
-    }
-
-    /// Connects after a back-off, or at once after a signal. After a failure, it answers requests meanwhile. `None` once
-    /// the node was dropped. `dns` describes the last attempt, and then this one.
-    async fn connect(
-        &mut self,
-        back_off: Duration,
-        mut last_fault: Option<Fault>,
-        dns: &mut Dns,
-        signals: &mut Signals,
-    ) -> Option<Result<Opened, Fault>> {
-        let (tls_back_off, is_urgent) = (self.back_off.time(), Notify::new());
-        let (delay, time) = (DnsDelay::default(), self.connector.timeout());
-        let questions =
-            last_fault.is_none().then(|| first::questions(&self.keys, self.context.sign()));
-        let connecting = async {
-            let questions = questions.as_ref().map(|it| (it, &*self.context.environment.clock));
-            let attempt = async {
-                tokio::time::sleep(back_off).await;
-                if !tls_back_off.is_zero() {
-                    _ = tokio::time::timeout(tls_back_off, is_urgent.notified()).await;
+            connected = &mut connecting => {
+                *dns = Dns::of(&delay).max(*dns);
+                return Some(connected);
+            }
+            () = &mut slow, if *dns != Dns::Slow => {
+                *dns = Dns::Slow;
+                // Otherwise, the last attempt's own result says more, such as that the server is down.
+                if !was_slow {
+                    let (node, fault) = (&task.id, &*last_fault.insert(slow_dns()));
+                    task.context.environment.event(&Event::NodeDown { node, fault });
+                    fail(&task.status, &mut task.waiting, fault);
                 }
-                self.connector.connect_asking(questions).await
-            };
-            let connected = tokio::select! {
-                biased;
-                connected = attempt => connected,
-                // The attempt may hang at the earlier server. Further signals must not keep the next one from ending.
-                () = signals.next() => self.connector.connect_asking(None).await,
-            };
-            connected.map(|(connection, first)| (connection.with_keys(&self.keys), first))
-        };
-        let (connecting, slow) = (delay.measure(connecting), delay.until_slow(time));
-        tokio::pin!(connecting, slow);
-        let was_slow = std::mem::take(dns) == Dns::Slow;
-        loop {
-            tokio::select! {
-                biased;
-                connected = &mut connecting => {
-                    *dns = Dns::of(&delay).max(*dns);
-                    return Some(connected);
+            }
+            // The next session subscribes to all locks.
+            Some(_) = task.changed.recv() => {}
+            request = task.requests.recv(), if last_fault.is_some() => {
+                let (request, fault) = (request?, last_fault.clone()?);
+                task.back_off.note_refused(&request.op, request.sender.is_awaited());
+                if task.back_off.time().is_zero() {
+                    is_urgent.notify_one();
                 }
-                () = &mut slow, if *dns != Dns::Slow => {
-                    *dns = Dns::Slow;
-                    // Otherwise, the last attempt's own result says more, such as that the server is down.
-                    if !was_slow {
-                        let (node, fault) = (&self.id, &*last_fault.insert(slow_dns()));
-                        self.context.environment.event(&Event::NodeDown { node, fault });
-                        fail(&self.status, &mut self.waiting, fault);
-                    }
-                }
-                // The next session subscribes to all locks.
-                Some(_) = self.changed.recv() => {}
-                request = self.requests.recv(), if last_fault.is_some() => {
-                    let (request, fault) = (request?, last_fault.clone()?);
-                    self.back_off.note_refused(&request.op, request.sender.is_awaited());
-                    if self.back_off.time().is_zero() {
-                        is_urgent.notify_one();
-                    }
-                    request.sender.fail(Fault { maybe_done: false, ..fault });
-                }
+                request.sender.fail(Fault { maybe_done: false, ..fault });
             }
         }
     }

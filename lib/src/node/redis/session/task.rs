@@ -18,6 +18,7 @@ use crate::node::redis::connect::connector::Connector;
 use crate::node::redis::data::DataNode;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::lineage::Lineage;
+use crate::node::redis::look_up::LookUp;
 use crate::node::redis::look_up::moves::Moves;
 use crate::node::redis::look_up::waking::Waking;
 use crate::node::subscribers::Subscribers;
@@ -39,6 +40,7 @@ pub(crate) struct NodeTask {
     pub(crate) id: NodeId,
     pub(crate) index: usize,
     pub(crate) connector: Connector,
+    pub(crate) look_up: LookUp,
     pub(crate) keys: Keys,
     pub(crate) moves: Moves,
     pub(crate) data: DataNode,

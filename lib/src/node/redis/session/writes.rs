@@ -92,7 +92,7 @@ fn to_ask_again(op: &Op, vote: Vote) -> Vote {
 
 /// The fault of a request with these answers, if it is not sent again.
 fn not_repeated(answers: &[Value]) -> Fault {
-    if answers.iter().any(commands::lacks_script) {
+    if answers.iter().any(errors::lacks_script) {
         return Fault::unsent(FaultKind::Unexpected, "the server did not know the script");
     }
     Fault::maybe_executed(FaultKind::Unexpected, "a script for several locks has failed")
@@ -234,14 +234,14 @@ impl Session<'_> {
         if let Some(fault) = self.reclaim_refusal(op) {
             *vote = Vote::Failed(Fault { maybe_done: true, ..fault });
         }
-        if is_late && self.discovery.covers(op, now) {
-            self.discovery.limit(vote, now);
+        if is_late && self.look_ups.covers(op, now) {
+            self.look_ups.limit(vote, now);
             return false;
         }
         if is_late && retirement::is_release(op) {
             // Another proxy may have got the lock from a successor. After a denial, its holder would not try again.
             let is_denial = matches!(vote, Vote::Absent | Vote::Held { .. });
-            return is_denial && self.discovery.may_lack_locks(now);
+            return is_denial && self.look_ups.may_lack_locks(now);
         }
         is_late && op.can_grant() && vote.is_confirmation()
     }
@@ -295,7 +295,7 @@ impl Session<'_> {
             self.own_tokens_until = now + OWN_TOKENS_FOR;
         }
         let moved = self.note_redirection(&answers);
-        let lacks_script = answers.iter().any(commands::lacks_script);
+        let lacks_script = answers.iter().any(errors::lacks_script);
         let (time, answers, unread) = match &answers[..] {
             [time, answers @ .., marker] if highest_time.is_some() => {
                 let time = self.marker.read(time, marker, now);
@@ -324,13 +324,12 @@ impl Session<'_> {
             .zip(self.voting.as_ref())
             .is_some_and(|(it, voting)| voting.may_restore(it.run, it.time));
         let is_urgent = is_emptied || reading.as_ref().is_some_and(Reading::shows_new_loss);
-        if let Some(stored) =
-            marker.filter(|it| it.has_reclaims() && !self.discovery.has_reclaims())
+        if let Some(stored) = marker.filter(|it| it.has_reclaims() && !self.look_ups.has_reclaims())
         {
             // The next check would be too late after an upgrade.
-            self.discovery.follow(self.terms_of(stored), self.connection.latest().replicates);
+            self.look_ups.follow(self.terms_of(stored), self.connection.latest().replicates);
         }
-        let (mut repeated, is_late) = (Vec::new(), !self.discovery.is_confirmed(now));
+        let (mut repeated, is_late) = (Vec::new(), !self.look_ups.is_confirmed(now));
         for (index, request) in requests.drain(..).enumerate() {
             let count = commands::count(&request.op).min(answers.len());
             let (own, others) = answers.split_at(count);

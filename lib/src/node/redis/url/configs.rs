@@ -3,7 +3,8 @@
 use deadpool_redis::ConnectionInfo;
 use redis::IntoConnectionInfo;
 
-use super::{Access, Address, Servers, Target};
+use super::{Servers, Target, access_of};
+use crate::node::redis::access::{Access, Address};
 #[cfg(any(feature = "sentinel", feature = "cluster"))]
 use crate::protocol::members::statements::Statements;
 
@@ -28,7 +29,7 @@ impl Target {
     ) -> Result<Self, String> {
         use deadpool_redis::sentinel::{SentinelServerType, TlsMode};
 
-        use crate::node::redis::url::Encryption;
+        use crate::node::redis::access::Encryption;
 
         if matches!(config.server_type, SentinelServerType::Replica) {
             return Err("the configuration asks for a replica: locks need the primary".to_owned());
@@ -102,7 +103,7 @@ impl Target {
     fn of_connection(connection: ConnectionInfo) -> Result<Self, String> {
         let info =
             connection.into_connection_info().map_err(|error| error.category().to_owned())?;
-        let (address, access): (Address, _) = Access::of(&info)?;
+        let (address, access): (Address, _) = access_of(&info)?;
         Ok(Self::new(Servers::One(address), access, String::new()))
     }
 }

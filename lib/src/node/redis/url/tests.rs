@@ -1,6 +1,7 @@
 //! Tests of the forms of URLs.
 
 use super::*;
+use crate::config::Credentials;
 
 fn address(url: &str) -> Result<String, String> {
     Target::parse(url).map(|target| target.address())

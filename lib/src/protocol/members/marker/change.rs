@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock_behind::{allow_for_clock, shows_clock_behind};
-use super::evictions::EvictionRecord;
 use super::old_server::OldServer;
 use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
 use super::{Cause, ClusterInfo, DataLoss, HEADROOM, MarkerCommand, NotVoting};
@@ -187,90 +186,61 @@ impl Change {
                     marker.floor_base = marker.floor_base.min(token_at(now.plus(lead)));
                 }
             }
-            (change, Some(recovery)) => recovery.apply(change, now),
+            (change, Some(recovery)) => change.apply_to_recovery(recovery, now),
             _ => {}
         }
     }
-}
 
-impl Recovery {
-    /// The state of a node that has lost nothing.
-    pub(crate) fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
-        let mut evictions = EvictionRecord::default();
-        evictions.begin(run.statistics);
-        Self {
-            generations: Arc::new(Generations::first(position, settings.addresses.len())),
-            phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
-            settings,
-            promotion: run.promotion.clone(),
-            evictions,
-            reclaims_from: None,
-        }
-    }
-
-    /// Records a loss of data.
-    pub(crate) fn lose(&mut self, run: &ServerRun, now: WallTime) {
-        // A restart must not hide the promotion that the node still waits for.
-        let awaited = self.promotion.take().filter(|_| !self.wait_left(now).is_zero());
-        (self.phase, self.reclaims_from) = (Phase::Lost, None);
-        self.promotion = run.promotion.clone().or(awaited);
-        self.evictions.begin(run.statistics);
-    }
-
-    fn learn(&mut self, known: &[u64]) {
-        for (own, other) in Arc::make_mut(&mut self.generations).known.iter_mut().zip(known) {
-            *own = (*own).max(*other);
-        }
-    }
-
-    fn is_claimed(&self, id: u64, now: WallTime) -> bool {
-        self.claim(now).is_some_and(|claim| claim.id == id)
-    }
-
-    /// Applies a change that affects no other part of the marker.
-    fn apply(&mut self, change: Change, now: WallTime) {
-        let (own, until) = (self.generations.own, now.plus(CLAIM_LIFE));
-        match (change, self.phase) {
-            (Change::Number { position, generation }, Phase::Lost) => {
-                let generations = Arc::make_mut(&mut self.generations);
+    /// Applies a change that affects no other part of the marker than its [`Recovery`].
+    fn apply_to_recovery(self, recovery: &mut Recovery, now: WallTime) {
+        let (own, until) = (recovery.generations.own, now.plus(CLAIM_LIFE));
+        match (self, recovery.phase) {
+            (Self::Number { position, generation }, Phase::Lost) => {
+                let generations = Arc::make_mut(&mut recovery.generations);
                 if let Some(known) =
                     generations.known.get_mut(position).filter(|it| **it < generation)
                 {
                     *known = generation;
                     (generations.position, generations.own) = (position, generation);
-                    self.phase = Phase::Numbered;
+                    recovery.phase = Phase::Numbered;
                 }
             }
-            (Change::Announce { known, settings, were_lost }, _) => {
-                self.learn(&known);
-                if settings.version > self.settings.version {
-                    if let Phase::VotesFrom { time, .. } = &mut self.phase
+            (Self::Announce { known, settings, were_lost }, _) => {
+                recovery.learn(&known);
+                if settings.version > recovery.settings.version {
+                    if let Phase::VotesFrom { time, .. } = &mut recovery.phase
                         && were_lost
                         && now < *time
-                        && settings.wait(now) > self.settings.wait(now)
+                        && settings.wait(now) > recovery.settings.wait(now)
                     {
                         *time = now.plus(settings.wait(now)).max(*time);
                     }
-                    self.reclaims_from = self.reclaims_from.filter(|_| settings.has_reclaims());
-                    self.settings = if settings.has_reclaims() && !self.settings.has_reclaims() {
-                        settings.succeeding(&self.settings, now)
-                    } else {
-                        settings
-                    };
+                    recovery.reclaims_from =
+                        recovery.reclaims_from.filter(|_| settings.has_reclaims());
+                    recovery.settings =
+                        if settings.has_reclaims() && !recovery.settings.has_reclaims() {
+                            settings.succeeding(&recovery.settings, now)
+                        } else {
+                            settings
+                        };
                 }
             }
-            (Change::Claim { generation, id }, Phase::VotesFrom { time, claim })
+            (Self::Claim { generation, id }, Phase::VotesFrom { time, claim })
                 if generation == own && now < time && claim.is_none_or(|it| it.until <= now) =>
             {
-                self.phase = Phase::VotesFrom { time, claim: Some(Claim { id, until, copied: 0 }) };
+                recovery.phase =
+                    Phase::VotesFrom { time, claim: Some(Claim { id, until, copied: 0 }) };
             }
-            (Change::Progress { id, copied }, Phase::VotesFrom { time, .. })
-                if self.is_claimed(id, now) =>
+            (Self::Progress { id, copied }, Phase::VotesFrom { time, .. })
+                if recovery.is_claimed(id, now) =>
             {
-                self.phase = Phase::VotesFrom { time, claim: Some(Claim { id, until, copied }) };
+                recovery.phase =
+                    Phase::VotesFrom { time, claim: Some(Claim { id, until, copied }) };
             }
-            (Change::Abandon { id }, Phase::VotesFrom { time, .. }) if self.is_claimed(id, now) => {
-                self.phase = Phase::VotesFrom { time, claim: None };
+            (Self::Abandon { id }, Phase::VotesFrom { time, .. })
+                if recovery.is_claimed(id, now) =>
+            {
+                recovery.phase = Phase::VotesFrom { time, claim: None };
             }
             _ => {}
         }

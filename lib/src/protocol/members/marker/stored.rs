@@ -84,6 +84,39 @@ pub(crate) struct Claim {
 }
 
 impl Recovery {
+    /// The state of a node that has lost nothing.
+    pub(crate) fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
+        let mut evictions = EvictionRecord::default();
+        evictions.begin(run.statistics);
+        Self {
+            generations: Arc::new(Generations::first(position, settings.addresses.len())),
+            phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
+            settings,
+            promotion: run.promotion.clone(),
+            evictions,
+            reclaims_from: None,
+        }
+    }
+
+    /// Records a loss of data.
+    pub(crate) fn lose(&mut self, run: &ServerRun, now: WallTime) {
+        // A restart must not hide the promotion that the node still waits for.
+        let awaited = self.promotion.take().filter(|_| !self.wait_left(now).is_zero());
+        (self.phase, self.reclaims_from) = (Phase::Lost, None);
+        self.promotion = run.promotion.clone().or(awaited);
+        self.evictions.begin(run.statistics);
+    }
+
+    pub(super) fn learn(&mut self, known: &[u64]) {
+        for (own, other) in Arc::make_mut(&mut self.generations).known.iter_mut().zip(known) {
+            *own = (*own).max(*other);
+        }
+    }
+
+    pub(super) fn is_claimed(&self, id: u64, now: WallTime) -> bool {
+        self.claim(now).is_some_and(|claim| claim.id == id)
+    }
+
     /// The time until the node votes without a rebuild.
     pub(crate) fn wait_left(&self, now: WallTime) -> Duration {
         match self.phase {

@@ -1,4 +1,4 @@
-//! Asks a server for its settings, and whether it has the commands that locks need.
+//! Asks a server for its settings.
 //!
 //! The nodes that share a connection share the answers.
 
@@ -7,15 +7,22 @@ use std::collections::HashMap;
 use redis::{Pipeline, Value, from_redis_value};
 
 use super::Connection;
-use crate::clock::{Moment, WallTime};
-use crate::node::redis::codec::errors::{REMEDY, is_unknown};
-use crate::node::redis::codec::keys::Keys;
+use crate::clock::Moment;
 use crate::node::redis::connect::info::{Facts, Info, Sections, text};
-use crate::node::redis::ops::commands;
 use crate::protocol::members::admission::ServerFacts;
-use crate::protocol::vote::{Fault, FaultKind};
+use crate::protocol::vote::Fault;
+
+const NO_REPLICATION_ID: &str = "its INFO response has no replication id, so a failover may go unnoticed and \
+    give a lock a second holder: unless it can't fail over, test that as in \
+    docs/reference/redis.md#testing-a-failover";
 
 impl Connection {
+    /// The warning for a server whose last description of itself has no replication id. Unless such a server shows a
+    /// replica, it is used like any other.
+    pub(crate) fn failover_warning(&self) -> Option<&'static str> {
+        self.latest().lacks_replication_id.then_some(NO_REPLICATION_ID)
+    }
+
     /// Reads the server's description of itself, by INFO and CONFIG GET. Only INFO must be permitted.
     pub(crate) async fn facts(&mut self) -> Result<ServerFacts, Fault> {
         Ok(self.read_facts().await?.server)
@@ -66,43 +73,10 @@ impl Connection {
         let facts = self.clone().read_facts().await?;
         Ok(last.insert(facts).clone())
     }
-
-    /// The problem, if the server lacks a command that each lock needs. Versions don't show that, since other
-    /// products report any version, and operators rename commands.
-    pub(crate) async fn lacking_command(
-        &mut self,
-        facts: &ServerFacts,
-    ) -> Result<Option<String>, Fault> {
-        Ok(lacking_in(self.send(&try_commands(&self.keys)).await?, facts))
-    }
 }
 
 pub(crate) fn ask_for_settings(write: &mut Pipeline) {
     for name in ["appendonly", "appendfsync", "no-appendfsync-on-rewrite"] {
         write.cmd("CONFIG").arg("GET").arg(name);
     }
-}
-
-/// Tries the commands that each lock needs.
-pub(crate) fn try_commands(keys: &Keys) -> Pipeline {
-    // No marker has this text, and no lock has an empty name, so this changes nothing.
-    let mut write = commands::mark(keys, "-", "-", WallTime::default());
-    write.cmd("ZADD").arg(keys.tokens()).arg(&["XX", "GT", "0", ""]).cmd("TIME");
-    write
-}
-
-/// The problem, by the answers to [`try_commands`].
-pub(crate) fn lacking_in(answers: Vec<Value>, facts: &ServerFacts) -> Option<String> {
-    let lacks = |(name, answer): (&str, Value)| {
-        let Value::ServerError(error) = answer else { return None };
-        let Fault { kind, detail, .. } = error.into();
-        if kind == FaultKind::NoPermission {
-            return Some(format!("no permission for {name}: {detail}"));
-        }
-        let ServerFacts { product, version, .. } = facts;
-        is_unknown(&detail)
-            .then(|| format!("it lacks {name}: {REMEDY} ({product} {version}: {detail})"))
-    };
-    // A script that calls a missing command fails, too. So it comes last.
-    ["scripts", "ZADD GT", "TIME"].into_iter().zip(answers).rev().find_map(lacks)
 }

@@ -15,11 +15,12 @@ use crate::protocol::names::Resource;
 use crate::protocol::node_state::contents::{Contents, Record};
 use crate::protocol::rebuild::shares::{Ended, StoredShare};
 use crate::protocol::rebuild::{StoredLock, shared_value};
-use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::heir::Heir;
 use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::protocol::vote::blocker::Blocker;
 
 /// The id of the claim in the marker, if that has one.
 const CLAIM: u64 = 7;

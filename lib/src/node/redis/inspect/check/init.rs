@@ -4,6 +4,7 @@
 
 use super::Checker;
 use crate::entropy::uuid_v7;
+use crate::node::redis::marker;
 use crate::node::redis::marker::Found;
 use crate::observer::Event;
 use crate::protocol::members::init::Init;
@@ -53,7 +54,7 @@ impl Checker {
     }
 
     async fn initialise(&mut self, init: Init) -> Result<Found, Fault> {
-        let found = self.connection.find_marker(true).await?;
+        let found = marker::find(&mut self.connection, true).await?;
         let (environment, now) = (&self.context.environment, found.marked.time);
         let id = uuid_v7(&*environment.entropy, now).to_string();
         let known = self.context.cluster();
@@ -64,7 +65,7 @@ impl Checker {
         });
         self.lineage.see(&self.connection, &found.marked);
         let change = self.lineage.outwaiting(init.change(cluster, settings));
-        let found = self.connection.change(found, &change).await?;
+        let found = marker::apply(&mut self.connection, found, &change).await?;
         if found.marked.marker().is_some_and(|marker| marker.cluster.id == id) {
             let wait = found.marked.recovery().map(|it| it.wait_left(found.marked.time));
             let notice = &init.notice(wait.unwrap_or_default());

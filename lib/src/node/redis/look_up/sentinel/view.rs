@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use redis::{RedisResult, Value, from_redis_value};
 
-use crate::node::redis::url::Address;
+use crate::node::redis::access::Address;
 use crate::protocol::members::succession::SENTINEL_SILENCE;
 use crate::protocol::vote::majority;
 

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 
 use redis::Value;
 
+use crate::node::redis::access::Address;
 use crate::node::redis::codec::values::{number, text};
-use crate::node::redis::url::Address;
 use crate::protocol::members::layout::SLOTS;
 
 /// A server of a Redis Cluster. Another one may get its address.

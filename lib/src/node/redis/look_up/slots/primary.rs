@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::FutureExt;
 use parking_lot::Mutex;
 
 use super::recent::Recent;
 use crate::clock::Clock;
+use crate::node::redis::access::Address;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::connect::connector::{Connector, LookUp};
+use crate::node::redis::connect::connector::Connector;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::link::{Connect, Link};
-use crate::node::redis::url::Address;
+use crate::node::redis::look_up::LookUp;
 use crate::protocol::vote::Fault;
 
 /// The nodes of a primary that is down share each attempt to connect for this long.
@@ -27,15 +27,6 @@ pub(super) struct Primary {
     connection: Mutex<Option<Connection>>,
 }
 
-/// Opens connections to this address.
-pub(super) fn connect_to(dialer: &Dialer, address: &Address) -> Connect {
-    let (dialer, address) = (dialer.clone(), address.clone());
-    Arc::new(move || {
-        let (dialer, address) = (dialer.clone(), address.clone());
-        async move { dialer.open(&address).await }.boxed()
-    })
-}
-
 /// The fault with the address of its server, since the name of a node does not show that.
 pub(super) fn at(address: &Address, fault: &Fault) -> Fault {
     Fault { detail: format!("{address}: {}", fault.detail).into(), ..*fault }
@@ -48,12 +39,12 @@ impl Primary {
         clock: &Arc<dyn Clock>,
         node_timeout: Duration,
     ) -> Self {
-        let connect = connect_to(dialer, &address);
+        let connect = dialer.connect_to(&address);
         let connector = Connector::new(Arc::clone(&connect), node_timeout);
         Self {
             address,
+            look_up: LookUp::new(Arc::clone(&connect), None, node_timeout),
             connect,
-            look_up: connector.look_up(),
             connector: connector.into(),
             attempt: Recent::new(clock),
             connection: Mutex::default(),

@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use redis::Value;
 
 use super::map::{Server, SlotMap};
-use super::primary::{Primary, at, connect_to};
+use super::primary::{Primary, at};
 use super::recent::Recent;
 use crate::clock::Clock;
+use crate::node::redis::access::Address;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::connect::connector::Connector;
 use crate::node::redis::connect::dialer::Dialer;
+use crate::node::redis::look_up::LookUp;
 use crate::node::redis::look_up::moves::Moves;
-use crate::node::redis::url::Address;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// While nodes fail to connect, the map is read again after this time.
@@ -158,8 +158,8 @@ impl Topology {
     }
 
     async fn ask(&self, address: &Address) -> Result<SlotMap, Fault> {
-        let connector = Connector::new(connect_to(&self.dialer, address), self.node_timeout);
-        let connection = connector.look_up().open().await.map_err(|fault| at(address, &fault))?;
+        let look_up = LookUp::new(self.dialer.connect_to(address), None, self.node_timeout);
+        let connection = look_up.open().await.map_err(|fault| at(address, &fault))?;
         match read(connection, address.clone()).await {
             // The server does not have the command, or it is not in cluster mode.
             Err(fault) if fault.kind == FaultKind::Unexpected && fault.detail.contains(" ERR ") => {

@@ -1,0 +1,96 @@
+//! Where a server listens, and how a client connects to it and logs in. `url.rs` reads all this from a URL.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use crate::config::{Credentials, NodeTls};
+
+const TWO_AUTHORITIES: &str = "the URL's ssl_ca_certs differs from the authorities in the other settings: remove one of the two";
+
+/// Where a server listens.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum Address {
+    Tcp(String, u16),
+    Unix(PathBuf),
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(host, port) if host.contains(':') => write!(f, "[{host}]:{port}"),
+            Self::Tcp(host, port) => write!(f, "{host}:{port}"),
+            Self::Unix(path) => path.display().fmt(f),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Encryption {
+    #[default]
+    None,
+    Tls,
+    /// TLS that accepts any certificate.
+    Insecure,
+}
+
+/// How to connect to servers and to log in, whatever their address.
+#[derive(Clone, Default)]
+pub(crate) struct Access {
+    pub(super) encryption: Encryption,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<String>,
+    pub(super) db: i64,
+    /// Whether RESP3 is not even tried.
+    pub(super) is_resp2: bool,
+    pub(super) files: TlsFiles,
+}
+
+impl Access {
+    /// An empty user or password counts as none, since templates leave them so.
+    pub(super) fn with_login(self, user: Option<&str>, password: Option<&str>) -> Self {
+        let given = |text: Option<&str>| text.filter(|it| !it.is_empty()).map(ToOwned::to_owned);
+        Self { user: given(user), password: given(password), ..self }
+    }
+
+    /// `None` if there is no login. A user without a password can log in with any.
+    pub(super) fn credentials(&self) -> Option<Credentials> {
+        let password = self.password.clone().or_else(|| self.user.as_ref().map(|_| String::new()));
+        Some(Credentials { user: self.user.clone(), password: password? })
+    }
+}
+
+/// The paths of PEM files.
+#[derive(Clone, Default)]
+pub(crate) struct TlsFiles {
+    pub(super) ca: Option<String>,
+    pub(super) certificate: Option<String>,
+    pub(super) key: Option<String>,
+}
+
+impl TlsFiles {
+    /// Reads the files, and adds them to the certificates that all nodes have.
+    pub(crate) fn added_to(&self, common: &NodeTls) -> Result<NodeTls, String> {
+        let read = |name: &str, path: &String| {
+            crate::config::text::read_file(path.as_ref())
+                .map_err(|error| format!("the URL's {name} can't be read: {error}"))
+        };
+        let mut tls = common.clone();
+        if let Some(path) = &self.ca {
+            tls = tls.ca_of_file(Path::new(path), &read("ssl_ca_certs", path)?);
+            // The same file may have been renewed since it was read for the other settings.
+            if common.ca.is_some() && common.ca != tls.ca && common.ca_path != tls.ca_path {
+                return Err(TWO_AUTHORITIES.to_owned());
+            }
+        }
+        if let Some(path) = &self.certificate {
+            // One file may have both.
+            let key_path = self.key.as_ref().unwrap_or(path);
+            let (certificate, key) = (read("ssl_certfile", path)?, read("ssl_keyfile", key_path)?);
+            tls = tls.identity_of_files([path, key_path].map(Path::new), &certificate, &key);
+        }
+        if self.ca.is_some() || self.certificate.is_some() {
+            tls.check().map_err(|error| error.to_string())?;
+        }
+        Ok(tls)
+    }
+}
