@@ -38,10 +38,10 @@ use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::Node;
+pub(crate) use crate::node::within;
 use crate::observer::Observer;
 use crate::protocol::members::init::{Init, PrefixMistake};
 use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::vote::{Fault, FaultKind};
 
 /// The time for each answer of a node.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -136,13 +136,4 @@ impl Cluster {
     async fn sample(&self, seen: &Admissions) -> Vec<Option<Marked>> {
         self.maintenance.sample(&[&seen.members[..], &seen.new].concat()).await.markers
     }
-}
-
-/// Waits for a node's response. After this time, the result is a timeout of the node.
-pub(crate) async fn within<T>(
-    time: Duration,
-    step: impl Future<Output = Result<T, Fault>>,
-) -> Result<T, Fault> {
-    let done = tokio::time::timeout(time, step).await;
-    done.unwrap_or_else(|_| Err(Fault::maybe_executed(FaultKind::Timeout, "")))
 }

@@ -31,7 +31,7 @@ use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{MarkerCommand, MarkerState};
 use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::op::Op;
-use crate::protocol::vote::Fault;
+use crate::protocol::vote::{Fault, FaultKind};
 
 /// The future of a node's less frequent operations.
 pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;
@@ -152,4 +152,13 @@ pub trait Node: Send + Sync + fmt::Debug {
 /// Whether the client uses the node, by the last check. It may still be guarded.
 pub(crate) fn serves(node: &dyn Node) -> bool {
     matches!(node.admission(), Some(Admission::Admitted(_)))
+}
+
+/// Waits for a node's response. After this time, the result is a timeout of the node.
+pub(crate) async fn within<T>(
+    time: Duration,
+    step: impl Future<Output = Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let done = tokio::time::timeout(time, step).await;
+    done.unwrap_or_else(|_| Err(Fault::maybe_executed(FaultKind::Timeout, "")))
 }

@@ -254,7 +254,7 @@ async fn read(node: &dyn Node, connect_time: Duration) -> Result<Found, Fault> {
         raw::try_scans(&mut server.0).await?;
         let most = format2::most(marker, time);
         // An interrupted step from format 1 has moved some of the tokens.
-        highest = Some(format2::highest_token(&mut server, most).await?);
+        highest = Some(server.highest_token(most).await?);
         if *from == 1 {
             let (all, of_fences) = format1::count(&mut server.0, most).await?;
             (counted, highest) = (all, highest.max(Some(of_fences)));

@@ -8,7 +8,7 @@ mod simulation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Node;
+use super::{Node, within};
 use crate::clock::Moment;
 use crate::protocol::inspect::survey::Seen;
 use crate::protocol::members::marker::change::Change;
@@ -110,14 +110,9 @@ pub(crate) struct RecoveryClient<'a> {
 }
 
 impl RecoveryClient<'_> {
-    async fn within<T>(self, step: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-        let done = tokio::time::timeout(self.timeout, step).await;
-        done.unwrap_or_else(|_| Err(Fault::maybe_executed(FaultKind::Timeout, "")))
-    }
-
     pub(super) async fn send(self, request: Request) -> Result<Response, Fault> {
         let request = RecoveryRequest { request, run_id: self.run_id.cloned() };
-        Ok(self.within(self.node.recover(request)).await?.0)
+        Ok(within(self.timeout, self.node.recover(request)).await?.0)
     }
 
     /// Reads or changes the marker.

@@ -255,7 +255,7 @@ impl Node for RedisNode {
                     rebuilding::delete_shares(&mut connection, claim, &ended).await?
                 }
                 Request::HighestToken(up_to) => {
-                    rebuilding::highest_token(&mut connection, up_to).await?
+                    Response::Token(rebuilding::highest_token(&mut connection, up_to).await?)
                 }
                 Request::LookUp => {
                     let is_same = self.look_up.run_id().await? == connection.run_id;

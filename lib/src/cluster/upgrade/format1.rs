@@ -21,8 +21,9 @@ use std::sync::LazyLock;
 
 use redis::{Pipeline, Value};
 
-use super::raw::{Converted, PAGE, call, decode, last_answer};
+use super::raw::{Converted, PAGE, call, last_answer};
 use crate::node::redis::codec::keys::{MARKER_KEY, TOKENS_KEY};
+use crate::node::redis::codec::values::decode;
 use crate::node::redis::format::{UPGRADING, damaged, unreadable};
 use crate::node::redis::server::Connection;
 use crate::protocol::members::marker::{Marker, text};

@@ -12,7 +12,6 @@
 use std::time::Duration;
 
 use super::raw::{PAGE, call};
-use crate::node::recovery::Response;
 use crate::node::redis::format::refusal;
 use crate::node::redis::server::Server;
 use crate::protocol::members::generation::FIRST_GENERATION;
@@ -79,17 +78,6 @@ impl Reading {
 /// The highest token that can have counted on a node of format 1 or 2.
 pub(super) fn most(marker: &Marker, now: WallTime) -> FencingToken {
     FencingToken::new(marker.highest_time.max(now).plus(marker.cluster.max_lease).as_micros())
-}
-
-/// The highest token of any lock that has counted on the node.
-pub(super) async fn highest_token(
-    server: &mut Server,
-    most: FencingToken,
-) -> Result<FencingToken, Fault> {
-    match server.highest_token(most).await? {
-        Response::Token(token) => Ok(token),
-        _ => Ok(most),
-    }
 }
 
 /// The refusal while a token is further ahead than the current format allows. Its nodes would lower such a token.

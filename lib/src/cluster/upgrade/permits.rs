@@ -15,7 +15,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use redis::Pipeline;
 
-use super::raw::{PAGE, call, decode, last_answer};
+use super::raw::{PAGE, call, last_answer};
+use crate::node::redis::codec::values::decode;
 use crate::node::redis::server::{Connection, Server};
 use crate::protocol::names::Resource;
 use crate::protocol::stored::entry::Entry;

@@ -1,13 +1,13 @@
 //! Sends commands to a node over a connection of its own, which no check of a client has to admit.
 
-use redis::{FromRedisValue, Pipeline, Script, Value};
+use redis::{FromRedisValue, Pipeline, Script};
 
-use crate::node::redis::codec::values;
+use crate::node::redis::codec::values::{self, decode};
 use crate::node::redis::format::unreadable;
 use crate::node::redis::scripts::assemble_text;
 use crate::node::redis::server::Connection;
 use crate::protocol::time::WallTime;
-use crate::protocol::vote::{Fault, FaultKind};
+use crate::protocol::vote::Fault;
 
 /// About this many keys are read at once, so that neither the client nor the server needs much memory or time.
 pub(super) const PAGE: usize = 1_000;
@@ -56,10 +56,4 @@ pub(super) async fn last_answer<T: FromRedisValue>(
     commands: &Pipeline,
 ) -> Result<T, Fault> {
     decode(connection.send(commands).await?.pop().ok_or_else(unreadable)?)
-}
-
-pub(super) fn decode<T: FromRedisValue>(answer: Value) -> Result<T, Fault> {
-    let decoded = redis::from_redis_value(answer.extract_error()?);
-    let detail = "the server's answer can't be read";
-    decoded.map_err(|_| Fault::maybe_executed(FaultKind::Unexpected, detail))
 }

@@ -89,8 +89,7 @@ impl Cluster {
             // Clients may have been given further tokens since the survey.
             (found.time, found.highest) = (reading.marked.time, None);
             if let Some(old) = &reading.old {
-                found.highest =
-                    Some(format2::highest_token(server, format2::most(old, found.time)).await?);
+                found.highest = Some(server.highest_token(format2::most(old, found.time)).await?);
             } else if reading.marked.recovery().is_none() {
                 found.stored = Stored::Empty;
             }

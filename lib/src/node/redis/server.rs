@@ -7,7 +7,6 @@ pub(super) mod waiting_list;
 
 pub(crate) use super::connect::connection::Connection;
 use super::ops::rebuilding;
-use crate::node::recovery::Response;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Fault;
 
@@ -17,8 +16,11 @@ use crate::protocol::vote::Fault;
 pub struct Server(pub(crate) Connection);
 
 impl Server {
-    /// The highest token of any lock, up to this one.
-    pub(crate) async fn highest_token(&mut self, up_to: FencingToken) -> Result<Response, Fault> {
+    /// The highest token of any lock that has counted on the node, up to this one.
+    pub(crate) async fn highest_token(
+        &mut self,
+        up_to: FencingToken,
+    ) -> Result<FencingToken, Fault> {
         rebuilding::highest_token(&mut self.0, up_to).await
     }
 

@@ -3,11 +3,17 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use redis::Value;
+use redis::{FromRedisValue, Value};
 
+use super::errors::unreadable;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::time::WallTime;
-use crate::protocol::vote::Vote;
+use crate::protocol::vote::{Fault, Vote};
+
+/// Converts an answer. An error of the server is a fault, and so is an answer of another form.
+pub(crate) fn decode<T: FromRedisValue>(answer: Value) -> Result<T, Fault> {
+    redis::from_redis_value(answer.extract_error()?).map_err(|_| unreadable())
+}
 
 pub(crate) fn held(left: &Value, value: &Value) -> Option<Vote> {
     // Other Redlock clients may set no expiry, which is -1.

@@ -21,8 +21,8 @@ use super::listener::Listener;
 use super::login::Renewal;
 use crate::clock::{Clock, Moment, SystemClock};
 use crate::environment::Environment;
-use crate::node::redis::codec::errors;
 use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::codec::{errors, values};
 use crate::node::redis::scripts;
 use crate::protocol::vote::{Fault, FaultKind};
 
@@ -188,10 +188,7 @@ impl Connection {
             script.load_async(&mut self.redis).await?;
             answers = self.send(write).await?;
         }
-        let read = |answer: Value| {
-            redis::from_redis_value(answer.extract_error()?).map_err(|_| errors::unreadable())
-        };
-        answers.into_iter().map(read).collect()
+        answers.into_iter().map(values::decode).collect()
     }
 
     /// Sends one call of a script, and loads the script if the server does not know it.

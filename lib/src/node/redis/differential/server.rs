@@ -227,7 +227,9 @@ impl Server {
             Request::DeleteShares { claim, ended } => {
                 rebuilding::delete_shares(connection, claim, &ended).await
             }
-            Request::HighestToken(up_to) => rebuilding::highest_token(connection, up_to).await,
+            Request::HighestToken(up_to) => {
+                rebuilding::highest_token(connection, up_to).await.map(Response::Token)
+            }
             Request::LookUp | Request::Confirm(_) => unreachable!("it is about the connection"),
         }
     }

@@ -10,6 +10,7 @@ use redis::{Pipeline, Script};
 use super::shares;
 use crate::node::recovery::Response;
 use crate::node::redis::codec::errors::unreadable;
+use crate::node::redis::codec::values::decode;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts;
 use crate::node::redis::scripts::{COPY_SHARES, READ, SCAN, STORE};
@@ -135,7 +136,7 @@ pub(crate) async fn delete_shares(
 pub(crate) async fn highest_token(
     connection: &mut Connection,
     up_to: FencingToken,
-) -> Result<Response, Fault> {
+) -> Result<FencingToken, Fault> {
     let mut write = Pipeline::new();
     write
         .cmd("ZRANGE")
@@ -148,15 +149,14 @@ pub(crate) async fn highest_token(
     let mut answers = connection.send(&write).await?;
     // A replica answers reads, but its data may be those of another server.
     connection.require_primary(answers.pop().ok_or_else(unreadable)?, asked_at)?;
-    let answer = answers.pop().ok_or_else(unreadable)?.extract_error()?;
-    let highest: Vec<(Vec<u8>, f64)> = redis::from_redis_value(answer).map_err(|_| unreadable())?;
+    let highest: Vec<(Vec<u8>, f64)> = decode(answers.pop().ok_or_else(unreadable)?)?;
     let highest = highest.first().map_or(0.0, |(_, score)| score.ceil());
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "the cast saturates"
     )]
-    Ok(Response::Token(FencingToken::new(highest as u64)))
+    Ok(FencingToken::new(highest as u64))
 }
 
 /// Reads a field and its value in the hash of holders (see `holders.lua`), at this time in milliseconds.

@@ -8,7 +8,7 @@ use super::Server;
 use crate::node::redis::codec::{errors, values};
 use crate::node::redis::connect::info::Sections;
 use crate::node::redis::format::{refusal, unreadable};
-use crate::node::redis::marker::text;
+use crate::node::redis::marker::{ask_for_marker, text};
 use crate::node::redis::ops::commands;
 use crate::protocol::clocks::Span;
 use crate::protocol::members::clock_monitor::ClockSample;
@@ -25,7 +25,7 @@ impl Server {
     /// the answer.
     pub(crate) async fn marker_text(&mut self) -> Result<(String, Marked, [Moment; 2]), Fault> {
         let (connection, mut read) = (&mut self.0, Pipeline::new());
-        read.cmd("GET").arg(connection.keys.marker()).cmd("TIME");
+        ask_for_marker(&mut read, &connection.keys);
         let sent = connection.clock.now();
         let sections = Sections::All { asked_at: sent };
         sections.add_to(&mut read);
@@ -64,8 +64,7 @@ impl Server {
         latest: WallTime,
     ) -> Result<(), Fault> {
         let write = commands::mark(&self.0.keys, seen, new, latest);
-        let mut answers = self.0.send_with_scripts(&write).await?;
-        match answers.pop() {
+        match self.0.send_with_scripts(&write).await?.pop() {
             Some(Value::ServerError(error)) => Err(errors::of_answer("EVALSHA", error)),
             _ => Ok(()),
         }
