@@ -20,7 +20,7 @@ use super::{Cluster, InitOptions, Overview};
 use crate::entropy::uuid_v7;
 use crate::error::ConfigError;
 use crate::protocol::members::marker::ClusterInfo;
-use crate::protocol::members::moving::{LAST_RELEASES, Next, Stage, Staged, lacks_quorum};
+use crate::protocol::members::moving::{Continuation, LAST_RELEASES, Stage, Staged, lacks_quorum};
 use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::token::FencingToken;
 
@@ -158,7 +158,7 @@ impl Move {
     ) -> Result<Moved, ConfigError> {
         let mut survey = Box::pin(self.prepared()).await?;
         let (id, locks) = match survey.next.clone() {
-            Next::Decide(id) | Next::Activate(id) => (id, None),
+            Continuation::Decide(id) | Continuation::Activate(id) => (id, None),
             _ => {
                 let id = uuid_v7(&*self.old.maintenance.entropy, self.old.clock().wall());
                 let id = id.to_string();
@@ -166,8 +166,8 @@ impl Move {
                 (id, Some(locks))
             }
         };
-        if !matches!(survey.next, Next::Activate(_)) {
-            let overrules = matches!(survey.next, Next::Decide(_))
+        if !matches!(survey.next, Continuation::Activate(_)) {
+            let overrules = matches!(survey.next, Continuation::Decide(_))
                 && lacks_quorum(&survey.old[0].readings(), &id);
             if overrules {
                 let claim = self.old.maintenance.entropy.bits();
@@ -187,7 +187,7 @@ impl Move {
     /// Checks all nodes, and gives the empty new ones their markers.
     async fn prepared(&self) -> Result<Survey<'_>, ConfigError> {
         let mut survey = self.survey().await?;
-        if survey.next != Next::Copy {
+        if survey.next != Continuation::Copy {
             return Ok(survey);
         }
         if let Some(groups) = self.new.slot_groups.as_ref().filter(|_| survey.new.is_empty()) {

@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::error::ConfigError;
 use crate::protocol::members::admission::ServerFacts;
-use crate::protocol::members::layout::{Move, Shape, Tag};
+use crate::protocol::members::layout::{PlannedMove, Shape, Tag};
 use crate::protocol::vote::Fault;
 
 /// The primaries of a Redis Cluster, and the slots that are everlock's nodes.
@@ -82,7 +82,7 @@ impl Cluster {
         let node =
             |tag: &Tag| SlotNode { slot: tag.slot(), primary: map.owner(tag.slot()).map(address) };
         let moves = layout.moves(map.primaries().len(), |slot| map.owner(slot)).into_iter();
-        let moves = moves.map(|Move { group, slot, from, to }| SlotMove {
+        let moves = moves.map(|PlannedMove { group, slot, from, to }| SlotMove {
             group,
             slot,
             from: address(from),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::recovery::{Request, Response};
+use super::recovery::{RecoveryOp, Response};
 use super::subscribers::Subscribers;
 use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
@@ -64,37 +64,44 @@ impl State {
         Marked { time, run: self.run.clone(), stored }
     }
 
-    fn recover(&mut self, request: Request, subscribers: &Subscribers, now: WallTime) -> Response {
+    fn recover(
+        &mut self,
+        request: RecoveryOp,
+        subscribers: &Subscribers,
+        now: WallTime,
+    ) -> Response {
         match request {
-            Request::Mark(change) => Response::Marked(Box::new(self.mark(change, now))),
-            Request::Scan(_) => Response::Page { names: self.node.held_names(now), next: 0 },
-            Request::Read(names) => {
+            RecoveryOp::Mark(change) => Response::Marked(Box::new(self.mark(change, now))),
+            RecoveryOp::Scan(_) => Response::Page { names: self.node.held_names(now), next: 0 },
+            RecoveryOp::Read(names) => {
                 Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
             }
-            Request::Find { start, cursor } => {
+            RecoveryOp::Find { start, cursor } => {
                 let (names, next) = self.node.find(&start, cursor, now);
                 Response::Page { names, next }
             }
-            Request::Lacking(names) => {
+            RecoveryOp::Lacking(names) => {
                 let lacking = names.iter().filter(|name| self.node.holder(name, now).is_none());
                 Response::Page { names: lacking.cloned().collect(), next: 0 }
             }
-            Request::Shorten { lock, owner, most } => {
+            RecoveryOp::Shorten { lock, owner, most } => {
                 Response::Done(self.node.shorten(&lock, &owner, most, now))
             }
-            Request::Survey(names) => {
+            RecoveryOp::Survey(names) => {
                 let survey = |name| {
                     let seen = self.node.survey(name, now);
                     Seen { waiters: seen.waiters.max(subscribers.count(name)), ..seen }
                 };
                 Response::Surveyed(names.iter().map(survey).collect())
             }
-            Request::Store { claim, locks } => Response::Done(self.node.store(claim, &locks, now)),
-            Request::DeleteShares { claim, ended } => {
+            RecoveryOp::Store { claim, locks } => {
+                Response::Done(self.node.store(claim, &locks, now))
+            }
+            RecoveryOp::DeleteShares { claim, ended } => {
                 Response::Done(self.node.delete_shares(claim, &ended, now))
             }
-            Request::HighestToken(up_to) => Response::Token(self.node.highest_token(up_to)),
-            Request::LookUp | Request::Confirm(_) => Response::Done(true),
+            RecoveryOp::HighestToken(up_to) => Response::Token(self.node.highest_token(up_to)),
+            RecoveryOp::LookUp | RecoveryOp::Confirm(_) => Response::Done(true),
         }
     }
 }

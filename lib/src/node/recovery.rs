@@ -22,14 +22,14 @@ use crate::protocol::vote::{Fault, FaultKind};
 /// A request for [`Node::recover`].
 #[derive(Clone, Debug)]
 pub struct RecoveryRequest {
-    pub(crate) request: Request,
+    pub(crate) request: RecoveryOp,
     /// The run of the server that it is for, if it must not reach another one.
     run_id: Option<Arc<str>>,
 }
 
 impl RecoveryRequest {
     /// The request, unless it is for another server than the one with this run id.
-    pub(crate) fn for_server(self, run_id: &str) -> Result<Request, Fault> {
+    pub(crate) fn for_server(self, run_id: &str) -> Result<RecoveryOp, Fault> {
         if self.run_id.is_some_and(|wanted| *wanted != *run_id) {
             return Err(Fault::unsent(FaultKind::Disconnected, "another server answers now"));
         }
@@ -47,7 +47,7 @@ pub struct RecoveryReply(pub(crate) Response);
     derive(strum::EnumDiscriminants),
     strum_discriminants(derive(strum::VariantArray))
 )]
-pub(crate) enum Request {
+pub(crate) enum RecoveryOp {
     Mark(Change),
     /// Lists the next held locks. The cursor is zero for the first ones.
     Scan(u64),
@@ -110,14 +110,14 @@ pub(crate) struct RecoveryClient<'a> {
 }
 
 impl RecoveryClient<'_> {
-    pub(super) async fn send(self, request: Request) -> Result<Response, Fault> {
+    pub(super) async fn send(self, request: RecoveryOp) -> Result<Response, Fault> {
         let request = RecoveryRequest { request, run_id: self.run_id.cloned() };
         Ok(within(self.timeout, self.node.recover(request)).await?.0)
     }
 
     /// Reads or changes the marker.
     pub(crate) async fn mark(self, change: Change) -> Result<Marked, Fault> {
-        match self.send(Request::Mark(change)).await? {
+        match self.send(RecoveryOp::Mark(change)).await? {
             Response::Marked(marked) => Ok(*marked),
             _ => Err(unsupported()),
         }
@@ -125,7 +125,7 @@ impl RecoveryClient<'_> {
 
     /// The names of some held locks, and the next cursor unless these are the last.
     pub(crate) async fn scan(self, cursor: u64) -> Result<(Vec<Resource>, Option<u64>), Fault> {
-        self.page(Request::Scan(cursor)).await
+        self.page(RecoveryOp::Scan(cursor)).await
     }
 
     /// Like [`RecoveryClient::scan`], for the keys that begin with `start`.
@@ -134,28 +134,28 @@ impl RecoveryClient<'_> {
         start: &str,
         cursor: u64,
     ) -> Result<(Vec<Resource>, Option<u64>), Fault> {
-        self.page(Request::Find { start: start.to_owned(), cursor }).await
+        self.page(RecoveryOp::Find { start: start.to_owned(), cursor }).await
     }
 
     /// Those of the locks that the node does not have.
     pub(crate) async fn lacking(self, names: &Arc<[Resource]>) -> Result<Vec<Resource>, Fault> {
-        Ok(self.page(Request::Lacking(Arc::clone(names))).await?.0)
+        Ok(self.page(RecoveryOp::Lacking(Arc::clone(names))).await?.0)
     }
 
     /// Returns whether the owner's lock now lasts for `most` at most. Only a revoked one is shortened.
     pub(crate) async fn shorten(self, lock: &Resource, owner: &str, most: Duration) -> bool {
-        let request = Request::Shorten { lock: lock.clone(), owner: owner.to_owned(), most };
+        let request = RecoveryOp::Shorten { lock: lock.clone(), owner: owner.to_owned(), most };
         matches!(self.send(request).await, Ok(Response::Done(true)))
     }
 
     pub(crate) async fn survey(self, names: &Arc<[Resource]>) -> Result<Vec<Seen>, Fault> {
-        match self.send(Request::Survey(Arc::clone(names))).await? {
+        match self.send(RecoveryOp::Survey(Arc::clone(names))).await? {
             Response::Surveyed(locks) if locks.len() == names.len() => Ok(locks),
             _ => Err(unsupported()),
         }
     }
 
-    async fn page(self, request: Request) -> Result<(Vec<Resource>, Option<u64>), Fault> {
+    async fn page(self, request: RecoveryOp) -> Result<(Vec<Resource>, Option<u64>), Fault> {
         match self.send(request).await? {
             Response::Page { names, next } => Ok((names, (next != 0).then_some(next))),
             _ => Err(unsupported()),
@@ -166,7 +166,7 @@ impl RecoveryClient<'_> {
         self,
         names: &Arc<[Resource]>,
     ) -> Result<Vec<Option<StoredLock>>, Fault> {
-        match self.send(Request::Read(Arc::clone(names))).await? {
+        match self.send(RecoveryOp::Read(Arc::clone(names))).await? {
             Response::Locks(locks) if locks.len() == names.len() => Ok(locks),
             _ => Err(unsupported()),
         }
@@ -178,7 +178,7 @@ impl RecoveryClient<'_> {
         claim: u64,
         locks: Vec<(Resource, Option<StoredLock>)>,
     ) -> Result<bool, Fault> {
-        Ok(matches!(self.send(Request::Store { claim, locks }).await?, Response::Done(true)))
+        Ok(matches!(self.send(RecoveryOp::Store { claim, locks }).await?, Response::Done(true)))
     }
 
     /// Deletes entries of shared locks, like [`Self::store`].
@@ -187,11 +187,14 @@ impl RecoveryClient<'_> {
         claim: u64,
         ended: Vec<(Resource, Vec<Ended>)>,
     ) -> Result<bool, Fault> {
-        Ok(matches!(self.send(Request::DeleteShares { claim, ended }).await?, Response::Done(true)))
+        Ok(matches!(
+            self.send(RecoveryOp::DeleteShares { claim, ended }).await?,
+            Response::Done(true)
+        ))
     }
 
     pub(crate) async fn highest_token(self, up_to: FencingToken) -> Result<FencingToken, Fault> {
-        match self.send(Request::HighestToken(up_to)).await? {
+        match self.send(RecoveryOp::HighestToken(up_to)).await? {
             Response::Token(token) => Ok(token),
             _ => Err(unsupported()),
         }
@@ -199,13 +202,13 @@ impl RecoveryClient<'_> {
 
     /// Whether the node's address leads to the server now.
     pub(crate) async fn look_up(self) -> bool {
-        matches!(self.send(Request::LookUp).await, Ok(Response::Done(true)))
+        matches!(self.send(RecoveryOp::LookUp).await, Ok(Response::Done(true)))
     }
 
     /// Records that all other nodes confirmed the server at that time.
     pub(crate) async fn confirm(self, at: Moment) {
         // A node that fails here is not confirmed, which is safe.
-        let _ = self.send(Request::Confirm(at)).await;
+        let _ = self.send(RecoveryOp::Confirm(at)).await;
     }
 }
 

@@ -62,7 +62,7 @@ pub(crate) use self::url::Target;
 #[cfg(feature = "internal")]
 pub use self::url::advice::not_initialised;
 pub(crate) use self::url::locate::Located;
-use super::recovery::{Request, Response};
+use super::recovery::{RecoveryOp, Response};
 use super::subscribers::Subscribers;
 use super::{
     Admission, Checked, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender,
@@ -231,38 +231,38 @@ impl Node for RedisNode {
         Box::pin(async move {
             let mut connection = self.connection().await?;
             let response = match request.for_server(&connection.run_id)? {
-                Request::Mark(change) => {
+                RecoveryOp::Mark(change) => {
                     let change = self.lineage.complete(change, &mut connection).await?;
                     let marked =
                         hints::mark_for_maintenance(&mut connection, change, &self.hints).await?;
                     self.data.note_marker(marked.marker());
                     Response::Marked(Box::new(marked))
                 }
-                Request::Scan(cursor) => rebuilding::scan(&mut connection, cursor).await?,
-                Request::Read(names) => rebuilding::read(&mut connection, &names).await?,
-                Request::Find { start, cursor } => {
+                RecoveryOp::Scan(cursor) => rebuilding::scan(&mut connection, cursor).await?,
+                RecoveryOp::Read(names) => rebuilding::read(&mut connection, &names).await?,
+                RecoveryOp::Find { start, cursor } => {
                     listing::find(&mut connection, &start, cursor).await?
                 }
-                Request::Lacking(names) => listing::lacking(&mut connection, &names).await?,
-                Request::Shorten { lock, owner, most } => {
+                RecoveryOp::Lacking(names) => listing::lacking(&mut connection, &names).await?,
+                RecoveryOp::Shorten { lock, owner, most } => {
                     listing::shorten(&mut connection, &lock, &owner, most).await?
                 }
-                Request::Survey(names) => listing::survey(&mut connection, &names).await?,
-                Request::Store { claim, locks } => {
+                RecoveryOp::Survey(names) => listing::survey(&mut connection, &names).await?,
+                RecoveryOp::Store { claim, locks } => {
                     rebuilding::store(&mut connection, claim, &locks).await?
                 }
-                Request::DeleteShares { claim, ended } => {
+                RecoveryOp::DeleteShares { claim, ended } => {
                     rebuilding::delete_shares(&mut connection, claim, &ended).await?
                 }
-                Request::HighestToken(up_to) => {
+                RecoveryOp::HighestToken(up_to) => {
                     Response::Token(rebuilding::highest_token(&mut connection, up_to).await?)
                 }
-                Request::LookUp => {
+                RecoveryOp::LookUp => {
                     let is_same = self.look_up.run_id().await? == connection.run_id;
                     self.waking.has_moved.fetch_or(!is_same, Ordering::Relaxed);
                     Response::Done(is_same)
                 }
-                Request::Confirm(at) => {
+                RecoveryOp::Confirm(at) => {
                     *self.waking.peers_agreed.lock() = Some((connection.run_id, at));
                     Response::Done(true)
                 }

@@ -17,7 +17,7 @@ pub(super) struct Reporter {
 /// A command that was submitted. If this is dropped without a report, the command has timed out.
 #[derive(derive_more::Debug)]
 #[debug("Unanswered({operation})")]
-pub(super) struct Unanswered {
+pub(super) struct UnansweredCommand {
     /// `None` after the report.
     by: Option<Arc<Reporter>>,
     operation: &'static str,
@@ -25,7 +25,7 @@ pub(super) struct Unanswered {
     pub(super) trace: Option<Box<dyn CommandTrace>>,
 }
 
-impl Unanswered {
+impl UnansweredCommand {
     pub(super) fn new(
         by: &Arc<Reporter>,
         operation: &'static str,
@@ -52,7 +52,7 @@ impl Unanswered {
     }
 }
 
-impl Drop for Unanswered {
+impl Drop for UnansweredCommand {
     fn drop(&mut self) {
         if self.by.is_some() {
             self.report(&Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, "")));

@@ -21,7 +21,7 @@ use super::validity::Drift;
 
 /// What a node's marker says about its successors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct SuccessorTerms {
     pub(crate) discovery_time: Duration,
     /// Without the margin for clock drift.
     pub(crate) recovery_wait: Duration,
@@ -29,7 +29,7 @@ pub(crate) struct Terms {
     pub(crate) has_reclaims: bool,
 }
 
-impl Terms {
+impl SuccessorTerms {
     /// The result of a look-up may already have this `age` when the look-up begins, if several nodes share it.
     pub(crate) fn of(stored: &StoredMarker, drift: Drift, age: Duration) -> Self {
         let wait = stored.settings().map_or(Duration::ZERO, |settings| settings.recovery_wait);
@@ -44,8 +44,8 @@ impl Terms {
 
 /// What one client knows of the server behind one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Confirmation {
-    pub(crate) terms: Terms,
+pub(crate) struct ServerConfirmation {
+    pub(crate) terms: SuccessorTerms,
     /// Whether the server has or had a replica, which may be promoted while the server runs.
     pub(crate) replicates: bool,
     /// The start of the last look-up that has found the server.
@@ -56,10 +56,10 @@ pub(crate) struct Confirmation {
     pub(crate) peers_agreed_at: Option<Moment>,
 }
 
-impl Confirmation {
+impl ServerConfirmation {
     /// For a new connection, whose marker is not read yet.
     pub(crate) fn new(found_at: Moment) -> Self {
-        let terms = Terms {
+        let terms = SuccessorTerms {
             discovery_time: discovery_time(Duration::MAX),
             recovery_wait: Duration::ZERO,
             has_peers: false,
@@ -91,7 +91,7 @@ impl Confirmation {
     /// On a quorum it is always half, since empty servers may replace those that are cut off. The other nodes must also
     /// agree, and only a look-up that has failed is a reason to ask them.
     pub(crate) fn longest_lease(&self, now: Moment) -> Duration {
-        let Terms { discovery_time, has_peers, .. } = self.terms;
+        let SuccessorTerms { discovery_time, has_peers, .. } = self.terms;
         let peers_agree = || self.peers_agreed_at.is_some_and(|at| now < at + discovery_time);
         if has_peers && !(self.is_failing && peers_agree()) {
             return Duration::ZERO;
@@ -101,7 +101,7 @@ impl Confirmation {
 
     /// The earliest time at which a successor votes without a rebuild. [`Self::longest_lease`] explains it.
     pub(crate) fn successor_votes_at(&self) -> Moment {
-        let Terms { discovery_time, recovery_wait, has_peers, .. } = self.terms;
+        let SuccessorTerms { discovery_time, recovery_wait, has_peers, .. } = self.terms;
         let wait = if self.replicates || has_peers { recovery_wait / 2 } else { recovery_wait };
         self.found_at + discovery_time + wait
     }
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn peers_confirm_a_server_only_while_look_ups_fail_and_for_half_of_the_wait() {
-        let terms = Terms {
+        let terms = SuccessorTerms {
             discovery_time: Duration::from_secs(15),
             recovery_wait: Duration::from_mins(1),
             has_peers: true,
@@ -150,8 +150,12 @@ mod tests {
             (false, Some(20), 20, 0),
         ] {
             let peers_agreed_at = agreed.map(at);
-            let it =
-                Confirmation { terms, is_failing, peers_agreed_at, ..Confirmation::new(at(0)) };
+            let it = ServerConfirmation {
+                terms,
+                is_failing,
+                peers_agreed_at,
+                ..ServerConfirmation::new(at(0))
+            };
             assert_eq!(it.longest_lease(at(now)).as_secs(), lease, "{it:?}");
             assert_eq!(it.covers(&Op::Ping, at(now)), lease > 0, "{it:?}");
         }

@@ -15,7 +15,7 @@ use crate::node::Admission;
 use crate::protocol::members::admission::mismatch;
 use crate::protocol::members::init::PrefixMistake;
 use crate::protocol::members::marker::ClusterInfo;
-use crate::protocol::members::moving::{AWAITS_MOVE, Next, Source, Stage, Staged};
+use crate::protocol::members::moving::{AWAITS_MOVE, Continuation, OldNodes, Stage, Staged};
 use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::names::Resource;
 use crate::protocol::vote::{Fault, FaultKind};
@@ -30,7 +30,7 @@ pub(super) struct Survey<'a> {
     pub(super) old: Vec<Side<'a>>,
     /// Empty for a Redis Cluster whose slots are not chosen yet.
     pub(super) new: Vec<Side<'a>>,
-    pub(super) next: Next,
+    pub(super) next: Continuation,
 }
 
 impl Move {
@@ -46,12 +46,12 @@ impl Move {
         let new = join_all(new.iter().map(Side::read)).await;
         let old = join_all(self.old.own_groups().await?.iter().map(read_old)).await;
         let answered: Vec<_> = new.iter().flat_map(|side| side.nodes.iter().flatten()).collect();
-        let next = Next::of(&old[0].readings(), &answered);
+        let next = Continuation::of(&old[0].readings(), &answered);
         let mut survey = Survey { old, new, next };
         match survey.next {
-            Next::Copy => survey.check().await?,
-            Next::Elsewhere => return Err(survey.moved_elsewhere()),
-            Next::Decide(_) | Next::Activate(_) => return Ok(survey),
+            Continuation::Copy => survey.check().await?,
+            Continuation::Elsewhere => return Err(survey.moved_elsewhere()),
+            Continuation::Decide(_) | Continuation::Activate(_) => return Ok(survey),
         }
         if !self.ends_holders {
             survey.check_holders()?;
@@ -67,7 +67,7 @@ impl Move {
 async fn read_old(cluster: &Cluster) -> Side<'_> {
     let mut side = Side::read(cluster).await;
     let is_retired = side.nodes.iter().flatten().any(|node| node.stage != Stage::Plain);
-    if !is_retired && Source::of(&side.readings()).is_none_or(|source| !source.wait.is_zero()) {
+    if !is_retired && OldNodes::of(&side.readings()).is_none_or(|source| !source.wait.is_zero()) {
         // No client may have looked at the nodes since they were restarted.
         cluster.members().await;
         cluster.maintenance.round().await;
@@ -100,15 +100,16 @@ impl Survey<'_> {
         all.max().cloned().ok_or_else(|| self.old[0].failures(NO_SOURCE))
     }
 
-    fn sources(&self) -> Result<Vec<Source>, ConfigError> {
-        let source =
-            |side: &Side<'_>| Source::of(&side.readings()).ok_or_else(|| side.failures(NO_SOURCE));
+    fn sources(&self) -> Result<Vec<OldNodes>, ConfigError> {
+        let source = |side: &Side<'_>| {
+            OldNodes::of(&side.readings()).ok_or_else(|| side.failures(NO_SOURCE))
+        };
         self.old.iter().map(source).collect()
     }
 
     pub(super) async fn plan(&self) -> Result<MovePlan, ConfigError> {
         let mut plan = MovePlan { locks: None, wait: std::time::Duration::ZERO };
-        if self.next == Next::Copy {
+        if self.next == Continuation::Copy {
             for (side, source) in self.old.iter().zip(self.sources()?) {
                 let names = side.names(&source, NO_SOURCE).await?;
                 *plan.locks.get_or_insert(0) += count_locks(names.iter());

@@ -19,7 +19,7 @@ use super::{INTERRUPTED, MoveStep};
 use crate::cluster::maintenance::rebuild::witness::Peers;
 use crate::error::ConfigError;
 use crate::protocol::members::groups::group_of;
-use crate::protocol::members::moving::{Source, Stage};
+use crate::protocol::members::moving::{OldNodes, Stage};
 use crate::protocol::names::Resource;
 use crate::protocol::rebuild::SETTLE_TIME;
 use crate::protocol::rebuild::StoredLock;
@@ -36,7 +36,7 @@ const PAGE: usize = 500;
 const LONGEST_ROUND: Duration = Duration::from_secs(1);
 
 /// Retires an old group for the new cluster `id`.
-pub(super) async fn retire(side: &mut Side<'_>, id: &str) -> Result<Source, ConfigError> {
+pub(super) async fn retire(side: &mut Side<'_>, id: &str) -> Result<OldNodes, ConfigError> {
     let retired = Stage::Retired(id.to_owned());
     side.change(|_, node| {
         let is_due = matches!(node.stage, Stage::Plain | Stage::Retired(_));
@@ -44,13 +44,13 @@ pub(super) async fn retire(side: &mut Side<'_>, id: &str) -> Result<Source, Conf
     })
     .await;
     side.require_quorum(INTERRUPTED, |node| node.stage == retired)?;
-    Source::of(&side.readings()).ok_or_else(|| side.failures(INTERRUPTED))
+    OldNodes::of(&side.readings()).ok_or_else(|| side.failures(INTERRUPTED))
 }
 
 /// Copies the locks of all old groups. Returns their number.
 pub(super) async fn copy(
     survey: &Survey<'_>,
-    sources: &[Source],
+    sources: &[OldNodes],
     claim: u64,
     progress: &(dyn Fn(MoveStep) + Send + Sync),
 ) -> Result<u64, ConfigError> {
@@ -149,7 +149,7 @@ async fn store(
 /// The highest token that an old group can have granted, if its peers have kept their data and their clocks.
 pub(super) async fn floor(
     side: &mut Side<'_>,
-    source: &Source,
+    source: &OldNodes,
     id: &str,
 ) -> Result<FencingToken, ConfigError> {
     let highest = source.peers.iter().map(async |peer| {
@@ -165,7 +165,7 @@ pub(super) async fn floor(
     side.read_again().await;
     let retired = Stage::Retired(id.to_owned());
     side.require_quorum(INTERRUPTED, |node| node.stage == retired)?;
-    let last = Source::of(&side.readings()).ok_or_else(|| side.failures(INTERRUPTED))?;
+    let last = OldNodes::of(&side.readings()).ok_or_else(|| side.failures(INTERRUPTED))?;
     let mut floor = FencingToken::ZERO;
     for (peer, highest) in source.peers.iter().zip(highest) {
         let is_kept = !source.wait.is_zero() || last.wait.is_zero() && last.peers.contains(peer);

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, STEP_TIMEOUT, within};
 use crate::error::ConfigError;
 use crate::node::redis::server::Server;
 use crate::node::{Node, RecoveryClient};
-use crate::protocol::members::moving::{Source, Staged};
+use crate::protocol::members::moving::{OldNodes, Staged};
 use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
@@ -67,7 +67,7 @@ impl<'a> Side<'a> {
     /// The names in the indexes of all peers whose keys exist.
     pub(super) async fn names(
         &self,
-        source: &Source,
+        source: &OldNodes,
         need: &'static str,
     ) -> Result<BTreeSet<Resource>, ConfigError> {
         let each = source.peers.iter().map(async |peer| {

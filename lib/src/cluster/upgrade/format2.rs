@@ -51,7 +51,7 @@ pub(super) fn parse_unfinished(text: &str) -> Option<StoredMarker> {
 }
 
 /// One reading of a marker that is a text.
-pub(super) struct Reading {
+pub(super) struct TextMarker {
     text: String,
     /// Without a marker if that has format 2.
     pub(super) marked: Marked,
@@ -59,7 +59,7 @@ pub(super) struct Reading {
     pub(super) old: Option<Marker>,
 }
 
-impl Reading {
+impl TextMarker {
     pub(super) async fn of(server: &mut Server) -> Result<Self, Fault> {
         let (text, mut marked, _) = server.marker_text().await?;
         marked.stored = StoredMarker::parse(&text).or_else(|| parse_unfinished(&text));
@@ -90,7 +90,7 @@ pub(super) fn token_ahead(highest: FencingToken, now: WallTime) -> Option<Fault>
 
 /// The place of a node of format 2 among the upgraded ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum NewPosition {
     At(usize),
     /// A node was replaced since the others were upgraded, and this may be its old server.
     Doubted,
@@ -102,17 +102,17 @@ pub(super) fn places(
     old: &[usize],
     addresses: &[u32],
     settings: &ClusterSettings,
-) -> Vec<Option<Place>> {
+) -> Vec<Option<NewPosition>> {
     let listed = |node: usize| settings.addresses.iter().position(|it| *it == addresses[node]);
     let mut places = vec![None; addresses.len()];
     if all.known().iter().any(|known| *known > FIRST_GENERATION) {
         // Without peers, a server at another address could form a second quorum.
         for node in old.iter().filter(|it| listed(**it).is_some() || all.peers(**it).is_some()) {
-            places[*node] = Some(Place::Doubted);
+            places[*node] = Some(NewPosition::Doubted);
         }
     } else {
         for (node, position) in all.positions(old, |node| [listed(node), None, None], false) {
-            places[node] = Some(Place::At(position));
+            places[node] = Some(NewPosition::At(position));
         }
     }
     places
@@ -122,20 +122,20 @@ pub(super) fn places(
 /// clients notice a restart or a step of the clock that came before it.
 fn translate(
     mut marker: Marker,
-    (place, settings): (Place, &ClusterSettings),
+    (place, settings): (NewPosition, &ClusterSettings),
     run: &ServerRun,
     (read_at, latest): (WallTime, WallTime),
 ) -> String {
-    let position = if let Place::At(position) = place { position } else { NO_POSITION };
+    let position = if let NewPosition::At(position) = place { position } else { NO_POSITION };
     let mut recovery = Recovery::new(position, settings.clone(), run);
     let was_guarded = std::mem::take(&mut marker.voting_from) > read_at;
-    if place == Place::Doubted {
+    if place == NewPosition::Doubted {
         marker.floor_base =
             marker.floor_base.max(FencingToken::new(latest.plus(TOKEN_LEAD).as_micros()));
         marker.cause = marker.cause.or(Some(Cause::Restarted));
     }
     // A node that has lost data needs no index: after a rebuild or its wait, that has all locks that matter.
-    let is_lost = was_guarded || place == Place::Doubted;
+    let is_lost = was_guarded || place == NewPosition::Doubted;
     if is_lost {
         recovery.lose(run, latest);
     }
@@ -146,10 +146,10 @@ fn translate(
 /// Replaces the marker by the result of `change`, until that is `None`.
 async fn rewrite(
     server: &mut Server,
-    change: impl Fn(&Reading, WallTime) -> Option<String>,
-) -> Result<Reading, Fault> {
+    change: impl Fn(&TextMarker, WallTime) -> Option<String>,
+) -> Result<TextMarker, Fault> {
     for _ in 0..MAX_TRIES {
-        let reading = Reading::of(server).await?;
+        let reading = TextMarker::of(server).await?;
         let latest = reading.marked.time.plus(ALLOWANCE);
         let Some(text) = change(&reading, latest) else { return Ok(reading) };
         server.replace_text(&reading.text, &text, latest).await?;
@@ -161,9 +161,9 @@ async fn rewrite(
 pub(super) async fn switch(
     server: &mut Server,
     cluster: &str,
-    to: (Place, &ClusterSettings),
-) -> Result<Reading, Fault> {
-    rewrite(server, |Reading { marked, old, .. }, latest| {
+    to: (NewPosition, &ClusterSettings),
+) -> Result<TextMarker, Fault> {
+    rewrite(server, |TextMarker { marked, old, .. }, latest| {
         let old = old.clone().filter(|old| old.cluster.id == cluster)?;
         Some(translate(old, to, &marked.run, (marked.time, latest)))
     })
@@ -186,7 +186,7 @@ pub(super) async fn index(server: &mut Server) -> Result<u64, Fault> {
 
 /// Finishes the marker of a server that was indexed in this `run`.
 pub(super) async fn finish(server: &mut Server, run: &ServerRun) -> Result<(), Fault> {
-    let finished = |Reading { text, marked, .. }: &Reading, _| {
+    let finished = |TextMarker { text, marked, .. }: &TextMarker, _| {
         with_state(text, "0", "1").filter(|_| marked.run.promotion == run.promotion)
     };
     let reading = rewrite(server, finished).await?;
@@ -210,13 +210,13 @@ mod tests {
             let old = parse(&format!("2 1 60000 0 {voting_from} - run 0 id 3 - - -")).unwrap();
             translate(old, (place, &settings), &ServerRun::new("run"), (now, now.plus(ALLOWANCE)))
         };
-        let voting = translated(100, Place::At(1));
+        let voting = translated(100, NewPosition::At(1));
         assert_eq!(StoredMarker::parse(&voting), None);
         assert_eq!(
             parse_unfinished(&voting).unwrap().not_voting(&ServerRun::new("run"), now),
             None
         );
-        for lost in [translated(101, Place::At(1)), translated(0, Place::Doubted)] {
+        for lost in [translated(101, NewPosition::At(1)), translated(0, NewPosition::Doubted)] {
             assert_eq!(StoredMarker::parse(&lost).unwrap().recovery.unwrap().phase, Phase::Lost);
         }
     }

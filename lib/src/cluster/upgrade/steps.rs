@@ -4,7 +4,7 @@
 
 use futures_util::future::join_all;
 
-use super::format2::{self, Reading};
+use super::format2::{self, TextMarker};
 use super::permits::{self, Member};
 use super::stored::Stored;
 use super::{Found, format1};
@@ -44,7 +44,7 @@ pub(super) fn check_tokens(nodes: &mut Nodes) {
 }
 
 /// The markers of the readings that belong to the cluster.
-fn markers(readings: &[Option<Reading>], cluster: &ClusterInfo) -> Vec<Option<Marked>> {
+fn markers(readings: &[Option<TextMarker>], cluster: &ClusterInfo) -> Vec<Option<Marked>> {
     let is_own = |marked: &Marked| marked.marker().is_none_or(|it| it.cluster.id == cluster.id);
     readings.iter().map(|it| Some(it.as_ref()?.marked.clone()).filter(is_own)).collect()
 }
@@ -82,10 +82,10 @@ impl Cluster {
     }
 
     /// Replaces the markers of format 2. Returns those of all nodes after that.
-    async fn switch(&self, cluster: &ClusterInfo, nodes: &mut Nodes) -> Vec<Option<Reading>> {
+    async fn switch(&self, cluster: &ClusterInfo, nodes: &mut Nodes) -> Vec<Option<TextMarker>> {
         let readings = each(nodes, async |_, found| {
             let Some(server) = &mut found.server else { return Ok(None) };
-            let reading = Reading::of(server).await?;
+            let reading = TextMarker::of(server).await?;
             // Clients may have been given further tokens since the survey.
             (found.time, found.highest) = (reading.marked.time, None);
             if let Some(old) = &reading.old {
@@ -112,7 +112,7 @@ impl Cluster {
             let Some(server) = &mut found.server else { return Ok(None) };
             let reading = match places[node] {
                 Some(place) => format2::switch(server, &cluster.id, (place, &settings)).await?,
-                None => Reading::of(server).await?,
+                None => TextMarker::of(server).await?,
             };
             let why = "its position is not known: use the addresses of the first upgrade";
             if reading.old.is_some() {

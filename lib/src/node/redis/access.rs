@@ -35,7 +35,7 @@ pub(crate) enum Encryption {
 
 /// How to connect to servers and to log in, whatever their address.
 #[derive(Clone, Default)]
-pub(crate) struct Access {
+pub(crate) struct ServerAccess {
     pub(super) encryption: Encryption,
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
@@ -45,7 +45,7 @@ pub(crate) struct Access {
     pub(super) files: TlsFiles,
 }
 
-impl Access {
+impl ServerAccess {
     /// An empty user or password counts as none, since templates leave them so.
     pub(super) fn with_login(self, user: Option<&str>, password: Option<&str>) -> Self {
         let given = |text: Option<&str>| text.filter(|it| !it.is_empty()).map(ToOwned::to_owned);

@@ -29,7 +29,7 @@ use everlock_testkit::schedules::number_in;
 use strum::VariantArray as _;
 
 use self::pair::{Difference, Pair};
-use self::server::Server;
+use self::server::TestServer;
 use self::steps::Steps;
 use super::scripts::{self, File};
 use crate::protocol::names::Resource;
@@ -67,14 +67,14 @@ fn assemble(files: &[File<'_>]) -> Vec<String> {
 }
 
 /// Runs the steps of one seed, up to the first difference. Returns the steps, too.
-async fn compare(server: &mut Server, seed: u64) -> (Option<Difference>, Vec<steps::TestStep>) {
+async fn compare(server: &mut TestServer, seed: u64) -> (Option<Difference>, Vec<steps::TestStep>) {
     let steps = Steps::new(seed, &server.connection.run_id);
     let mut pair = Pair::new(server, steps).await;
     (pair.run().await.err(), pair.into_history())
 }
 
 /// The first difference in any of the fixed cases.
-async fn compare_cases(server: &mut Server) -> Option<Difference> {
+async fn compare_cases(server: &mut TestServer) -> Option<Difference> {
     for case in cases::all() {
         let steps = Steps::of_case(case, &server.connection.run_id);
         if let Err(difference) = Pair::new(server, steps).await.run().await {
@@ -86,14 +86,14 @@ async fn compare_cases(server: &mut Server) -> Option<Difference> {
 
 #[tokio::test]
 async fn the_nodes_agree_in_each_fixed_case() {
-    if let Some(difference) = compare_cases(&mut Server::start().await).await {
+    if let Some(difference) = compare_cases(&mut TestServer::start().await).await {
         panic!("{difference}");
     }
 }
 
 #[tokio::test]
 async fn both_nodes_have_the_same_replies_and_data() {
-    let mut server = Server::start().await;
+    let mut server = TestServer::start().await;
     let (mut kinds, mut counts) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, u64>::new());
     let is_single = seeds(SEEDS).count() == 1;
     for seed in seeds(SEEDS) {

@@ -12,7 +12,7 @@ use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::statements::Statements;
-use crate::protocol::members::succession::{Fence, Place, Succession, Way};
+use crate::protocol::members::succession::{Fence, Location, Succession, WayToServer};
 use crate::protocol::vote::Fault;
 
 /// The servers that one node has had.
@@ -48,12 +48,12 @@ impl Lineage {
     /// Notes the server that has given this answer.
     pub(super) fn see(&self, connection: &Connection, marked: &Marked) {
         let place = match &connection.addresses {
-            _ if self.has_fixed_address => Place::Fixed,
-            Some(addresses) => Place::Resolved(Arc::clone(addresses)),
-            None => Place::Hidden,
+            _ if self.has_fixed_address => Location::Fixed,
+            Some(addresses) => Location::Resolved(Arc::clone(addresses)),
+            None => Location::Hidden,
         };
         let (fence, replicates) = (self.fence(connection), connection.latest().replicates);
-        self.succession().see(marked, &Way { place, fence, replicates });
+        self.succession().see(marked, &WayToServer { place, fence, replicates });
     }
 
     /// Why holders must not reclaim their locks through this client. A URL with `pause` accepts the risk.

@@ -105,14 +105,14 @@ impl CachedMarker {
 }
 
 /// The marker on the server at one time.
-pub(crate) struct Found {
+pub(crate) struct FoundMarker {
     text: String,
     pub(crate) marked: Marked,
     /// When the client asked for it, and when it had the answer.
     times: [Moment; 2],
 }
 
-impl Found {
+impl FoundMarker {
     /// From the marker and the time after it.
     fn new(answers: &[Value], run: ServerRun, times: [Moment; 2]) -> Result<Self, Fault> {
         let [marker, time] = answers else { return Err(unreadable()) };
@@ -138,7 +138,10 @@ pub(crate) async fn mark(connection: &mut Connection, change: &Change) -> Result
 }
 
 /// Reads the marker, and `INFO` if that is asked for or the marker needs it.
-pub(crate) async fn find(connection: &mut Connection, mut with_info: bool) -> Result<Found, Fault> {
+pub(crate) async fn find(
+    connection: &mut Connection,
+    mut with_info: bool,
+) -> Result<FoundMarker, Fault> {
     with_info |= !Sections::NONE.cover(connection.sections_for(None))
         || connection.latest().asked_at.is_none_or(|at| at + INFO_AGE <= connection.clock.now());
     loop {
@@ -163,18 +166,18 @@ pub(super) fn in_answers(
     mut answers: Vec<Value>,
     sections: Sections,
     [sent, received]: [Moment; 2],
-) -> Result<Found, Fault> {
+) -> Result<FoundMarker, Fault> {
     connection.known.note_round_trip(received.saturating_since(sent));
     let run = connection.run(sections, &mut answers)?;
-    Found::new(&answers, run, [sent, received])
+    FoundMarker::new(&answers, run, [sent, received])
 }
 
 /// Changes a marker that was just read.
 pub(crate) async fn apply(
     connection: &mut Connection,
-    mut found: Found,
+    mut found: FoundMarker,
     change: &Change,
-) -> Result<Found, Fault> {
+) -> Result<FoundMarker, Fault> {
     let mut allowance =
         (2 * connection.known.round_trip()).clamp(SHORTEST_ALLOWANCE, LONGEST_ALLOWANCE);
     for _ in 0..=MAX_TRIES {
@@ -193,7 +196,7 @@ pub(crate) async fn apply(
         let mut answers = connection.send_with_scripts(&write).await?;
         found = match answers.pop() {
             Some(Value::Array(answer)) => {
-                Found::new(&answer, found.marked.run, [sent, connection.clock.now()])?
+                FoundMarker::new(&answer, found.marked.run, [sent, connection.clock.now()])?
             }
             Some(Value::ServerError(error)) => return Err(errors::of_answer("EVALSHA", error)),
             _ => return Err(unreadable()),
@@ -213,8 +216,11 @@ pub(crate) async fn apply(
 }
 
 /// Raises the marker's highest time and records the server's statistics, if either is due.
-pub(crate) async fn raise(connection: &mut Connection, found: Found) -> Result<Checked, Fault> {
-    let Found { marked, times: [sent, received], .. } =
+pub(crate) async fn raise(
+    connection: &mut Connection,
+    found: FoundMarker,
+) -> Result<Checked, Fault> {
+    let FoundMarker { marked, times: [sent, received], .. } =
         apply(connection, found, &Change::RAISE).await?;
     Ok(Checked { marked, sent, received })
 }

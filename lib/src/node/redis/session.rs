@@ -35,7 +35,7 @@ use self::writes::Answered;
 use super::connect::connection::{Connection, FirstAnswers};
 use super::connect::listener::Channels;
 use super::inspect::check::Check;
-use super::look_up::schedule::{Dns, LookUpSchedule, Progress};
+use super::look_up::schedule::{Dns, LookUpProgress, LookUpSchedule};
 use super::marker::CachedMarker;
 use crate::clock::{Moment, WallTime};
 use crate::node::ReplyReceiver;
@@ -333,12 +333,12 @@ impl<'a> Session<'a> {
     }
 
     /// After a look-up that failed, the other nodes may confirm the server. The next check reports a change.
-    fn looked_up(&mut self, progress: Progress) -> Result<(), Fault> {
+    fn looked_up(&mut self, progress: LookUpProgress) -> Result<(), Fault> {
         self.note_running(self.now());
         let was_failing = self.look_ups.warning().is_some();
         match progress {
-            Progress::Slow(rest) => self.look_ups.run_on(rest),
-            Progress::Ended(run_id, dns) => {
+            LookUpProgress::Slow(rest) => self.look_ups.run_on(rest),
+            LookUpProgress::Ended(run_id, dns) => {
                 self.task.record_connect(run_id.as_ref().err());
                 self.look_ups.ended(run_id, dns, self.now())?;
             }

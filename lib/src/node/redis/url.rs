@@ -20,7 +20,7 @@ use std::net::IpAddr;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use self::parameters::{PARAMETERS, decoded};
-use super::access::{Access, Address, Encryption};
+use super::access::{Address, Encryption, ServerAccess};
 use crate::config;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
 use crate::protocol::members::init::{Init, PrefixMistake};
@@ -50,11 +50,11 @@ const NO_DATABASE: &str = "a Redis Cluster has only database 0: end the URL afte
 
 /// The servers that a URL names.
 #[derive(Clone)]
-pub(crate) enum Servers {
+pub(crate) enum NamedServers {
     One(Address),
     /// The primary that these Sentinels know by this name.
     Sentinel {
-        sentinels: Vec<(Address, Access)>,
+        sentinels: Vec<(Address, ServerAccess)>,
         name: String,
     },
     /// Some servers of a Redis Cluster.
@@ -64,9 +64,9 @@ pub(crate) enum Servers {
 /// All that a URL says.
 #[derive(Clone)]
 pub(crate) struct Target {
-    pub(crate) servers: Servers,
+    pub(crate) servers: NamedServers,
     /// For the servers that store locks.
-    pub(super) access: Access,
+    pub(super) access: ServerAccess,
     /// The beginning of all keys.
     pub(crate) prefix: String,
     pub(crate) identity: Option<String>,
@@ -76,7 +76,7 @@ pub(crate) struct Target {
 
 impl Target {
     /// A target without further parameters.
-    pub(super) fn new(servers: Servers, access: Access, prefix: String) -> Self {
+    pub(super) fn new(servers: NamedServers, access: ServerAccess, prefix: String) -> Self {
         let statements = Statements::default();
         Self { servers, access, prefix, identity: None, statements, init: None }
     }
@@ -87,16 +87,16 @@ impl Target {
     }
 
     pub(crate) const fn has_sentinels(&self) -> bool {
-        matches!(self.servers, Servers::Sentinel { .. })
+        matches!(self.servers, NamedServers::Sentinel { .. })
     }
 
     /// Whether it names one server in a way that DNS can't change.
     pub(crate) fn has_fixed_address(&self) -> bool {
         match &self.servers {
-            Servers::One(Address::Tcp(host, _)) => {
+            NamedServers::One(Address::Tcp(host, _)) => {
                 host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
             }
-            servers => matches!(servers, Servers::One(Address::Unix(_))),
+            servers => matches!(servers, NamedServers::One(Address::Unix(_))),
         }
     }
 
@@ -105,7 +105,7 @@ impl Target {
     }
 
     pub(crate) const fn is_cluster(&self) -> bool {
-        matches!(self.servers, Servers::Cluster(_))
+        matches!(self.servers, NamedServers::Cluster(_))
     }
 
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
@@ -130,7 +130,9 @@ impl Target {
             Some((scheme, "sentinel")) => Self::sentinel(scheme, rest),
             Some((scheme, "cluster")) => Self::cluster(scheme, rest),
             _ if scheme.eq_ignore_ascii_case("sentinel") => Err(OF_CELERY.to_owned()),
-            _ => Server::parse(url, &[]).map(|it| it.target(Servers::One(it.address.clone()))),
+            _ => {
+                OneHost::parse(url, &[]).map(|it| it.target(NamedServers::One(it.address.clone())))
+            }
         }
     }
 
@@ -143,7 +145,7 @@ impl Target {
         }
         let name = decoded(name).ok_or(NO_NAME)?;
         let known = parameters::OF_SENTINEL;
-        let server = Server::parse(&list.with_path(db), &known)?;
+        let server = OneHost::parse(&list.with_path(db), &known)?;
         let [user, password, tls] =
             known.map(|name| server.parameters.get(name).map(String::as_str));
         let encryption = match (tls, server.access.encryption) {
@@ -153,15 +155,16 @@ impl Target {
             _ => return Err(SENTINEL_TLS.to_owned()),
         };
         let files = server.access.files.clone();
-        let access = Access { encryption, files, ..Access::default() }.with_login(user, password);
+        let access = ServerAccess { encryption, files, ..ServerAccess::default() }
+            .with_login(user, password);
         let sentinels = list.hosts.into_iter().map(|host| (host, access.clone())).collect();
-        Ok(server.target(Servers::Sentinel { sentinels, name }))
+        Ok(server.target(NamedServers::Sentinel { sentinels, name }))
     }
 
     fn cluster(scheme: &str, rest: &str) -> Result<Self, String> {
         let list = List::parse(scheme, rest, SERVER_PORT)?;
-        let target = Server::parse(&list.with_path(list.path), &[])?;
-        Ok(target.target(Servers::Cluster(list.hosts)).for_cluster()?)
+        let target = OneHost::parse(&list.with_path(list.path), &[])?;
+        Ok(target.target(NamedServers::Cluster(list.hosts)).for_cluster()?)
     }
 
     /// Refuses what a Redis Cluster does not have.
@@ -179,11 +182,11 @@ impl Target {
     pub(crate) fn address(&self) -> String {
         let first = |first: Option<&Address>| first.map(ToString::to_string).unwrap_or_default();
         match &self.servers {
-            Servers::One(address) => address.to_string(),
-            Servers::Sentinel { sentinels, name } => {
+            NamedServers::One(address) => address.to_string(),
+            NamedServers::Sentinel { sentinels, name } => {
                 format!("{name}@{}", first(sentinels.iter().map(|(address, _)| address).min()))
             }
-            Servers::Cluster(seeds) => first(seeds.iter().min()),
+            NamedServers::Cluster(seeds) => first(seeds.iter().min()),
         }
     }
 
@@ -197,7 +200,7 @@ impl Target {
 }
 
 /// The address and the access of these settings of the redis crate.
-fn access_of(info: &ConnectionInfo) -> Result<(Address, Access), &'static str> {
+fn access_of(info: &ConnectionInfo) -> Result<(Address, ServerAccess), &'static str> {
     let (address, encryption) = match info.addr().clone() {
         ConnectionAddr::Tcp(host, port) => (Address::Tcp(host, port), Encryption::None),
         ConnectionAddr::TcpTls { host, port, insecure, .. } => {
@@ -208,20 +211,20 @@ fn access_of(info: &ConnectionInfo) -> Result<(Address, Access), &'static str> {
         _ => return Err(NOT_A_URL),
     };
     let settings = info.redis_settings();
-    let access = Access { encryption, db: settings.db(), ..Access::default() };
+    let access = ServerAccess { encryption, db: settings.db(), ..ServerAccess::default() };
     Ok((address, access.with_login(settings.username(), settings.password())))
 }
 
 /// A URL with one host.
-struct Server {
+struct OneHost {
     address: Address,
-    access: Access,
+    access: ServerAccess,
     parameters: HashMap<String, String>,
     statements: Statements,
     init: Option<Init>,
 }
 
-impl Server {
+impl OneHost {
     /// `extra` are the parameters that only this kind of URL has.
     fn parse(url: &str, extra: &[&str]) -> Result<Self, String> {
         let mut url = redis::parse_redis_url(url).ok_or(NOT_A_URL)?;
@@ -262,11 +265,11 @@ impl Server {
         let (address, access) = access_of(&info)?;
         let files = tls::files(&parameters, access.encryption)?;
         let init = parameters::init(&parameters)?;
-        let access = Access { is_resp2, files, ..access };
+        let access = ServerAccess { is_resp2, files, ..access };
         Ok(Self { address, access, parameters, statements, init })
     }
 
-    fn target(&self, servers: Servers) -> Target {
+    fn target(&self, servers: NamedServers) -> Target {
         let prefix = self.parameters.get("prefix").cloned().unwrap_or_default();
         let identity = self.parameters.get("identity").cloned();
         Target {

@@ -62,7 +62,7 @@ pub(crate) struct Shape {
 
 /// A slot that should move to another primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Move {
+pub(crate) struct PlannedMove {
     pub(crate) group: usize,
     pub(crate) slot: u16,
     pub(crate) from: usize,
@@ -121,7 +121,7 @@ impl Layout {
         &self,
         primaries: usize,
         owner: impl Fn(u16) -> Option<usize>,
-    ) -> Vec<Move> {
+    ) -> Vec<PlannedMove> {
         let mut load = vec![0_usize; primaries];
         for primary in self.groups.iter().flatten().filter_map(|tag| owner(tag.slot())) {
             load[primary] += 1;
@@ -137,7 +137,7 @@ impl Layout {
                     owners[member] = Some(to);
                     load[from] -= 1;
                     load[to] += 1;
-                    moves.push(Move { group, slot: tag.slot(), from, to });
+                    moves.push(PlannedMove { group, slot: tag.slot(), from, to });
                 }
             }
         }
@@ -245,7 +245,7 @@ mod tests {
         let layout = Layout::parse("1 1,2,3 4,5,6").unwrap();
         let owners = [(1, 0), (2, 0), (3, 0), (4, 0), (5, 1), (6, 2)];
         let owner = |slot| owners.iter().find(|(tag, _)| Tag(*tag).slot() == slot).map(|it| it.1);
-        let to = |tag, to| Move { group: 0, slot: Tag(tag).slot(), from: 0, to };
+        let to = |tag, to| PlannedMove { group: 0, slot: Tag(tag).slot(), from: 0, to };
         assert_eq!(layout.moves(4, owner), [to(2, 3), to(3, 1)]);
     }
 

@@ -185,7 +185,7 @@ impl Staged {
     }
 
     /// The highest token that an old node can have granted. `highest` was read from it before the marker.
-    pub(crate) fn floor(&self, highest: FencingToken, source: &Source) -> FencingToken {
+    pub(crate) fn floor(&self, highest: FencingToken, source: &OldNodes) -> FencingToken {
         let Some(stored) = &self.marked.stored else { return highest };
         let mut floor = stored.floor(highest, self.marked.time);
         if !source.wait.is_zero() {
@@ -204,7 +204,7 @@ impl Staged {
 
 /// The old nodes of one group from which the locks are copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Source {
+pub(crate) struct OldNodes {
     pub(crate) peers: Vec<usize>,
     /// The number of nodes of which an owner must have had a majority.
     pub(crate) nodes: usize,
@@ -212,7 +212,7 @@ pub(crate) struct Source {
     pub(crate) wait: Duration,
 }
 
-impl Source {
+impl OldNodes {
     /// By the members of the group; the other nodes are `None`. Without a quorum of members, there is no source.
     pub(crate) fn of(members: &[Option<&Staged>]) -> Option<Self> {
         let markers: Vec<_> = members.iter().map(|it| it.map(|it| it.marked.clone())).collect();
@@ -242,7 +242,7 @@ impl Source {
 
 /// Where a move continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum Continuation {
     Copy,
     /// The new cluster with this id has all locks, but a quorum of the old nodes may not name it yet.
     Decide(String),
@@ -252,7 +252,7 @@ pub(crate) enum Next {
     Elsewhere,
 }
 
-impl Next {
+impl Continuation {
     /// By the members of the first old group, and all new nodes that answer.
     pub(crate) fn of(old: &[Option<&Staged>], new: &[&Staged]) -> Self {
         let stages = || old.iter().flatten().map(|node| &node.stage);
@@ -350,16 +350,16 @@ mod tests {
         restarted.marked.run = ServerRun::new("later");
         let (moved, retired, rival) = (Some(&moved), Some(&retired), Some(&rival));
         for (old, new, next) in [
-            ([retired, retired, retired], vec![&filled], Next::Copy),
-            ([moved, rival, rival], vec![&filled], Next::Copy),
-            ([moved, rival, Some(&missed)], vec![&filled], Next::Copy),
-            ([moved, rival, Some(&restarted)], vec![], Next::Elsewhere),
-            ([moved, retired, None], vec![&filled], Next::Decide("a".to_owned())),
-            ([moved, rival, None], vec![], Next::Elsewhere),
-            ([moved, moved, moved], vec![&active], Next::Activate("a".to_owned())),
-            ([None, None, None], vec![&filled, &active], Next::Activate("a".to_owned())),
+            ([retired, retired, retired], vec![&filled], Continuation::Copy),
+            ([moved, rival, rival], vec![&filled], Continuation::Copy),
+            ([moved, rival, Some(&missed)], vec![&filled], Continuation::Copy),
+            ([moved, rival, Some(&restarted)], vec![], Continuation::Elsewhere),
+            ([moved, retired, None], vec![&filled], Continuation::Decide("a".to_owned())),
+            ([moved, rival, None], vec![], Continuation::Elsewhere),
+            ([moved, moved, moved], vec![&active], Continuation::Activate("a".to_owned())),
+            ([None, None, None], vec![&filled, &active], Continuation::Activate("a".to_owned())),
         ] {
-            assert_eq!(Next::of(&old, &new), next);
+            assert_eq!(Continuation::of(&old, &new), next);
         }
     }
 }

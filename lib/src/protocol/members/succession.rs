@@ -37,7 +37,7 @@ pub(crate) const PAUSE_BESIDE_OLD_PRIMARY: &str = "this server has a replica or 
 
 /// Where a connection has found its server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// The URL has an IP address, `localhost` or a socket.
     Fixed,
     /// All addresses of the URL's host name, in order.
@@ -58,8 +58,8 @@ pub(crate) enum Fence {
 
 /// A client's way to a server.
 #[derive(Clone, Debug)]
-pub(crate) struct Way {
-    pub(crate) place: Place,
+pub(crate) struct WayToServer {
+    pub(crate) place: Location,
     pub(crate) fence: Fence,
     /// Whether the server has or had a replica, or was one.
     pub(crate) replicates: bool,
@@ -70,7 +70,7 @@ pub(crate) struct Way {
 struct Predecessor {
     run_id: Arc<str>,
     promotion: Option<Arc<str>>,
-    place: Place,
+    place: Location,
 }
 
 /// The last server of a single node that the client has used.
@@ -120,7 +120,7 @@ pub(crate) struct Succession {
 
 impl Succession {
     /// Notes the present server, before or after its marker has recorded a loss of data.
-    pub(crate) fn see(&mut self, Marked { time, run, stored }: &Marked, way: &Way) {
+    pub(crate) fn see(&mut self, Marked { time, run, stored }: &Marked, way: &WayToServer) {
         self.has_replicated |= way.replicates;
         let recovery = stored.as_ref().and_then(|it| it.recovery.as_ref());
         if stored.as_ref().is_some_and(|it| it.has_voted(run, *time)) {
@@ -138,14 +138,21 @@ impl Succession {
     }
 
     /// `None` if the predecessor has certainly stopped granting locks.
-    fn reason(&self, run: &ServerRun, promotion: Option<&Arc<str>>, way: &Way) -> Option<Reason> {
+    fn reason(
+        &self,
+        run: &ServerRun,
+        promotion: Option<&Arc<str>>,
+        way: &WayToServer,
+    ) -> Option<Reason> {
         let is_same = self.predecessor.as_ref().is_some_and(|it| {
             it.run_id == run.id && promotion.is_none_or(|new| it.promotion.as_ref() == Some(new))
         });
         let is_in_place = match &way.place {
-            Place::Fixed => true,
-            Place::Resolved(_) => self.predecessor.as_ref().is_some_and(|it| it.place == way.place),
-            Place::Hidden => false,
+            Location::Fixed => true,
+            Location::Resolved(_) => {
+                self.predecessor.as_ref().is_some_and(|it| it.place == way.place)
+            }
+            Location::Hidden => false,
         };
         match way.fence {
             Fence::Certain => None,

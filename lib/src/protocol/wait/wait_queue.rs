@@ -25,8 +25,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use self::events::{Action, Actions, Deadline, Event, Exit, Position, Profile};
-use self::rivals::Entry;
-use self::waiters::{Phase, Waiter, Waiters};
+use self::rivals::Arrival;
+use self::waiters::{LocalWaiter, WaiterPhase, Waiters};
 use super::fairness::Fairness;
 use super::progress::{FailedAttempt, Progress};
 use super::release_quorum::ReleaseQuorum;
@@ -70,7 +70,7 @@ pub(crate) struct WaitQueue<W, L> {
     withheld: Option<Op>,
     fairness: Fairness,
     standing: Standing,
-    entry: Entry,
+    entry: Arrival,
     /// When the subscriptions to releases end; `None` while they are needed.
     listens_until: Option<Moment>,
     /// Until then, new requests leave the lock to other processes.
@@ -81,7 +81,7 @@ pub(crate) struct WaitQueue<W, L> {
     idle_since: Moment,
     /// See [`Self::allow_for_backlog`].
     served_until: Option<Moment>,
-    /// Whether a waiter has not taken its lock in time, and the others are not [asleep](Phase::Asleep) yet.
+    /// Whether a waiter has not taken its lock in time, and the others are not [asleep](WaiterPhase::Asleep) yet.
     has_missed_claim: bool,
 }
 
@@ -101,7 +101,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             withheld: None,
             fairness: Fairness::default(),
             standing,
-            entry: Entry::Again,
+            entry: Arrival::Again,
             listens_until: Some(now + rivals::LISTEN),
             backs_off_until: Moment::default(),
             leaves_nodes_until: Moment::default(),
@@ -203,9 +203,12 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
         self.try_by(progress.next_attempt());
         if !self.has_waiters() {
-            self.entry = Entry::of(proposed > 0, self.standing.gives_way(now));
+            self.entry = Arrival::of(proposed > 0, self.standing.gives_way(now));
         }
-        self.waiters.insert(position, Waiter { handle, profile, phase: Phase::Waiting(progress) });
+        self.waiters.insert(
+            position,
+            LocalWaiter { handle, profile, phase: WaiterPhase::Waiting(progress) },
+        );
         if self.waiters.first() == Some(position) {
             self.ahead = ahead;
             self.interval = self.interval_after_release();
@@ -227,28 +230,31 @@ impl<W: Clone, L> WaitQueue<W, L> {
         let goes_on = match self.waiters.get(position).map(|waiter| &waiter.phase) {
             _ if deadline == Deadline::Overdue => false,
             // The first waiter makes the last attempt of its plan. Those behind it get the result of the last one.
-            Some(Phase::Waiting(_)) => {
+            Some(WaiterPhase::Waiting(_)) => {
                 deadline == Deadline::Ahead || self.waiters.first() == Some(position)
             }
-            Some(Phase::Trying) => true,
-            Some(Phase::Granted { .. } | Phase::Dismissed(_) | Phase::Asleep(_)) | None => false,
+            Some(WaiterPhase::Trying) => true,
+            Some(
+                WaiterPhase::Granted { .. } | WaiterPhase::Dismissed(_) | WaiterPhase::Asleep(_),
+            )
+            | None => false,
         };
         if goes_on {
             return;
         }
         let exit = match self.remove(position, now, out) {
-            Some(Phase::Waiting(progress)) => Exit::Refused(Some(progress)),
-            Some(Phase::Trying) => Exit::Refused(None),
-            Some(Phase::Granted { lock, .. }) => Exit::Acquired(lock),
-            Some(Phase::Dismissed(progress)) => Exit::Dismissed(progress),
-            Some(Phase::Asleep(progress)) => Exit::Rejoin(progress),
+            Some(WaiterPhase::Waiting(progress)) => Exit::Refused(Some(progress)),
+            Some(WaiterPhase::Trying) => Exit::Refused(None),
+            Some(WaiterPhase::Granted { lock, .. }) => Exit::Acquired(lock),
+            Some(WaiterPhase::Dismissed(progress)) => Exit::Dismissed(progress),
+            Some(WaiterPhase::Asleep(progress)) => Exit::Rejoin(progress),
             None => Exit::Dismissed(None),
         };
         out.push(Action::Return(exit));
     }
 
     fn leave(&mut self, position: Position, now: Moment, out: &mut Actions<W, L>) {
-        if let Some(Phase::Granted { lock, .. }) = self.remove(position, now, out) {
+        if let Some(WaiterPhase::Granted { lock, .. }) = self.remove(position, now, out) {
             self.undo(lock, now, out);
             out.push(Action::WakeTask);
         }
@@ -260,13 +266,13 @@ impl<W: Clone, L> WaitQueue<W, L> {
         position: Position,
         now: Moment,
         out: &mut Actions<W, L>,
-    ) -> Option<Phase<L>> {
+    ) -> Option<WaiterPhase<L>> {
         let was_first = self.waiters.first() == Some(position);
-        let Waiter { mut phase, profile, .. } = self.waiters.remove(position)?;
-        if let Phase::Waiting(progress) = &mut phase {
+        let LocalWaiter { mut phase, profile, .. } = self.waiters.remove(position)?;
+        if let WaiterPhase::Waiting(progress) = &mut phase {
             progress.learn(self.last.as_ref(), profile.has_ticket);
         }
-        if let Phase::Waiting(_) | Phase::Trying = phase {
+        if let WaiterPhase::Waiting(_) | WaiterPhase::Trying = phase {
             self.advance(was_first, now);
             out.push(Action::WakeTask);
         }
@@ -277,7 +283,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     fn end_wait(
         &mut self,
         position: Position,
-        phase: Phase<L>,
+        phase: WaiterPhase<L>,
         now: Moment,
         out: &mut Actions<W, L>,
     ) {
@@ -315,7 +321,12 @@ impl<W: Clone, L> WaitQueue<W, L> {
         };
         let behind = FailedAttempt::behind_others(Some(waiter.profile.lease), now);
         self.last = Some(FailedAttempt { roll, ..behind });
-        self.end_wait(position, Phase::Granted { lock, until: now + CLAIM_TIMEOUT }, now, out);
+        self.end_wait(
+            position,
+            WaiterPhase::Granted { lock, until: now + CLAIM_TIMEOUT },
+            now,
+            out,
+        );
     }
 
     /// Gives a lock back. The first waiter tries right after that.

@@ -34,14 +34,14 @@ pub(crate) fn is_renewal(lease: NewLease, max_lease: Duration) -> bool {
 }
 
 /// The last arguments of an extension.
-pub(crate) struct Extension {
+pub(crate) struct ExtensionArguments {
     pub(crate) number: u64,
     pub(crate) began_by: u64,
     pub(crate) lease: NewLease,
     pub(crate) max_lease: Duration,
 }
 
-impl ToRedisArgs for Extension {
+impl ToRedisArgs for ExtensionArguments {
     fn write_redis_args<W: ?Sized + RedisWrite>(&self, out: &mut W) {
         let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = self.lease;
         out.write_arg(&digits::<10>(self.number));

@@ -15,10 +15,10 @@ use futures_util::future::join3;
 use redis::aio::MultiplexedConnection;
 use redis::{FromRedisValue, Pipeline, RedisResult, Script, Value};
 
-use super::info::{Info, Known, Sections, text};
+use super::info::{Info, KnownFacts, Sections, text};
 use super::link::{Connect, Link};
 use super::listener::Listener;
-use super::login::Renewal;
+use super::login::LoginRenewal;
 use crate::clock::{Clock, Moment, SystemClock};
 use crate::environment::Environment;
 use crate::node::redis::codec::keys::Keys;
@@ -30,7 +30,7 @@ use crate::protocol::vote::{Fault, FaultKind};
 pub(crate) struct Connection {
     redis: MultiplexedConnection,
     pub(crate) listener: Listener,
-    pub(crate) renewal: Option<Renewal>,
+    pub(crate) renewal: Option<LoginRenewal>,
     /// See [`Link::addresses`].
     pub(crate) addresses: Option<Arc<[SocketAddr]>>,
     pub(crate) run_id: Arc<str>,
@@ -40,7 +40,7 @@ pub(crate) struct Connection {
     pub(crate) is_slot: bool,
     /// Whether a write on any clone has got no answer.
     has_failed: Arc<AtomicBool>,
-    pub(crate) known: Arc<Known>,
+    pub(crate) known: Arc<KnownFacts>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) allows_eviction: bool,
 }
@@ -123,7 +123,7 @@ impl Connection {
         let info = redis.send_packed_command(redis::cmd("INFO").arg(section)).await.and_then(text);
         let info =
             info.map_err(|error| errors::lacks("INFO", errors::of_command("INFO", &error)))?;
-        let (info, known) = (Info::new(&info), Arc::<Known>::default());
+        let (info, known) = (Info::new(&info), Arc::<KnownFacts>::default());
         if section.is_none() {
             known.note(&info, Sections::All { asked_at: Moment::default() });
         }

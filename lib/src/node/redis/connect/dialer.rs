@@ -25,7 +25,7 @@ use super::listener::Listener;
 use super::login::{Login, auth};
 use super::twemproxy::Probe;
 use crate::config::Credentials;
-use crate::node::redis::access::{Access, Address};
+use crate::node::redis::access::{Address, ServerAccess};
 use crate::node::redis::codec::errors;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::dns::resolver::Resolver;
@@ -54,7 +54,7 @@ pub(crate) struct Dialer {
 impl Dialer {
     /// A server at an IP address may also have a certificate for one of these `hosts`.
     pub(crate) fn new(
-        access: &Access,
+        access: &ServerAccess,
         tls: &ClientCertificates,
         hosts: &[&str],
         login: Login,

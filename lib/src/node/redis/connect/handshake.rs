@@ -22,7 +22,7 @@ use tokio_rustls::client::TlsStream;
 use super::certificates::{Certificates, ClientCertificates};
 use crate::config::mistakes::{certificate_remedy, unknown_authority};
 use crate::config::{NodeTls, crypto_provider};
-use crate::node::redis::access::{Access, Encryption};
+use crate::node::redis::access::{Encryption, ServerAccess};
 use crate::node::redis::codec::errors::{NO_TLS, NOT_IN_FILE};
 
 /// A handshake is suspicious after this time.
@@ -45,7 +45,7 @@ pub(super) struct Handshakes {
 impl Handshakes {
     /// `None` without TLS. A server at an IP address may also have a certificate for one of these `hosts`.
     pub(super) fn new(
-        access: &Access,
+        access: &ServerAccess,
         all: &ClientCertificates,
         hosts: &[&str],
     ) -> Result<Option<Self>, String> {

@@ -126,7 +126,7 @@ pub(crate) struct Facts {
 
 /// Shared by the clones of a connection.
 #[derive(Default)]
-pub(crate) struct Known {
+pub(crate) struct KnownFacts {
     latest: Mutex<(Latest, [String; CHECKED_FIELDS.len()])>,
     /// The times of the last reads of the marker.
     round_trips: Mutex<[Option<Duration>; 3]>,
@@ -134,7 +134,7 @@ pub(crate) struct Known {
     pub(crate) facts: tokio::sync::Mutex<Option<Facts>>,
 }
 
-impl Known {
+impl KnownFacts {
     pub(crate) fn latest(&self) -> Latest {
         self.latest.lock().0
     }

@@ -8,7 +8,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 
 use super::listener::Listener;
-use super::login::Renewal;
+use super::login::LoginRenewal;
 use crate::node::redis::codec::errors;
 use crate::protocol::vote::Fault;
 
@@ -21,7 +21,7 @@ pub(crate) struct Link {
     /// Receives the releases on the same server.
     pub(crate) listener: Listener,
     /// `None` if the credentials never change.
-    pub(crate) renewal: Option<Renewal>,
+    pub(crate) renewal: Option<LoginRenewal>,
     /// The answer of DNS that has led to the server. `None` if the library has not asked for it.
     pub(crate) addresses: Option<Arc<[SocketAddr]>>,
 }

@@ -11,7 +11,7 @@ use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 
 use crate::config::{Credentials, Provider};
-use crate::node::redis::access::Access;
+use crate::node::redis::access::ServerAccess;
 use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind};
 
@@ -39,7 +39,7 @@ pub(crate) struct Provided {
 
 impl Login {
     /// The provider is used unless the URL has a password.
-    pub(crate) fn new(access: &Access, provider: Option<&Provider>, node: &NodeId) -> Self {
+    pub(crate) fn new(access: &ServerAccess, provider: Option<&Provider>, node: &NodeId) -> Self {
         match provider.filter(|_| access.password.is_none()) {
             None => Self::Fixed(access.credentials()),
             Some(provider) => Self::Provided(Arc::new(Provided {
@@ -63,10 +63,10 @@ impl Login {
         &self,
         redis: &MultiplexedConnection,
         used: Option<Credentials>,
-    ) -> Option<Renewal> {
+    ) -> Option<LoginRenewal> {
         let Self::Provided(provided) = self else { return None };
         let (provided, used) = (Arc::clone(provided), Arc::new(Mutex::new(used)));
-        Some(Renewal { provided, redis: redis.clone(), used })
+        Some(LoginRenewal { provided, redis: redis.clone(), used })
     }
 }
 
@@ -98,13 +98,13 @@ impl Provided {
 
 /// Keeps one connection logged in.
 #[derive(Clone)]
-pub(crate) struct Renewal {
+pub(crate) struct LoginRenewal {
     provided: Arc<Provided>,
     redis: MultiplexedConnection,
     used: Arc<Mutex<Option<Credentials>>>,
 }
 
-impl Renewal {
+impl LoginRenewal {
     /// Logs in again whenever the credentials have changed. If the server refuses them, the earlier login stays, and
     /// the next look-up reports the problem.
     pub(crate) async fn run(mut self) {

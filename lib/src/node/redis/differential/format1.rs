@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::same;
-use super::server::Server;
+use super::server::TestServer;
 use crate::cluster::upgrade::format1;
 use crate::cluster::upgrade::raw::Converted;
 use crate::node::redis::scripts::File;
@@ -27,13 +27,13 @@ pub(super) const FILES: [File<'static>; 3] = [
 pub(super) struct OldData {
     /// The marker after the upgrade.
     pub(super) marker: StoredMarker,
-    pub(super) fences: Vec<Fence>,
+    pub(super) fences: Vec<LastGrant>,
     pub(super) is_full: bool,
 }
 
 /// The highest token of a lock, and its last grant.
 #[derive(Clone, Debug)]
-pub(super) struct Fence {
+pub(super) struct LastGrant {
     pub(super) lock: Resource,
     pub(super) floor: u64,
     pub(super) token: u64,
@@ -48,7 +48,8 @@ impl OldData {
     pub(super) fn load(&self, state: &mut NodeState, now: WallTime) {
         state.set_marker(Some(self.marker.clone()));
         let run = ServerRun::new(&self.marker.marker.run_id);
-        for Fence { lock, floor, token, owner, lease, recorded } in self.fences.iter().cloned() {
+        for LastGrant { lock, floor, token, owner, lease, recorded } in self.fences.iter().cloned()
+        {
             // An attempt that is undone leaves only its token.
             let (min_hold, round_id) = (Duration::ZERO, Call::new(token, 0));
             let highest = FencingToken::new(floor.max(recorded.unwrap_or_default()));
@@ -80,7 +81,7 @@ impl OldData {
 }
 
 /// Writes the old data to the server, upgrades it, and checks the numbers that this reports.
-pub(super) async fn upgrade(server: &mut Server, old: &OldData) -> Result<(), String> {
+pub(super) async fn upgrade(server: &mut TestServer, old: &OldData) -> Result<(), String> {
     let (marker, mut write) = (&old.marker.marker, redis::pipe());
     let cluster = &marker.cluster;
     for key in ["everlock~marker", "everlock~gate"] {
@@ -99,7 +100,7 @@ pub(super) async fn upgrade(server: &mut Server, old: &OldData) -> Result<(), St
             .arg(("floor_base", marker.floor_base.as_u64()));
         hash.arg(("high_water", marker.highest_time.minus(HEADROOM).as_micros()));
     }
-    for Fence { lock, floor, token, owner, lease, recorded } in &old.fences {
+    for LastGrant { lock, floor, token, owner, lease, recorded } in &old.fences {
         let owner = owner.as_str();
         write.set(
             lock.companion("~fence"),

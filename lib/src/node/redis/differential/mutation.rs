@@ -17,7 +17,7 @@ use std::path::Path;
 use everlock_testkit::schedules::number_in;
 
 use super::mutants::{self, Mutant};
-use super::server::Server;
+use super::server::TestServer;
 use super::{assemble, compare, compare_cases, files, seeds, waiting_list};
 use crate::node::redis::scripts::File;
 
@@ -34,7 +34,7 @@ fn listed_survivors() -> BTreeSet<String> {
 /// For each mutant, the seeds with a step in which it would take another branch or leave out a write. The other seeds
 /// can't show it. Those with the most such calls of a script are first.
 async fn seeds_that_reach(
-    server: &mut Server,
+    server: &mut TestServer,
     mutants: &[Vec<Mutant>],
 ) -> BTreeMap<usize, Vec<u64>> {
     let files = files();
@@ -63,7 +63,7 @@ async fn seeds_that_reach(
     reaching.into_iter().map(in_order).collect()
 }
 
-async fn any_differs(server: &mut Server, seeds: &[u64]) -> bool {
+async fn any_differs(server: &mut TestServer, seeds: &[u64]) -> bool {
     for seed in seeds {
         if compare(server, *seed).await.0.is_some() {
             return true;
@@ -74,7 +74,7 @@ async fn any_differs(server: &mut Server, seeds: &[u64]) -> bool {
 
 #[tokio::test]
 async fn a_changed_comparison_or_a_removed_write_makes_a_difference() {
-    let (files, mut server) = (files(), Server::start().await);
+    let (files, mut server) = (files(), TestServer::start().await);
     let tries = number_in("EVERLOCK_MUTANT_TRIES").unwrap_or(TRIES).try_into().unwrap();
     let chosen = std::env::var("EVERLOCK_MUTANTS").unwrap_or_default();
     let mut mutants = Vec::<Vec<Mutant>>::new();

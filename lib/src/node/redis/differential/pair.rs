@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 use redis::Value;
 
 use super::contents::{self, millis};
-use super::server::{Channels, Server};
+use super::server::{ChannelKind, TestServer};
 use super::steps::{FILLERS, Steps, TestStep};
 use super::{format1, main_lock, same};
 use crate::clock::{Clock, Moment, WallTime};
 use crate::node::memory::MemoryNode;
-use crate::node::recovery::{RecoveryClient, Request, Response};
+use crate::node::recovery::{RecoveryClient, RecoveryOp, Response};
 use crate::node::redis::codec::values;
 use crate::node::redis::marker::SHORTEST_ALLOWANCE;
 use crate::node::redis::ops::commands;
@@ -101,7 +101,7 @@ impl std::fmt::Display for Difference {
 }
 
 pub(super) struct Pair<'a> {
-    server: &'a mut Server,
+    server: &'a mut TestServer,
     memory: MemoryNode,
     clock: Arc<StoppedClock>,
     /// The releases that the node in memory has published, as lines.
@@ -116,7 +116,7 @@ pub(super) struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     /// Two nodes without data.
-    pub(super) async fn new(server: &'a mut Server, steps: Steps) -> Self {
+    pub(super) async fn new(server: &'a mut TestServer, steps: Steps) -> Self {
         server.reset(steps.channels).await;
         let (clock, published) = (Arc::<StoppedClock>::default(), Arc::<Mutex<Vec<_>>>::default());
         // Otherwise the times in a marker would depend on the round trip.
@@ -124,7 +124,7 @@ impl<'a> Pair<'a> {
         let memory = MemoryNode::new(&server.connection.run_id, clock.clone());
         let lines = Arc::clone(&published);
         let on_release = Arc::new(move |number| lines.lock().push(format!("published {number:?}")));
-        let is_heard = steps.channels != Channels::Unheard;
+        let is_heard = steps.channels != ChannelKind::Unheard;
         let subscription = is_heard.then(|| memory.subscribe(&main_lock(), on_release));
         published.lock().clear();
         let (contents, lines, history) = (Contents::default(), Vec::new(), Vec::new());
@@ -278,12 +278,12 @@ impl<'a> Pair<'a> {
         same(&essences(expected), &essences(found))
     }
 
-    async fn recover(&mut self, request: Request) -> Result<(), String> {
+    async fn recover(&mut self, request: RecoveryOp) -> Result<(), String> {
         let now = self.now();
         match request {
-            Request::Survey(_) => self.remove_expired_tickets().await,
+            RecoveryOp::Survey(_) => self.remove_expired_tickets().await,
             // A client changes the marker as of the latest time at which the server may write it.
-            Request::Mark(_) => *self.clock.0.lock() = now.plus(SHORTEST_ALLOWANCE),
+            RecoveryOp::Mark(_) => *self.clock.0.lock() = now.plus(SHORTEST_ALLOWANCE),
             _ => {}
         }
         let client =

@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use crate::node::recovery::{Request, Response};
+use crate::node::recovery::{RecoveryOp, Response};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values;
 use crate::node::redis::connect::connection::Connection;
@@ -38,7 +38,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 
 /// How the releases of a node reach the test. Each way has a prefix of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
-pub(super) enum Channels {
+pub(super) enum ChannelKind {
     Unheard,
     Plain,
     Sharded,
@@ -46,7 +46,7 @@ pub(super) enum Channels {
     ShardedIfPossible,
 }
 
-impl Channels {
+impl ChannelKind {
     pub(super) fn keys(self) -> Keys {
         let mut keys = Keys::new(["", "app:", "{1}", "{2}"][self as usize]);
         keys.is_sharded = matches!(self, Self::Sharded | Self::ShardedIfPossible);
@@ -57,7 +57,7 @@ impl Channels {
 /// The hashes of scripts, and those of the scripts that run in their place.
 type Replacements = Arc<Mutex<Vec<[String; 2]>>>;
 
-pub(super) struct Server {
+pub(super) struct TestServer {
     process: RedisServer,
     pub(super) connection: Connection,
     /// Reads the data, and gets the published releases before that.
@@ -76,7 +76,7 @@ fn known(marker: Option<&StoredMarker>) -> KnownState {
     }
 }
 
-impl Server {
+impl TestServer {
     pub(super) async fn start() -> Self {
         let (process, replacements) =
             (RedisServer::builder().with_clock().start(), Replacements::default());
@@ -99,10 +99,10 @@ impl Server {
         }
         server.load(include_str!("dump.lua")).await;
         for (command, channels) in [
-            ("SUBSCRIBE", Channels::Plain),
-            ("SSUBSCRIBE", Channels::Sharded),
-            ("SUBSCRIBE", Channels::ShardedIfPossible),
-            ("SSUBSCRIBE", Channels::ShardedIfPossible),
+            ("SUBSCRIBE", ChannelKind::Plain),
+            ("SSUBSCRIBE", ChannelKind::Sharded),
+            ("SUBSCRIBE", ChannelKind::ShardedIfPossible),
+            ("SSUBSCRIBE", ChannelKind::ShardedIfPossible),
         ] {
             let channel = channels.keys().channel(&super::main_lock());
             redis::cmd(command).arg(channel).exec_async(&mut server.observer).await.unwrap();
@@ -137,9 +137,9 @@ impl Server {
     }
 
     /// Deletes all data, for a node with these channels.
-    pub(super) async fn reset(&mut self, channels: Channels) {
+    pub(super) async fn reset(&mut self, channels: ChannelKind) {
         let spublish =
-            if channels == Channels::ShardedIfPossible { "-spublish" } else { "+spublish" };
+            if channels == ChannelKind::ShardedIfPossible { "-spublish" } else { "+spublish" };
         let mut reset = redis::pipe();
         reset.cmd("FLUSHDB").cmd("ACL").arg(&["SETUSER", "default", spublish]);
         self.prepare(&reset).await;
@@ -209,28 +209,32 @@ impl Server {
         (reply, Details { generations: None, permits, number })
     }
 
-    pub(super) async fn recover(&mut self, request: Request) -> Result<Response, Fault> {
+    pub(super) async fn recover(&mut self, request: RecoveryOp) -> Result<Response, Fault> {
         let connection = &mut self.connection;
         match request {
-            Request::Mark(change) => {
+            RecoveryOp::Mark(change) => {
                 Ok(Response::Marked(marker::mark(connection, &change).await?.into()))
             }
-            Request::Scan(cursor) => rebuilding::scan(connection, cursor).await,
-            Request::Read(names) => rebuilding::read(connection, &names).await,
-            Request::Find { start, cursor } => listing::find(connection, &start, cursor).await,
-            Request::Lacking(names) => listing::lacking(connection, &names).await,
-            Request::Shorten { lock, owner, most } => {
+            RecoveryOp::Scan(cursor) => rebuilding::scan(connection, cursor).await,
+            RecoveryOp::Read(names) => rebuilding::read(connection, &names).await,
+            RecoveryOp::Find { start, cursor } => listing::find(connection, &start, cursor).await,
+            RecoveryOp::Lacking(names) => listing::lacking(connection, &names).await,
+            RecoveryOp::Shorten { lock, owner, most } => {
                 listing::shorten(connection, &lock, &owner, most).await
             }
-            Request::Survey(names) => listing::survey(connection, &names).await,
-            Request::Store { claim, locks } => rebuilding::store(connection, claim, &locks).await,
-            Request::DeleteShares { claim, ended } => {
+            RecoveryOp::Survey(names) => listing::survey(connection, &names).await,
+            RecoveryOp::Store { claim, locks } => {
+                rebuilding::store(connection, claim, &locks).await
+            }
+            RecoveryOp::DeleteShares { claim, ended } => {
                 rebuilding::delete_shares(connection, claim, &ended).await
             }
-            Request::HighestToken(up_to) => {
+            RecoveryOp::HighestToken(up_to) => {
                 rebuilding::highest_token(connection, up_to).await.map(Response::Token)
             }
-            Request::LookUp | Request::Confirm(_) => unreachable!("it is about the connection"),
+            RecoveryOp::LookUp | RecoveryOp::Confirm(_) => {
+                unreachable!("it is about the connection")
+            }
         }
     }
 

@@ -16,10 +16,10 @@ use strum::VariantArray as _;
 
 use super::cases::{self, Case};
 use super::contents::millis;
-use super::format1::{Fence, OldData};
+use super::format1::{LastGrant, OldData};
 use super::main_lock;
-use super::server::Channels;
-use crate::node::recovery::{Request, RequestDiscriminants};
+use super::server::ChannelKind;
+use crate::node::recovery::{RecoveryOp, RecoveryOpDiscriminants};
 use crate::protocol::clocks::{Baseline, ClockRecord};
 use crate::protocol::members::generation::Generations;
 use crate::protocol::members::marker::evictions::EvictionRecord;
@@ -49,7 +49,7 @@ pub(super) enum TestStep {
     Op(Op),
     /// Releases or renewals of different locks, in one script call.
     Together(Vec<Op>),
-    Request(Request),
+    Request(RecoveryOp),
     /// Replaces the marker if the client has read the current one, and `latest` has not passed.
     WriteMarker {
         marker: Box<StoredMarker>,
@@ -71,7 +71,7 @@ impl TestStep {
         match self {
             Self::Op(op) => format!("{:?}", OpDiscriminants::from(op)),
             Self::Together(ops) => format!("{:?} together", OpDiscriminants::from(&ops[0])),
-            Self::Request(request) => format!("{:?}", RequestDiscriminants::from(request)),
+            Self::Request(request) => format!("{:?}", RecoveryOpDiscriminants::from(request)),
             Self::Time(_) => "time".to_owned(),
             Self::Trim => "Trim".to_owned(),
             _ => "other".to_owned(),
@@ -83,7 +83,7 @@ impl TestStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Op(OpDiscriminants),
-    Request(RequestDiscriminants),
+    Request(RecoveryOpDiscriminants),
     Marker,
     Trim,
     Evict,
@@ -118,7 +118,7 @@ impl Theme {
     #[expect(clippy::too_many_lines, reason = "it has an arm for each theme")]
     fn kinds(self) -> Vec<Kind> {
         use OpDiscriminants as O;
-        use RequestDiscriminants as R;
+        use RecoveryOpDiscriminants as R;
         let (ops, requests, others): (&[(O, usize)], &[R], &[Kind]) = match self {
             Self::Exclusive => (
                 &[
@@ -261,12 +261,12 @@ impl Theme {
 
 fn all_kinds() -> Vec<Kind> {
     let ops = OpDiscriminants::VARIANTS.iter().copied().map(Kind::Op);
-    let requests = RequestDiscriminants::VARIANTS.iter().copied().map(Kind::Request);
+    let requests = RecoveryOpDiscriminants::VARIANTS.iter().copied().map(Kind::Request);
     ops.chain(requests).chain([Kind::Marker, Kind::Marker, Kind::Trim, Kind::Evict]).collect()
 }
 
 pub(super) struct Steps {
-    pub(super) channels: Channels,
+    pub(super) channels: ChannelKind,
     dice: Dice,
     theme: Theme,
     /// Those of the theme, and all.
@@ -294,7 +294,7 @@ impl Steps {
         let has_format_1 =
             format < 3 && matches!(theme, Theme::Exclusive | Theme::Queues | Theme::Anything);
         // Nodes of format 1 have no prefix.
-        let channels = Channels::VARIANTS[if has_format_1 { 0 } else { dice.index(4) }];
+        let channels = ChannelKind::VARIANTS[if has_format_1 { 0 } else { dice.index(4) }];
         Self {
             channels,
             theme,
@@ -418,7 +418,7 @@ impl Steps {
                 let (token, floor) = (self.fresh(), self.fresh());
                 let lease = self.dice.one_in(2).then_some(MAX_LEASE);
                 let recorded = self.dice.one_in(3).then(|| self.fresh());
-                Fence { lock, floor, token, owner: self.owner(), lease, recorded }
+                LastGrant { lock, floor, token, owner: self.owner(), lease, recorded }
             };
             let (marker, fences) = (self.marker(), self.locks().map(fence).into());
             return vec![TestStep::UpgradeFormat1(Box::new(OldData {

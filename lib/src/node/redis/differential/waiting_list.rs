@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use self::Step::{Hold, Join, Leave, Raw, RollCall, Survey, Wait};
 use super::main_lock;
-use super::server::{Channels, Server};
-use crate::node::recovery::{Request, Response};
+use super::server::{ChannelKind, TestServer};
+use crate::node::recovery::{RecoveryOp, Response};
 use crate::node::redis::scripts::WAITING_LIST;
 use crate::node::redis::server::waiting_list;
 use crate::protocol::rebuild::shared_value;
@@ -74,8 +74,8 @@ const STEPS: &[(Step, &str)] = &[
 ];
 
 /// The first step with other calls than expected.
-pub(super) async fn first_difference(server: &mut Server) -> Option<String> {
-    let (lock, keys) = (main_lock(), Channels::Plain.keys());
+pub(super) async fn first_difference(server: &mut TestServer) -> Option<String> {
+    let (lock, keys) = (main_lock(), ChannelKind::Plain.keys());
     let mut setup = redis::pipe();
     setup.cmd("ACL").arg(&["SETUSER", "default", "+publish"]);
     for process in 1..=8 {
@@ -83,7 +83,7 @@ pub(super) async fn first_difference(server: &mut Server) -> Option<String> {
     }
     setup.cmd("UNSUBSCRIBE").arg(keys.channel(&lock));
     server.prepare(&setup).await;
-    server.reset(Channels::Plain).await;
+    server.reset(ChannelKind::Plain).await;
     let mut run = Run { server, now: WallTime::from_micros(1_800_000_000_000_000), permits: 1 };
     run.take(Wait(0)).await;
     let mut difference = None;
@@ -100,7 +100,7 @@ pub(super) async fn first_difference(server: &mut Server) -> Option<String> {
 }
 
 struct Run<'a> {
-    server: &'a mut Server,
+    server: &'a mut TestServer,
     now: WallTime,
     permits: u32,
 }
@@ -125,7 +125,7 @@ impl Run<'_> {
             }
             Raw(words) => self.server.prepare(redis::pipe().cmd(words[0]).arg(&words[1..])).await,
             Survey => {
-                return match self.server.recover(Request::Survey([main_lock()].into())).await {
+                return match self.server.recover(RecoveryOp::Survey([main_lock()].into())).await {
                     Ok(Response::Surveyed(locks)) => locks[0].waiters.to_string(),
                     other => format!("{other:?}"),
                 };
@@ -154,12 +154,13 @@ impl Run<'_> {
             permits: self.permits,
             roll_call,
         };
-        let call = waiting_list::call(&WAITING_LIST, &Channels::Plain.keys(), &main_lock(), change);
+        let call =
+            waiting_list::call(&WAITING_LIST, &ChannelKind::Plain.keys(), &main_lock(), change);
         self.server.call(&call).await;
     }
 }
 
 #[tokio::test]
 async fn the_list_calls_those_whose_rank_matters() {
-    assert_eq!(first_difference(&mut Server::start().await).await, None);
+    assert_eq!(first_difference(&mut TestServer::start().await).await, None);
 }

@@ -21,7 +21,7 @@ use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::lineage::Lineage;
 use crate::node::redis::marker;
-use crate::node::redis::marker::Found;
+use crate::node::redis::marker::FoundMarker;
 use crate::node::{Admission, Checked};
 use crate::protocol::members::admission::{
     ServerFacts, UNCHECKED_REPLICA, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,
@@ -142,7 +142,7 @@ impl Checker {
         &mut self,
         facts: &ServerFacts,
         findings: Option<Findings>,
-    ) -> Result<Result<Found, String>, Fault> {
+    ) -> Result<Result<FoundMarker, String>, Fault> {
         let Self { connection, context, lineage, .. } = self;
         // Slots may share a server.
         let is_own = !connection.is_slot && !facts.run_id.is_empty();
@@ -226,12 +226,12 @@ impl Checker {
     }
 
     /// Records a loss of data if the slot still has the generation that was seen to move.
-    async fn renew_redirected(&mut self, found: Found) -> Result<Found, Fault> {
+    async fn renew_redirected(&mut self, found: FoundMarker) -> Result<FoundMarker, Fault> {
         let Some(generation) = self.redirected else { return Ok(found) };
         marker::apply(&mut self.connection, found, &Change::Renew { generation }).await
     }
 
-    async fn guard(&mut self, loss: DataLoss) -> Result<Found, Fault> {
+    async fn guard(&mut self, loss: DataLoss) -> Result<FoundMarker, Fault> {
         let found = marker::find(&mut self.connection, true).await?;
         let Marked { time, run, stored } = &found.marked;
         let restored =

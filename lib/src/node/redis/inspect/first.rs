@@ -10,11 +10,11 @@ use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connection::facts::ask_for_settings;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::{Facts, Sections};
-use crate::node::redis::marker::{self, Found, ask_for_marker};
+use crate::node::redis::marker::{self, FoundMarker, ask_for_marker};
 use crate::protocol::vote::Fault;
 
 /// The problem if the server lacks a command, its marker, and whether it has the sign of API keys.
-pub(super) type Findings = (Option<String>, Result<Found, Fault>, bool);
+pub(super) type Findings = (Option<String>, Result<FoundMarker, Fault>, bool);
 
 /// Three commands each to try the commands, for the settings, and for the marker. The question for a `sign` follows.
 pub(crate) fn questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {

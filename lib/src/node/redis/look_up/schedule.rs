@@ -31,7 +31,7 @@ use super::moves::Signals;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
 use crate::node::redis::dns::delay::DnsDelay;
-use crate::protocol::confirmation::{Confirmation, Terms};
+use crate::protocol::confirmation::{ServerConfirmation, SuccessorTerms};
 use crate::protocol::members::settings::SHORT_DISCOVERY;
 use crate::protocol::op::Op;
 use crate::protocol::vote::look_up_faults;
@@ -93,22 +93,22 @@ impl Dns {
 }
 
 /// What a look-up reports.
-pub(crate) enum Progress {
+pub(crate) enum LookUpProgress {
     /// It has waited for DNS for too long. This is the rest of it.
     Slow(BoxFuture<'static, Self>),
     Ended(Result<Arc<str>, Fault>, Dns),
 }
 
-fn run(look_up: &LookUp) -> BoxFuture<'static, Progress> {
+fn run(look_up: &LookUp) -> BoxFuture<'static, LookUpProgress> {
     let (delay, found, time) = (DnsDelay::default(), look_up.run_id(), look_up.timeout());
     let measured = delay.clone();
     let mut found = async move { measured.measure(found).await }.boxed();
     let first_part = async move {
         tokio::select! {
             biased;
-            found = &mut found => Progress::Ended(found, Dns::of(&delay)),
+            found = &mut found => LookUpProgress::Ended(found, Dns::of(&delay)),
             () = delay.until_slow(time) => {
-                Progress::Slow(found.map(|found| Progress::Ended(found, Dns::Slow)).boxed())
+                LookUpProgress::Slow(found.map(|found| LookUpProgress::Ended(found, Dns::Slow)).boxed())
             }
         }
     };
@@ -119,7 +119,7 @@ fn run(look_up: &LookUp) -> BoxFuture<'static, Progress> {
 pub(crate) struct LookUpSchedule {
     look_up: LookUp,
     run_id: Arc<str>,
-    confirmation: Confirmation,
+    confirmation: ServerConfirmation,
     waking: Arc<Waking>,
     started: Moment,
     /// How often votes have needed a recent look-up since the last one began.
@@ -130,7 +130,7 @@ pub(crate) struct LookUpSchedule {
     failure: Option<Fault>,
     /// Whether a look-up has needed DNS.
     has_name: bool,
-    pub(crate) running: Fuse<BoxFuture<'static, Progress>>,
+    pub(crate) running: Fuse<BoxFuture<'static, LookUpProgress>>,
 }
 
 impl LookUpSchedule {
@@ -145,9 +145,9 @@ impl LookUpSchedule {
         Self {
             look_up,
             run_id,
-            confirmation: Confirmation {
+            confirmation: ServerConfirmation {
                 is_failing: failure.is_some(),
-                ..Confirmation::new(started)
+                ..ServerConfirmation::new(started)
             },
             waking,
             started,
@@ -182,7 +182,8 @@ impl LookUpSchedule {
         is_idle: bool,
         back_off: Duration,
     ) -> Option<Duration> {
-        let Terms { discovery_time, recovery_wait, has_reclaims, .. } = self.confirmation.terms;
+        let SuccessorTerms { discovery_time, recovery_wait, has_reclaims, .. } =
+            self.confirmation.terms;
         let interval = if self.failure.as_ref().is_some_and(is_slow_dns) {
             // An idle client stays confirmed, too, since its next request could not wait for a look-up.
             RETRY_AFTER.max(discovery_time / 3)
@@ -227,7 +228,7 @@ impl LookUpSchedule {
     }
 
     /// Lets a look-up count as failing while the `rest` of it runs.
-    pub(crate) fn run_on(&mut self, rest: BoxFuture<'static, Progress>) {
+    pub(crate) fn run_on(&mut self, rest: BoxFuture<'static, LookUpProgress>) {
         self.running = rest.fuse();
         self.failure.get_or_insert_with(slow_dns);
         self.confirmation.is_failing = true;
@@ -260,7 +261,7 @@ impl LookUpSchedule {
     }
 
     /// Follows the server's marker, and whether the server has or had a replica.
-    pub(crate) fn follow(&mut self, terms: Terms, replicates: bool) {
+    pub(crate) fn follow(&mut self, terms: SuccessorTerms, replicates: bool) {
         (self.confirmation.terms, self.confirmation.replicates) = (terms, replicates);
         self.waking.publish(Some(self.confirmation));
     }
@@ -280,10 +281,10 @@ impl LookUpSchedule {
     }
 
     /// The confirmation with the latest word of the other nodes.
-    fn with_peers(&self) -> Confirmation {
+    fn with_peers(&self) -> ServerConfirmation {
         let agreed = self.failure.as_ref().and_then(|_| self.waking.peers_agreed.lock().clone());
         let peers_agreed_at = agreed.filter(|(id, _)| *id == self.run_id).map(|(_, at)| at);
-        Confirmation { peers_agreed_at, ..self.confirmation }
+        ServerConfirmation { peers_agreed_at, ..self.confirmation }
     }
 
     /// Whether the vote on this operation needs no recent look-up.
@@ -368,7 +369,12 @@ mod tests {
                 LookUpSchedule::new(look_up, Arc::default(), "S1".into(), (at(0), Dns::NotUsed));
             let (discovery_time, recovery_wait) = (SHORT_DISCOVERY, Duration::from_secs(wait));
             it.follow(
-                Terms { discovery_time, recovery_wait, has_peers: false, has_reclaims: true },
+                SuccessorTerms {
+                    discovery_time,
+                    recovery_wait,
+                    has_peers: false,
+                    has_reclaims: true,
+                },
                 false,
             );
             it.uses = uses;

@@ -19,7 +19,7 @@ use self::coverage::Coverage;
 use self::view::{View, Views};
 use super::moves::Moves;
 use crate::config::Credentials;
-use crate::node::redis::access::{Access, Address};
+use crate::node::redis::access::{Address, ServerAccess};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
@@ -69,12 +69,12 @@ struct Sentinel {
 
 impl Sentinels {
     pub(crate) fn new(
-        sentinels: Vec<(Address, Access)>,
+        sentinels: Vec<(Address, ServerAccess)>,
         name: String,
         tls: &ClientCertificates,
         asker: Asker,
     ) -> Result<Self, String> {
-        let sentinel = |(address, access): (Address, Access)| {
+        let sentinel = |(address, access): (Address, ServerAccess)| {
             let credentials = access.credentials();
             let dialer = Dialer::new(&access, tls, &[], Login::Fixed(credentials.clone()))?;
             Ok(Arc::new(Sentinel { address, dialer, credentials }))

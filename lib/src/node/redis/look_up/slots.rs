@@ -19,7 +19,7 @@ use futures_util::future::{BoxFuture, FutureExt, join_all};
 
 use self::directory::Directory;
 pub(crate) use self::map::SlotMap;
-use self::primary::Primary;
+use self::primary::SharedPrimary;
 use self::recent::Recent;
 use self::topology::Topology;
 use super::endpoint::Endpoint;
@@ -176,7 +176,7 @@ struct HashSlot {
 }
 
 impl HashSlot {
-    async fn primary(&self) -> Result<Arc<Primary>, Fault> {
+    async fn primary(&self) -> Result<Arc<SharedPrimary>, Fault> {
         if !self.slots.look_up().await? {
             let problem =
                 "the Redis Cluster was initialised again with other slots: restart this client";

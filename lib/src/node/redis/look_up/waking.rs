@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use crate::clock::Moment;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::connect_timeout;
-use crate::protocol::confirmation::Confirmation;
+use crate::protocol::confirmation::ServerConfirmation;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The last look-up must count for this much longer, so that the request's reply arrives in time, too.
@@ -22,7 +22,7 @@ pub(super) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Waking {
     /// That of the present session. `None` between sessions.
-    confirmation: Mutex<Option<Confirmation>>,
+    confirmation: Mutex<Option<ServerConfirmation>>,
     /// A `watch` channel would wake the requests in a random order, so a simulation could not be replayed.
     changed: Notify,
     pub(crate) asked: Notify,
@@ -33,7 +33,7 @@ pub(crate) struct Waking {
 }
 
 impl Waking {
-    pub(super) fn publish(&self, confirmation: Option<Confirmation>) {
+    pub(super) fn publish(&self, confirmation: Option<ServerConfirmation>) {
         *self.confirmation.lock() = confirmation;
         self.changed.notify_waiters();
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline};
 
 use super::{KnownState, shares};
-use crate::node::redis::codec::arguments::{Extension, Joined, release_sign};
+use crate::node::redis::codec::arguments::{ExtensionArguments, Joined, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
     ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, STORE_TOMBSTONE, TRIM, UNDO,
@@ -194,7 +194,7 @@ pub(crate) fn extend<'a>(
     }
     for extension in extensions {
         if let &Op::Extend { ref owner, number, began_by, lease, .. } = extension {
-            call.arg(owner.as_str()).arg(Extension { number, began_by, lease, max_lease });
+            call.arg(owner.as_str()).arg(ExtensionArguments { number, began_by, lease, max_lease });
         }
     }
     write.add_command(call);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline, Script, Value};
 
 use super::KnownState;
-use crate::node::redis::codec::arguments::{Extension, release_sign};
+use crate::node::redis::codec::arguments::{ExtensionArguments, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values::{held, number, queued, text};
 use crate::node::redis::scripts::{
@@ -107,7 +107,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         }
         Op::ExtendShare { owner, is_upgrade, number, began_by, lease, .. } => {
             let extend = holder(write, "extend", owner, *is_upgrade);
-            extend.arg(Extension {
+            extend.arg(ExtensionArguments {
                 number: *number,
                 began_by: *began_by,
                 lease: *lease,

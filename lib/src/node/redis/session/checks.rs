@@ -16,7 +16,7 @@ use crate::node::redis::marker;
 use crate::node::redis::marker::CachedMarker;
 use crate::node::{Admission, Checked};
 use crate::observer::Event;
-use crate::protocol::confirmation::Terms;
+use crate::protocol::confirmation::SuccessorTerms;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::init::unprotected;
 use crate::protocol::members::marker::NotVoting;
@@ -150,9 +150,9 @@ impl Session<'_> {
         facts.warnings().into_iter().chain(texts).chain(others.into_iter().flatten()).collect()
     }
 
-    pub(super) fn terms_of(&self, stored: &StoredMarker) -> Terms {
+    pub(super) fn terms_of(&self, stored: &StoredMarker) -> SuccessorTerms {
         let age = if self.connection.is_slot { LOOK_UP_AGE } else { Duration::ZERO };
-        Terms::of(stored, self.task.context.environment.settings.drift, age)
+        SuccessorTerms::of(stored, self.task.context.environment.settings.drift, age)
     }
 
     /// Why a command is not sent to the server; `None` if it is. `own` is the client's cluster.

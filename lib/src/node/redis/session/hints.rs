@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 
-use super::idle;
+use super::idle::IdleHints;
 use crate::node::Checked;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::marker;
@@ -15,7 +15,7 @@ use crate::protocol::vote::Fault;
 pub(crate) struct Hints {
     /// The generation of a slot that was seen to move. If the move is aborted, the marker may stay while locks are gone.
     pub(crate) redirected: Option<u64>,
-    pub(crate) idle: idle::Shared,
+    pub(crate) idle: IdleHints,
     /// The other way round: what the last check of the session has seen.
     pub(crate) checked: Option<Checked>,
 }

@@ -77,7 +77,7 @@ impl Unwritten {
 
 /// The state that a session shares with the maintenance.
 #[derive(Default)]
-pub(crate) struct Shared {
+pub(crate) struct IdleHints {
     pub(crate) is_idle: bool,
     pub(crate) unwritten: Option<Unwritten>,
     /// The last answer to the maintenance, and when that asked for it.
@@ -86,7 +86,7 @@ pub(crate) struct Shared {
     pub(crate) has_failed: bool,
 }
 
-impl Shared {
+impl IdleHints {
     /// Keeps a new baseline in memory, and returns the marker. `None` if the change must be written.
     pub(crate) fn defer(&mut self, change: &mut Change, run_id: &str) -> Option<Marked> {
         let Change::Command(MarkerCommand::Clock(update)) = change else { return None };

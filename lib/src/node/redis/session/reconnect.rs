@@ -16,7 +16,7 @@ use super::{End, Session};
 use crate::clock::Moment;
 use crate::node::Admission;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
-use crate::node::redis::connect::login::Renewal;
+use crate::node::redis::connect::login::LoginRenewal;
 use crate::node::redis::dns::delay::DnsDelay;
 use crate::node::redis::inspect::first;
 use crate::node::redis::look_up::moves::Signals;
@@ -90,7 +90,7 @@ async fn serve(
     signals: &mut Signals,
 ) -> Result<End, Fault> {
     let moved = until_moved(task.look_up.clone(), Arc::clone(&connection.run_id), signals);
-    let renewal = connection.renewal.clone().map(Renewal::run);
+    let renewal = connection.renewal.clone().map(LoginRenewal::run);
     let session = Session::new(task, connection, began, first).run();
     tokio::select! {
         biased;

@@ -3,8 +3,8 @@
 use deadpool_redis::ConnectionInfo;
 use redis::IntoConnectionInfo;
 
-use super::{Servers, Target, access_of};
-use crate::node::redis::access::{Access, Address};
+use super::{NamedServers, Target, access_of};
+use crate::node::redis::access::{Address, ServerAccess};
 #[cfg(any(feature = "sentinel", feature = "cluster"))]
 use crate::protocol::members::statements::Statements;
 
@@ -12,7 +12,7 @@ const BOTH: &str = "the configuration has both a URL and a connection: it takes 
 
 /// The address, the access and the prefix of a server in a list.
 #[cfg(any(feature = "sentinel", feature = "cluster"))]
-type Listed = (Address, Access, String);
+type Listed = (Address, ServerAccess, String);
 
 impl Target {
     pub(crate) fn of_config(config: &deadpool_redis::Config) -> Result<Self, String> {
@@ -38,8 +38,10 @@ impl Target {
             Self::each(config.urls.as_deref(), config.connections.as_deref())?;
         let prefix = sentinels[0].2.clone();
         let sentinels = sentinels.into_iter().map(|(address, access, _)| (address, access));
-        let servers =
-            Servers::Sentinel { sentinels: sentinels.collect(), name: config.master_name.clone() };
+        let servers = NamedServers::Sentinel {
+            sentinels: sentinels.collect(),
+            name: config.master_name.clone(),
+        };
         let primary = config.node_connection_info.clone().unwrap_or_default();
         let encryption = match primary.tls_mode {
             None => Encryption::None,
@@ -47,7 +49,7 @@ impl Target {
             Some(TlsMode::Insecure) => Encryption::Insecure,
         };
         let login = primary.redis_connection_info.unwrap_or_default();
-        let access = Access { encryption, db: login.db, ..Access::default() }
+        let access = ServerAccess { encryption, db: login.db, ..ServerAccess::default() }
             .with_login(login.username.as_deref(), login.password.as_deref());
         Ok(Self::new(servers, access, prefix).with_identity(identity))
     }
@@ -59,7 +61,8 @@ impl Target {
         let (seeds, identity, statements) =
             Self::each(config.urls.as_deref(), config.connections.as_deref())?;
         let (_, access, prefix) = seeds[0].clone();
-        let servers = Servers::Cluster(seeds.into_iter().map(|(address, ..)| address).collect());
+        let servers =
+            NamedServers::Cluster(seeds.into_iter().map(|(address, ..)| address).collect());
         let mut target = Self::new(servers, access, prefix).with_identity(identity);
         target.statements.allows_unchecked_replica = statements.allows_unchecked_replica;
         Ok(target.for_cluster()?)
@@ -91,7 +94,7 @@ impl Target {
         let identity = scope.map_err(|problem| problem.to_string())?.identity;
         let statements = targets[0].as_ref().map(|first| first.statements).unwrap_or_default();
         let one = |target: Result<Self, String>| match target? {
-            Self { servers: Servers::One(address), access, prefix, .. } => {
+            Self { servers: NamedServers::One(address), access, prefix, .. } => {
                 Ok((address, access, prefix))
             }
             _ => Err("each URL of the configuration must be that of one server".to_owned()),
@@ -104,6 +107,6 @@ impl Target {
         let info =
             connection.into_connection_info().map_err(|error| error.category().to_owned())?;
         let (address, access): (Address, _) = access_of(&info)?;
-        Ok(Self::new(Servers::One(address), access, String::new()))
+        Ok(Self::new(NamedServers::One(address), access, String::new()))
     }
 }

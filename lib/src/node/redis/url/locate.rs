@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use futures_util::future::FutureExt;
 
-use super::{Servers, Target};
+use super::{NamedServers, Target};
 use crate::config::Provider;
-use crate::node::redis::access::{Access, Address, Encryption};
+use crate::node::redis::access::{Address, Encryption, ServerAccess};
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::login::Login;
@@ -35,15 +35,15 @@ impl Target {
         let login = Login::new(&access, provider, &id);
         let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
         let endpoint = match servers {
-            Servers::One(address) => {
+            NamedServers::One(address) => {
                 let previous_answer = PreviousAnswer::within(statements.stale_time);
                 let connect = dialer.using(previous_answer.clone()).connect_to(&address);
                 Endpoint { previous_answer, ..Endpoint::new(id, connect) }
             }
-            Servers::Sentinel { sentinels, name } => {
+            NamedServers::Sentinel { sentinels, name } => {
                 through(Sentinels::new(sentinels, name, tls, asker)?, id, dialer)
             }
-            Servers::Cluster(seeds) => {
+            NamedServers::Cluster(seeds) => {
                 return Ok(Located::Cluster {
                     seeds,
                     dialer: dialer.for_cluster(),
@@ -58,14 +58,14 @@ impl Target {
 }
 
 /// The hosts of a URL that announce the addresses of servers, and prove their names.
-fn announcers<'a>(servers: &'a Servers, access: &Access) -> Vec<&'a str> {
+fn announcers<'a>(servers: &'a NamedServers, access: &ServerAccess) -> Vec<&'a str> {
     let addresses: Vec<_> = match servers {
-        Servers::One(_) => Vec::new(),
-        Servers::Sentinel { sentinels, .. } => {
+        NamedServers::One(_) => Vec::new(),
+        NamedServers::Sentinel { sentinels, .. } => {
             let verified = sentinels.iter().filter(|(_, own)| own.encryption == access.encryption);
             verified.map(|(address, _)| address).collect()
         }
-        Servers::Cluster(seeds) => seeds.iter().collect(),
+        NamedServers::Cluster(seeds) => seeds.iter().collect(),
     };
     let host = |address: &'a Address| match address {
         Address::Tcp(host, _) => Some(host.as_str()),

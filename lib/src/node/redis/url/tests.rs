@@ -96,7 +96,7 @@ fn what_would_be_ignored_is_refused() {
 #[test]
 fn sentinels_have_their_own_credentials_and_encryption() {
     let sentinel = |url: &str| match parse(url).servers {
-        Servers::Sentinel { mut sentinels, .. } => sentinels.remove(1).1,
+        NamedServers::Sentinel { mut sentinels, .. } => sentinels.remove(1).1,
         _ => panic!("{url}"),
     };
     let plain = sentinel("rediss+sentinel://me:data@a,b/main/3#insecure");

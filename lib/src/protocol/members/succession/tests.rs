@@ -6,7 +6,7 @@ const NOW: WallTime = WallTime::from_micros(1_000);
 
 /// From a run id, a promotion, a generation, and `votes`, `waits`, `lost` or `empty`. Further words describe the way: the
 /// last number of an IP address that a name has led to, `pool`, `replica`, `fenced` or `few`.
-fn server(text: &str) -> (Marked, Way) {
+fn server(text: &str) -> (Marked, WayToServer) {
     let [id, promotion, own, state, rest @ ..] = &text.split(' ').collect::<Vec<_>>()[..] else {
         panic!("{text}")
     };
@@ -17,16 +17,16 @@ fn server(text: &str) -> (Marked, Way) {
     );
     let stored = (*state != "empty").then(|| StoredMarker::parse(&marker).unwrap());
     let promotion = (*promotion != "-").then(|| (*promotion).into());
-    let mut way = Way { place: Place::Fixed, fence: Fence::None, replicates: false };
+    let mut way = WayToServer { place: Location::Fixed, fence: Fence::None, replicates: false };
     for word in rest {
         match *word {
-            "pool" => way.place = Place::Hidden,
+            "pool" => way.place = Location::Hidden,
             "replica" => way.replicates = true,
             "fenced" => way.fence = Fence::Certain,
             "few" => way.fence = Fence::FewSentinels,
             ip => {
                 let address = ([10, 0, 0, ip.parse().unwrap()], 6379).into();
-                way.place = Place::Resolved([address].into());
+                way.place = Location::Resolved([address].into());
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::next_attempt::NextAttempt;
-use super::waiters::Phase;
+use super::waiters::WaiterPhase;
 use super::{
     Action, Actions, CLAIM_TIMEOUT, Position, Profile, RENEW_EVERY, SHORTEST_INTERVAL, WaitQueue,
 };
@@ -31,8 +31,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
     pub(super) fn tick(&mut self, now: Moment, out: &mut Actions<W, L>) {
         let served = self.served_until.unwrap_or(now);
         while let Some((_, position)) = self.waiters.first_granted().filter(|it| it.0 <= served) {
-            let phase = self.waiters.set_phase(position, Phase::Dismissed(None));
-            if let Some(Phase::Granted { lock, .. }) = phase {
+            let phase = self.waiters.set_phase(position, WaiterPhase::Dismissed(None));
+            if let Some(WaiterPhase::Granted { lock, .. }) = phase {
                 self.undo(lock, now, out);
                 self.has_missed_claim = true;
             }
@@ -58,7 +58,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         {
             // It joins like a request that has not tried yet, since its process has had a turn.
             progress.last_failure.proposed = 0;
-            self.end_wait(position, Phase::Asleep(progress), now, out);
+            self.end_wait(position, WaiterPhase::Asleep(progress), now, out);
         }
     }
 
@@ -75,7 +75,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 NextAttempt::Unknown => break,
                 NextAttempt::Never => {
                     let progress = self.waiters.progress(position).cloned();
-                    self.end_wait(position, Phase::Dismissed(progress), now, out);
+                    self.end_wait(position, WaiterPhase::Dismissed(progress), now, out);
                 }
             }
         }
@@ -98,8 +98,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         profile: Profile,
         out: &mut Actions<W, L>,
     ) {
-        let phase = self.waiters.set_phase(position, Phase::Trying);
-        if let (Some(Phase::Waiting(mut progress)), Some(waiter)) =
+        let phase = self.waiters.set_phase(position, WaiterPhase::Trying);
+        if let (Some(WaiterPhase::Waiting(mut progress)), Some(waiter)) =
             (phase, self.waiters.get(position))
         {
             self.prompted_at = None;
@@ -204,11 +204,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         // A lease that is too short for the distance to the nodes must not hold up the other waiters, and neither must a
         // conversion of a lock that has ended.
         if matches!(reason, Failure::Late | Failure::NotALock) && self.waiters.len() > 1 {
-            self.end_wait(position, Phase::Dismissed(None), now, out);
+            self.end_wait(position, WaiterPhase::Dismissed(None), now, out);
             self.try_by(Some(now));
         } else {
             self.try_by(progress.next_attempt());
-            self.waiters.set_phase(position, Phase::Waiting(progress));
+            self.waiters.set_phase(position, WaiterPhase::Waiting(progress));
             // Its plan may be over, and it may not be the first waiter any more.
             self.wake(position, out);
         }
@@ -228,7 +228,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         out: &mut Actions<W, L>,
     ) {
         self.attempts.remove(&position);
-        self.waiters.set_phase(position, Phase::Waiting(progress));
+        self.waiters.set_phase(position, WaiterPhase::Waiting(progress));
         self.try_by(Some(now));
         out.push(Action::WakeTask);
     }

@@ -15,7 +15,7 @@ pub(super) const LISTEN: Duration = Duration::from_millis(100);
 
 /// How the process has come to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entry {
+pub(super) enum Arrival {
     /// The nodes have refused a request, and the process has not had the lock since.
     Refused,
     /// It has given way, and the lock may well be free. It does not listen to releases yet: two processes that never meet
@@ -25,7 +25,7 @@ pub(super) enum Entry {
     Again,
 }
 
-impl Entry {
+impl Arrival {
     pub(super) const fn of(has_tried: bool, gives_way: bool) -> Self {
         match (has_tried, gives_way) {
             (true, _) => Self::Refused,
@@ -79,8 +79,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Some((position, profile)) if is_refused && !reserves(position, profile) => {
                 let order = match self.entry {
                     _ if profile.has_ticket => Order::Ticket(position.0),
-                    Entry::Refused => Order::Since(position.0),
-                    Entry::Asking | Entry::Again => Order::Last,
+                    Arrival::Refused => Order::Since(position.0),
+                    Arrival::Asking | Arrival::Again => Order::Last,
                 };
                 self.standing.line_up(order, profile.want.total(), now);
             }
@@ -90,15 +90,15 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Some((_, first)) if self.standing.is_far_back() && self.follows_list(first) => {
                 Some(Moment::default())
             }
-            Some(_) if self.entry != Entry::Asking => None,
+            Some(_) if self.entry != Arrival::Asking => None,
             _ => self.listens_until.or(Some(now + LISTEN)),
         };
     }
 
     pub(super) fn begin_turn(&mut self, now: Moment) {
         self.standing.won(now);
-        if self.entry == Entry::Refused {
-            self.entry = Entry::Again;
+        if self.entry == Arrival::Refused {
+            self.entry = Arrival::Again;
         }
     }
 

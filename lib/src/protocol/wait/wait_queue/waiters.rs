@@ -16,7 +16,7 @@ use super::events::{Position, Profile};
 use crate::protocol::time::Moment;
 use crate::protocol::wait::progress::Progress;
 
-pub(super) enum Phase<L> {
+pub(super) enum WaiterPhase<L> {
     /// The queue keeps the request's progress, to which it adds the failures of others.
     Waiting(Progress),
     /// An attempt is under way, or will be sent right behind a release.
@@ -29,14 +29,14 @@ pub(super) enum Phase<L> {
     Asleep(Progress),
 }
 
-pub(super) struct Waiter<W, L> {
+pub(super) struct LocalWaiter<W, L> {
     pub(super) handle: W,
     pub(super) profile: Profile,
-    pub(super) phase: Phase<L>,
+    pub(super) phase: WaiterPhase<L>,
 }
 
 pub(super) struct Waiters<W, L> {
-    all: BTreeMap<Position, Waiter<W, L>>,
+    all: BTreeMap<Position, LocalWaiter<W, L>>,
     index: Index,
     /// The number of waiters with a ticket.
     tickets: usize,
@@ -53,26 +53,28 @@ struct Index {
 }
 
 impl Index {
-    fn add<L>(&mut self, position: Position, phase: &Phase<L>) {
+    fn add<L>(&mut self, position: Position, phase: &WaiterPhase<L>) {
         match phase {
-            Phase::Waiting(progress) if progress.blocks_others => self.blocking.insert(position),
-            Phase::Trying => false,
+            WaiterPhase::Waiting(progress) if progress.blocks_others => {
+                self.blocking.insert(position)
+            }
+            WaiterPhase::Trying => false,
             _ => self.blocking.remove(&position),
         };
         match phase {
-            Phase::Waiting(_) => self.waiting.insert(position),
-            Phase::Trying => self.trying.insert(position),
-            Phase::Granted { until, .. } => self.granted.insert((*until, position)),
-            Phase::Dismissed(_) | Phase::Asleep(_) => false,
+            WaiterPhase::Waiting(_) => self.waiting.insert(position),
+            WaiterPhase::Trying => self.trying.insert(position),
+            WaiterPhase::Granted { until, .. } => self.granted.insert((*until, position)),
+            WaiterPhase::Dismissed(_) | WaiterPhase::Asleep(_) => false,
         };
     }
 
-    fn remove<L>(&mut self, position: Position, phase: &Phase<L>) {
+    fn remove<L>(&mut self, position: Position, phase: &WaiterPhase<L>) {
         match phase {
-            Phase::Waiting(_) => self.waiting.remove(&position),
-            Phase::Trying => self.trying.remove(&position),
-            Phase::Granted { until, .. } => self.granted.remove(&(*until, position)),
-            Phase::Dismissed(_) | Phase::Asleep(_) => false,
+            WaiterPhase::Waiting(_) => self.waiting.remove(&position),
+            WaiterPhase::Trying => self.trying.remove(&position),
+            WaiterPhase::Granted { until, .. } => self.granted.remove(&(*until, position)),
+            WaiterPhase::Dismissed(_) | WaiterPhase::Asleep(_) => false,
         };
     }
 }
@@ -82,21 +84,25 @@ impl<W, L> Waiters<W, L> {
         Self { all: BTreeMap::new(), index: Index::default(), tickets: 0 }
     }
 
-    pub(super) fn insert(&mut self, position: Position, waiter: Waiter<W, L>) {
+    pub(super) fn insert(&mut self, position: Position, waiter: LocalWaiter<W, L>) {
         self.index.add(position, &waiter.phase);
         self.tickets += usize::from(waiter.profile.has_ticket);
         self.all.insert(position, waiter);
     }
 
     /// Returns the phase before, or `None` if there is no such waiter.
-    pub(super) fn set_phase(&mut self, position: Position, phase: Phase<L>) -> Option<Phase<L>> {
+    pub(super) fn set_phase(
+        &mut self,
+        position: Position,
+        phase: WaiterPhase<L>,
+    ) -> Option<WaiterPhase<L>> {
         let waiter = self.all.get_mut(&position)?;
         self.index.remove(position, &waiter.phase);
         self.index.add(position, &phase);
         Some(std::mem::replace(&mut waiter.phase, phase))
     }
 
-    pub(super) fn remove(&mut self, position: Position) -> Option<Waiter<W, L>> {
+    pub(super) fn remove(&mut self, position: Position) -> Option<LocalWaiter<W, L>> {
         let waiter = self.all.remove(&position)?;
         self.index.remove(position, &waiter.phase);
         self.index.blocking.remove(&position);
@@ -116,14 +122,14 @@ impl<W, L> Waiters<W, L> {
         self.index.blocking.contains(&position)
     }
 
-    pub(super) fn get(&self, position: Position) -> Option<&Waiter<W, L>> {
+    pub(super) fn get(&self, position: Position) -> Option<&LocalWaiter<W, L>> {
         self.all.get(&position)
     }
 
     /// The progress of a waiter in the phase `Waiting`.
     pub(super) fn progress(&mut self, position: Position) -> Option<&mut Progress> {
         match &mut self.all.get_mut(&position)?.phase {
-            Phase::Waiting(progress) => Some(progress),
+            WaiterPhase::Waiting(progress) => Some(progress),
             _ => None,
         }
     }
@@ -139,7 +145,7 @@ impl<W, L> Waiters<W, L> {
     }
 
     /// Those in the phase `Waiting`, in their order.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (Position, &Waiter<W, L>)> {
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (Position, &LocalWaiter<W, L>)> {
         self.index.waiting.iter().filter_map(|position| Some((*position, self.get(*position)?)))
     }
 

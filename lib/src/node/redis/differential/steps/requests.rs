@@ -6,7 +6,7 @@ use std::time::Duration;
 use strum::VariantArray as _;
 
 use super::{MAX_LEASE, Steps, TestStep, main_lock};
-use crate::node::recovery::{Request, RequestDiscriminants};
+use crate::node::recovery::{RecoveryOp, RecoveryOpDiscriminants};
 use crate::protocol::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
 use crate::protocol::members::marker::old_server::OldServer;
 use crate::protocol::members::marker::stored::{Claim, Phase};
@@ -27,38 +27,38 @@ const CLAIM: u64 = 7;
 
 impl Steps {
     /// The request, with the markers that it needs before and after it.
-    pub(super) fn request(&self, kind: RequestDiscriminants, data: &Contents) -> Vec<TestStep> {
-        use RequestDiscriminants as R;
+    pub(super) fn request(&self, kind: RecoveryOpDiscriminants, data: &Contents) -> Vec<TestStep> {
+        use RecoveryOpDiscriminants as R;
         let claim = if self.dice.one_in(15) { CLAIM + 1 } else { CLAIM };
         let request = match kind {
             R::Mark => return self.changes(),
-            R::Scan => Request::Scan(0),
+            R::Scan => RecoveryOp::Scan(0),
             R::Read => {
                 let others = data.keys.iter().chain(&data.tombstones).map(|it| it.lock.clone());
-                Request::Read(self.locks().into_iter().chain(others).collect())
+                RecoveryOp::Read(self.locks().into_iter().chain(others).collect())
             }
-            R::Find => Request::Find {
+            R::Find => RecoveryOp::Find {
                 start: self.pick(&["", "a", "r*", "*", "everlock~"]).to_owned(),
                 cursor: 0,
             },
-            R::Lacking => Request::Lacking(self.locks()[..=self.dice.index(2)].into()),
+            R::Lacking => RecoveryOp::Lacking(self.locks()[..=self.dice.index(2)].into()),
             R::Shorten => {
                 let subject = self.subject(data, !data.shares.is_empty());
                 let owner = subject.owner.as_str().to_owned();
-                Request::Shorten { lock: subject.lock, owner, most: self.lease(data) }
+                RecoveryOp::Shorten { lock: subject.lock, owner, most: self.lease(data) }
             }
-            R::Survey => Request::Survey(self.locks().into()),
+            R::Survey => RecoveryOp::Survey(self.locks().into()),
             R::Store => {
                 let locks = self.locks().into_iter().take(self.pick(&[1, 1, 1, 2]));
-                Request::Store {
+                RecoveryOp::Store {
                     claim,
                     locks: locks.map(|lock| (lock, self.stored_lock(data))).collect(),
                 }
             }
-            R::DeleteShares => Request::DeleteShares { claim, ended: self.ended(data) },
+            R::DeleteShares => RecoveryOp::DeleteShares { claim, ended: self.ended(data) },
             R::HighestToken => {
                 let up_to = self.pick(&[u64::MAX, self.number(data, None)]);
-                Request::HighestToken(FencingToken::new(up_to))
+                RecoveryOp::HighestToken(FencingToken::new(up_to))
             }
             // These are about a client's connection. They neither read nor change the data.
             R::LookUp | R::Confirm => return Vec::new(),
@@ -140,7 +140,7 @@ impl Steps {
         let recovery = [C::Renew, C::Number, C::Announce, C::Wait, C::Claim, C::Progress];
         let first = recovery.into_iter().take(self.pick(&[0, 0, 0, 1, 2, 4, 5, 6]));
         let kinds = first.chain([self.pick(C::VARIANTS)]);
-        kinds.map(|kind| TestStep::Request(Request::Mark(self.change(kind)))).collect()
+        kinds.map(|kind| TestStep::Request(RecoveryOp::Mark(self.change(kind)))).collect()
     }
 
     fn change(&self, kind: ChangeDiscriminants) -> Change {

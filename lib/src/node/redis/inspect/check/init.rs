@@ -5,7 +5,7 @@
 use super::Checker;
 use crate::entropy::uuid_v7;
 use crate::node::redis::marker;
-use crate::node::redis::marker::Found;
+use crate::node::redis::marker::FoundMarker;
 use crate::observer::Event;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::ClusterInfo;
@@ -17,8 +17,8 @@ impl Checker {
     /// The marker after that, or why the server can't be used.
     pub(super) async fn apply_init(
         &mut self,
-        mut found: Found,
-    ) -> Result<Result<Found, String>, Fault> {
+        mut found: FoundMarker,
+    ) -> Result<Result<FoundMarker, String>, Fault> {
         // A dropped client initialises no server. But while it cleans up, it must not pause a restarted one for tests.
         let is_marked = found.marked.stored.is_some();
         let applies = |init: &Init| !self.context.is_dropped() || *init == Init::Test && is_marked;
@@ -53,7 +53,7 @@ impl Checker {
         Ok(Ok(found))
     }
 
-    async fn initialise(&mut self, init: Init) -> Result<Found, Fault> {
+    async fn initialise(&mut self, init: Init) -> Result<FoundMarker, Fault> {
         let found = marker::find(&mut self.connection, true).await?;
         let (environment, now) = (&self.context.environment, found.marked.time);
         let id = uuid_v7(&*environment.entropy, now).to_string();

@@ -13,7 +13,7 @@ use crate::protocol::members::layout::SLOTS;
 /// A server of a Redis Cluster. Another one may get its address.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("{address}")]
-pub(crate) struct Server {
+pub(crate) struct ClusterServer {
     pub(super) address: Address,
     id: String,
 }
@@ -21,7 +21,7 @@ pub(crate) struct Server {
 #[derive(Debug, Default)]
 pub(crate) struct SlotMap {
     /// In the order of their lowest slots.
-    primaries: Vec<Server>,
+    primaries: Vec<ClusterServer>,
     /// The slots, each range with the index of its primary.
     ranges: Vec<(RangeInclusive<u16>, usize)>,
     replicas: Vec<Address>,
@@ -30,7 +30,7 @@ pub(crate) struct SlotMap {
 impl SlotMap {
     /// The map of a server that has all slots, or hides its shards.
     pub(super) fn whole(address: &Address) -> Self {
-        let primary = Server { address: address.clone(), id: String::new() };
+        let primary = ClusterServer { address: address.clone(), id: String::new() };
         Self { primaries: vec![primary], ranges: vec![(0..=SLOTS - 1, 0)], replicas: Vec::new() }
     }
 
@@ -57,7 +57,7 @@ impl SlotMap {
         Some(map)
     }
 
-    pub(crate) fn primaries(&self) -> &[Server] {
+    pub(crate) fn primaries(&self) -> &[ClusterServer] {
         &self.primaries
     }
 
@@ -66,7 +66,7 @@ impl SlotMap {
         self.ranges.iter().find(|(slots, _)| slots.contains(&slot)).map(|(_, primary)| *primary)
     }
 
-    pub(super) fn server(&self, slot: u16) -> Option<&Server> {
+    pub(super) fn server(&self, slot: u16) -> Option<&ClusterServer> {
         self.owner(slot).map(|primary| &self.primaries[primary])
     }
 
@@ -91,7 +91,7 @@ impl SlotMap {
 }
 
 /// A server without a host is on that of the server that was asked. `?` stands for an unknown one.
-fn server(fields: &Value, asked: &Address) -> Option<Server> {
+fn server(fields: &Value, asked: &Address) -> Option<ClusterServer> {
     let [host, port, rest @ ..] = fields.as_sequence()? else { return None };
     let host = match (text(host).unwrap_or_default(), asked) {
         ("", Address::Tcp(host, _)) => host,
@@ -99,7 +99,7 @@ fn server(fields: &Value, asked: &Address) -> Option<Server> {
         (host, _) => host,
     };
     let id = rest.first().and_then(text).unwrap_or_default().to_owned();
-    Some(Server { address: Address::Tcp(host.to_owned(), number(port)?), id })
+    Some(ClusterServer { address: Address::Tcp(host.to_owned(), number(port)?), id })
 }
 
 #[cfg(test)]

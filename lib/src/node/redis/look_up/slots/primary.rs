@@ -18,7 +18,7 @@ use crate::protocol::vote::Fault;
 /// The nodes of a primary that is down share each attempt to connect for this long.
 const ATTEMPT_AGE: Duration = Duration::from_millis(100);
 
-pub(super) struct Primary {
+pub(super) struct SharedPrimary {
     address: Address,
     connect: Connect,
     look_up: LookUp,
@@ -32,7 +32,7 @@ pub(super) fn at(address: &Address, fault: &Fault) -> Fault {
     Fault { detail: format!("{address}: {}", fault.detail).into(), ..*fault }
 }
 
-impl Primary {
+impl SharedPrimary {
     pub(super) fn new(
         address: Address,
         dialer: &Dialer,

@@ -1,4 +1,4 @@
-//! Keeps the map of a Redis Cluster's slots, and a [`Primary`] for each server that has some.
+//! Keeps the map of a Redis Cluster's slots, and a [`SharedPrimary`] for each server that has some.
 //!
 //! An outdated map costs only time: a server refuses the slots that it does not have, and the votes of a replaced
 //! one have an old generation.
@@ -11,8 +11,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use redis::Value;
 
-use super::map::{Server, SlotMap};
-use super::primary::{Primary, at};
+use super::map::{ClusterServer, SlotMap};
+use super::primary::{SharedPrimary, at};
 use super::recent::Recent;
 use crate::clock::Clock;
 use crate::node::redis::access::Address;
@@ -43,7 +43,7 @@ pub(super) struct Topology {
 #[derive(Default)]
 struct Known {
     map: Arc<SlotMap>,
-    primaries: Vec<(Server, Arc<Primary>)>,
+    primaries: Vec<(ClusterServer, Arc<SharedPrimary>)>,
     /// The index of the seed that has answered last.
     seed: usize,
     /// The nodes to tell when their slots move.
@@ -71,20 +71,21 @@ impl Topology {
     }
 
     /// The primary of a slot, by the last map.
-    pub(super) fn primary(&self, slot: u16) -> Result<Arc<Primary>, Fault> {
+    pub(super) fn primary(&self, slot: u16) -> Result<Arc<SharedPrimary>, Fault> {
         let problem = || format!("no primary has slot {slot}: run `redis-cli --cluster check`");
         let server = self.map().server(slot).cloned();
         let server = server.ok_or_else(|| Fault::unsent(FaultKind::Redirected, problem()))?;
         Ok(self.primary_at(&server))
     }
 
-    pub(super) fn primary_at(&self, server: &Server) -> Arc<Primary> {
+    pub(super) fn primary_at(&self, server: &ClusterServer) -> Arc<SharedPrimary> {
         let primaries = &mut self.known.lock().primaries;
         if let Some((_, primary)) = primaries.iter().find(|(known, _)| known == server) {
             return Arc::clone(primary);
         }
         let address = server.address.clone();
-        let primary = Arc::new(Primary::new(address, &self.dialer, &self.clock, self.node_timeout));
+        let primary =
+            Arc::new(SharedPrimary::new(address, &self.dialer, &self.clock, self.node_timeout));
         primaries.push((server.clone(), Arc::clone(&primary)));
         primary
     }
