@@ -370,7 +370,8 @@ impl ConfigError {
         Err(Self::out_of_bounds(field, &value, format!("{least} to {most} ms")))
     }
 
-    /// The same for a time that the maximum lease bounds.
+    /// Returns an error if a time that the maximum lease bounds is out of this range. If it is too long, the error has
+    /// a remedy.
     pub(crate) fn check_lease(
         field: &'static str,
         value: Duration,
@@ -394,7 +395,7 @@ impl ConfigError {
         }
     }
 
-    /// The same for a number without a unit.
+    /// Returns an error if a number without a unit is out of this range.
     pub(crate) fn check_number<T: Copy + PartialOrd + fmt::Display>(
         field: &'static str,
         value: T,

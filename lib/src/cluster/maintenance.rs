@@ -226,7 +226,8 @@ impl Maintenance {
         self.round_after(None).await
     }
 
-    /// The same. If all nodes were just `checked`, it does not read their markers again.
+    /// Makes one round, and returns the markers after it. If all nodes were just `checked`, it does not read their
+    /// markers again.
     pub(crate) async fn round_after(&self, checked: Option<Vec<Checked>>) -> Vec<Option<Marked>> {
         let started = checked.iter().flatten().map(|it| it.sent).fold(self.clock.now(), Ord::min);
         // No other clock is compared with that of a single node. So a new client need not wait for a better baseline.

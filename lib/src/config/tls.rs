@@ -68,7 +68,7 @@ impl NodeTls {
         Self { ca_path: Some(absolute(path)), ..self.ca(pem) }
     }
 
-    /// The same for [`identity`](Self::identity).
+    /// Like [`identity`](Self::identity) for the contents of files, which are read again for each new connection.
     #[must_use]
     pub(crate) fn identity_of_files(
         self,

@@ -112,7 +112,7 @@ impl ReplyReceiver {
         }
     }
 
-    /// The same receiver with a trace for its commands.
+    /// Gives the receiver a trace for its commands.
     pub(crate) fn followed(mut self, trace: Option<&Arc<dyn Trace>>) -> Self {
         self.trace = trace.cloned();
         self

@@ -83,7 +83,7 @@ impl MetricsObserver {
         Self::labelled([])
     }
 
-    /// The same, with these labels on all metrics.
+    /// Exports to the recorder that is installed now, with these labels on all metrics.
     pub fn labelled(labels: impl IntoIterator<Item = Label>) -> Self {
         Self::of(Source { recorder: None, labels: labels.into_iter().collect() })
     }
@@ -209,7 +209,7 @@ impl Source {
         });
     }
 
-    /// The same source with one more label.
+    /// A copy of this source with one more label.
     fn label(&self, name: &'static str, value: impl Into<SharedString>) -> Self {
         let mut source = self.clone();
         source.labels.push(Label::new(name, value));

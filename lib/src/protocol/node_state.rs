@@ -91,7 +91,7 @@ impl NodeState {
         self.marker.as_ref().map(ToString::to_string)
     }
 
-    /// The same data with the marker that has this text.
+    /// Replaces the marker by the one that has this text.
     #[cfg(feature = "test-util")]
     #[must_use]
     pub fn with_marker_text(self, text: &str) -> Self {
@@ -170,7 +170,7 @@ impl NodeState {
         }
     }
 
-    /// The same rules as in `trim.lua`.
+    /// Deletes old tokens and tickets, by the rules of `trim.lua`.
     fn trim_tokens(&mut self, oldest: Option<FencingToken>) {
         self.tokens.trim(oldest);
         self.tickets.trim(oldest);
@@ -264,7 +264,7 @@ impl NodeState {
         }
     }
 
-    /// The same rules as in `acquire.lua`. If it is plain, those of `SET … NX` and `ZADD … GT CH`.
+    /// Takes a lock by the rules of `acquire.lua`. If it is plain, they are those of `SET … NX` and `ZADD … GT CH`.
     fn acquire(&mut self, reading: &Reading<'_>, op: &Op, accepted: &mut bool) -> Vote {
         let Op::Acquire { lock: resource, owner, lease, min_hold, round_id, token, mode, turn } =
             op
@@ -323,7 +323,7 @@ impl NodeState {
         reading.taken(*token, is_highest, floor.filter(|_| !is_highest))
     }
 
-    /// The same rules as in `extend.lua`.
+    /// Extends a lock by the rules of `extend.lua`.
     fn extend(
         &mut self,
         reading: &Reading<'_>,
@@ -362,7 +362,7 @@ impl NodeState {
         reading.guarded(false).unwrap_or(vote)
     }
 
-    /// The same rules as in `repair.lua`.
+    /// Stores the copy of a lock by the rules of `repair.lua`.
     fn copy(&mut self, reading: &Reading<'_>, resource: &Resource, mut copy: Lock) -> Vote {
         let is_active = reading.marker.is_some_and(|stored| stored.recovery.is_some());
         let holder = tombstone::HolderId::of_lock(copy.owner.as_str());

@@ -101,7 +101,7 @@ pub enum Op {
         token: FencingToken,
         turn: Option<Turn>,
     },
-    /// The same for the owner's entry: `holder.lua`.
+    /// Extends the owner's entry of a shared lock: `holder.lua`.
     ExtendShare {
         lock: Resource,
         owner: OwnerId,

@@ -1,8 +1,8 @@
 //! Rebuilds a node that has lost data: copies the held locks from its peers, and lets it vote.
 //!
 //! `protocol/rebuild.rs` decides the value of each lock, and `docs/internals/protocol.md` has the argument. The
-//! node does not vote
-//! before the last step, and each write checks the claim. So a rebuild may stall or be dropped at any await point.
+//! node does not vote before the last step, and each write checks the claim. So a rebuild may stall or be dropped at any
+//! await point.
 //!
 //! Invariant: the peers are read only after they have the node's new generation and a look-up has found them. They
 //! are checked after the last read.

@@ -102,7 +102,7 @@ impl<'a> Side<'a> {
         if self.nodes.iter().all(Result::is_ok) { Ok(()) } else { Err(self.failures(need)) }
     }
 
-    /// The same, if no quorum is left.
+    /// Leaves out the nodes that are not as `expected`, and fails if no quorum is left.
     pub(super) fn require_quorum(
         &mut self,
         need: &'static str,

@@ -23,7 +23,8 @@ pub(crate) enum Files {
 /// The bytes of each file, or why one can't be read.
 pub(crate) type Content = Result<Vec<Vec<u8>>, String>;
 
-/// The same file after a change of the working directory. Links are kept, since they may get another target.
+/// A path that names this file also after a change of the working directory. Links are kept, since they may get another
+/// target.
 pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

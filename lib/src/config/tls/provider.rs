@@ -14,7 +14,7 @@ pub(crate) fn crypto_provider() -> Result<Arc<CryptoProvider>, &'static str> {
     current()
 }
 
-/// The same provider, without installing it.
+/// The provider for connections: the one that is installed, or else `ring`. This installs nothing.
 #[allow(
     deprecated,
     reason = "later versions of rustls prefer a provider that needs CMake to build"

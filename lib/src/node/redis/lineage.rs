@@ -62,7 +62,7 @@ impl Lineage {
         refusal.filter(|_| !environment.settings.init.is_some_and(Init::has_pause))
     }
 
-    /// The same change, after which the node also outwaits an old server that may still run.
+    /// Adds to a change that the node also outwaits an old server that may still run.
     pub(super) fn outwaiting(&self, change: Change) -> Change {
         change.outwaiting(self.succession().old_server(self.statements.stale_time))
     }

@@ -178,7 +178,7 @@ impl Target {
         statements::for_cluster(self.statements).map(|()| self)
     }
 
-    /// The same for all URLs of one server. It does not depend on the order of their hosts, or on a failover.
+    /// An address that all URLs of one server share. It does not depend on the order of their hosts, or on a failover.
     pub(crate) fn address(&self) -> String {
         let first = |first: Option<&Address>| first.map(ToString::to_string).unwrap_or_default();
         match &self.servers {

@@ -175,7 +175,7 @@ impl Marker {
         self.fences_within(time, token, self.cluster.max_lease)
     }
 
-    /// The same, if tokens may be ahead of the node's clock by `lead`.
+    /// Like [`Marker::fences`], if tokens may be ahead of the node's clock by `lead`.
     fn fences_within(&self, time: WallTime, token: FencingToken, lead: Duration) -> bool {
         let number = WallTime::from_micros(token.as_u64());
         self.floor_base < token

@@ -82,12 +82,12 @@ impl ClusterSettings {
         if self.has_reclaims() { 4 } else { 3 }
     }
 
-    /// The same settings with reclaims, for a node that no client has used without them.
+    /// Turns reclaims on, for a node that no client has used without them.
     pub(crate) fn in_format_4(self) -> Self {
         Self { old_discovery_end: self.old_discovery_end.or(Some(WallTime::default())), ..self }
     }
 
-    /// The same for a node that may have had no reclaims before it lost its data.
+    /// Turns reclaims on, for a node that may have had none before it lost its data.
     pub(crate) fn in_format_4_unattended(self, now: WallTime) -> Self {
         Self { version: self.version, ..self.clone().succeeding(&self, now) }
     }

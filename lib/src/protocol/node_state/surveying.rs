@@ -36,7 +36,7 @@ impl NodeState {
         Some(Vote::Held { remaining, since: Some(Blocker::Revocation.acquired_at()) })
     }
 
-    /// The same for the lock's key and for any entry of this owner.
+    /// The vote for this owner, if the lock's key or any of the owner's entries is revoked.
     pub(super) fn refusal_of(
         &self,
         name: &Resource,

@@ -30,7 +30,7 @@ pub(crate) const LIFE: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     up_to: u64,
-    /// Those of release 0.3.0 cover only the acquisition that began with this sequence number.
+    /// A tombstone that release 0.3.0 has stored covers only the acquisition that began with this sequence number.
     acquired_at: Option<u64>,
 }
 
@@ -50,7 +50,8 @@ impl Tombstone {
         Entry::Held { number: up_to, since: up_to }
     }
 
-    /// The same for a job with a minimum hold. It stops copies, but covers no value: no lock has this `acquired_at`.
+    /// The entry for the tombstone of a job with a minimum hold. It stops copies, but covers no value: no lock has this
+    /// `acquired_at`.
     pub(crate) const fn of_job(up_to: u64) -> Entry {
         Entry::Held { number: up_to, since: Call::MAX_NUMBER }
     }

@@ -182,7 +182,7 @@ impl Entry {
         String::from_utf8_lossy(&self.head_bytes()).into_owned()
     }
 
-    /// The same without an allocation.
+    /// The part of the value before the owner, without an allocation.
     pub(crate) fn head_bytes(self) -> [u8; HEAD_BYTES] {
         let (kind, second) = match self {
             Self::Call(round_id) => (b':', digits::<16>(round_id.request)),
@@ -200,7 +200,7 @@ impl Entry {
         Some((Self::of_value(value.as_bytes())?, value.get(HEAD_BYTES..)?))
     }
 
-    /// The same for any bytes, without the owner.
+    /// Reads the entry in the value of a lock's key, which may be any bytes. `None` if another client set it.
     pub(crate) fn of_value(value: &[u8]) -> Option<Self> {
         let head = value.first_chunk::<HEAD_BYTES>().filter(|head| head.ends_with(b" "))?;
         let (number, second) = (number_of::<10>(&head[..16])?, &head[17..33]);

@@ -56,9 +56,10 @@ pub(crate) fn is_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) 
     revoked > taken
 }
 
-/// The same for a request of a holder, for which as many are enough. It ends when any quorum has refused it, and a
-/// rival's attempt or a stale value may be on one of these nodes.
-/// So are fewer, if the nodes that have extended the lock or may still do so complete a quorum.
+/// Whether a request of a holder counts as refused because its owner is revoked. Unlike in [`is_refused`], it is enough
+/// if as many nodes have the revocation as have another owner. The request ends when any quorum has refused it, and a
+/// rival's attempt or a stale value may be on one of these nodes. Fewer are enough, too, if the nodes that have
+/// extended the lock or may still do so complete a quorum with them.
 pub(crate) fn is_holder_refused<'a>(votes: impl Iterator<Item = Option<&'a Vote>> + Clone) -> bool {
     let (revoked, taken) = refusals(votes.clone());
     let extended =

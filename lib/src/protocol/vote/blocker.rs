@@ -70,7 +70,7 @@ impl Vote {
         }
     }
 
-    /// The same for what an inspection has found.
+    /// What an inspection has found on the node. `None` for other votes, and for the key of another Redlock client.
     pub(crate) const fn found(&self) -> Option<Blocker> {
         if let Self::Holder { since: Some(acquired_at), .. } = self {
             Some(Blocker::of(*acquired_at))

@@ -28,7 +28,7 @@ impl Fault {
         }
     }
 
-    /// The same with the details and the remedy.
+    /// The [cause](Self::cause) with the details and the remedy.
     pub(crate) fn explained(&self) -> String {
         use FaultKind::{FailedOver, OutOfMemory, Unconfirmed, UnknownCluster, Unsuitable};
         let (cause, detail) = (self.cause(), &*self.detail);

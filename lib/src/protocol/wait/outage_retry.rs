@@ -10,7 +10,7 @@ use crate::protocol::vote::{FaultKind, Report, Vote};
 
 /// The time between attempts, to which a random part of it is added. An operator may end a pause at any time.
 const RETRY_EVERY: Duration = Duration::from_millis(250);
-/// The same while a connection is opened again, and how long that may take.
+/// The time between attempts while a connection is opened again, and how long that may take.
 const RECONNECT_EVERY: Duration = Duration::from_millis(25);
 const RECONNECT_WITHIN: Duration = Duration::from_secs(1);
 /// Nodes vote within this time after their pause.

@@ -63,7 +63,7 @@ impl Keys {
         }
     }
 
-    /// The same as an argument, which needs no allocation.
+    /// The key on the server, as an argument that needs no allocation.
     pub(crate) fn argument<'a>(&'a self, lock: &'a Resource) -> Joined<'a, 2> {
         Joined([self.prefix().as_bytes(), lock.as_str().as_bytes()])
     }

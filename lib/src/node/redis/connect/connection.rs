@@ -147,14 +147,14 @@ impl Connection {
         })
     }
 
-    /// The same connection, for the node with these keys.
+    /// Makes this the connection of the node with these keys.
     pub(crate) fn with_keys(self, keys: &Keys) -> Self {
         let mut keys = keys.clone();
         keys.is_sharded = self.listener.is_sharded();
         Self { keys, ..self }
     }
 
-    /// The same connection, with the clock and the settings of a client.
+    /// Gives the connection the clock and the settings of a client.
     pub(crate) fn for_client(self, environment: &Environment) -> Self {
         let clock = Arc::clone(&environment.clock);
         Self { clock, allows_eviction: environment.settings.allow_eviction, ..self }

@@ -63,7 +63,8 @@ impl Connector {
         Ok(Box::pin(self.connect_asking(None)).await?.0)
     }
 
-    /// The same. The `questions` are answered only on the first connection, and if the server has the scripts.
+    /// Like [`Connector::connect`], with further `questions`. They are answered only on the first connection, and if
+    /// the server has the scripts.
     pub(crate) async fn connect_asking(
         &mut self,
         questions: Option<FirstQuestions<'_>>,

@@ -175,7 +175,7 @@ impl TestServer {
         self.reply(op, &answers, marker, time)
     }
 
-    /// The same for releases or renewals in one script call.
+    /// Executes several releases or renewals in one script call.
     pub(super) async fn execute_together(
         &mut self,
         ops: &[Op],

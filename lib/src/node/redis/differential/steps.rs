@@ -340,7 +340,7 @@ impl Steps {
         of[self.dice.index(of.len())].clone()
     }
 
-    /// The same, for a list that may be empty.
+    /// Picks one item at random. Returns `None` if there is none.
     fn any<T>(&self, of: impl IntoIterator<Item = T>) -> Option<T> {
         let mut all: Vec<_> = of.into_iter().collect();
         (!all.is_empty()).then(|| all.swap_remove(self.dice.index(all.len())))

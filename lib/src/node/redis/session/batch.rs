@@ -149,7 +149,8 @@ impl Batch {
         is_refused
     }
 
-    /// The same for the acquires, whose answers begin at `first`.
+    /// Gives each acquire the answers that it would have got alone. Theirs begin at `first`. Returns whether tokens
+    /// were refused that may have been the highest.
     fn split_tokens(self, answers: &mut Vec<Value>, first: usize) -> bool {
         let last = first + self.acquires;
         let Some(raised) = answers.get_mut(last).filter(|_| self.acquires > 1) else {

@@ -41,7 +41,7 @@ impl Session<'_> {
         }
     }
 
-    /// The same, but it does not ask for the server's settings again, since commands wait.
+    /// Begins a check, unless one is running. It does not ask for the server's settings again, since commands wait.
     pub(super) fn begin_short_check(&mut self) {
         if self.check.is_terminated() {
             self.start(Moment::default());

@@ -12,7 +12,8 @@ use std::task::Poll;
 const MAX_BATCH: usize = 128;
 /// The fewest commands that get a write of their own on a single node.
 const FEWEST_ON_ONE_NODE: usize = 8;
-/// The same for a client with several nodes, which already works for one while another is busy.
+/// The fewest commands that get a write of their own if the client has several nodes. It then already works for one
+/// while another is busy.
 const FEWEST_ON_SEVERAL_NODES: usize = 64;
 /// While a client has at most so many commands, none waits for an earlier write. On a network, that wait would add up to a
 /// round trip, and would save the server little.

@@ -32,7 +32,8 @@ pub(crate) enum Change {
     Command(MarkerCommand),
     /// Guards the node, and gives it these settings if it has lost its own.
     Guard(DataLoss, ClusterSettings),
-    /// The same, but a single node without a recovery wait then votes at once, with a floor above its earlier tokens.
+    /// Like [`Change::Guard`], but a single node without a recovery wait then votes at once, with a floor above its
+    /// earlier tokens.
     VoteAtOnce(DataLoss, ClusterSettings),
     /// Like [`Change::Guard`], but an empty single server also begins its wait.
     WaitAtOnce(DataLoss, ClusterSettings),
@@ -42,7 +43,7 @@ pub(crate) enum Change {
     Activate { nonce: String, position: usize, settings: ClusterSettings },
     /// Treats a server as one that has lost data.
     Renew { generation: u64 },
-    /// The same for a server that was replaced, and that its node's address leads to again.
+    /// Like [`Change::Renew`], for a server that was replaced, and that its node's address leads to again.
     Returned { generation: u64 },
     /// Gives a server that has lost data its new generation.
     Number { position: usize, generation: u64 },
@@ -69,7 +70,7 @@ impl Change {
     pub(crate) const READ: Self = Self::Command(MarkerCommand::Read);
     pub(crate) const RAISE: Self = Self::Command(MarkerCommand::Raise);
 
-    /// The same change, after which a node that waits also outwaits this old server.
+    /// Adds to this change that a node that waits also outwaits this old server.
     pub(crate) fn outwaiting(self, old: Option<OldServer>) -> Self {
         match old {
             Some(old) => Self::Outwaiting(Box::new(self), old),

@@ -16,7 +16,7 @@ const ALLOWED_FOR: Duration = Duration::from_mins(3);
 /// The reason why a node does not vote after an eviction.
 pub(crate) const EVICTED: &str = "it has evicted keys, so it may have lost locks; it never votes \
      while it keeps evicting: give it more memory, or set maxmemory-policy noeviction";
-/// The same if it counts no eviction.
+/// The reason why a node does not vote if its statistics were reset, and count no eviction.
 pub(crate) const RESET: &str = "its statistics were reset, which may hide an eviction of locks: \
      don't run CONFIG RESETSTAT, or set maxmemory-policy noeviction, with which that is harmless";
 

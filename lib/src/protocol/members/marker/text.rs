@@ -1,6 +1,6 @@
 //! The text of a marker, which is the value of `everlock~marker`: words separated by spaces.
 //!
-//! A prepared marker has only these words. An active one has more, see `active_text.rs`.
+//! A prepared marker has only these words. An active one has more, see `stored/active_text.rs`.
 
 use std::fmt;
 use std::time::Duration;

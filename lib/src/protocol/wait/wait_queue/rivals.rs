@@ -57,7 +57,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.listens_until
     }
 
-    /// The same for calls.
+    /// When the subscriptions to calls end; `None` while they are needed.
     pub(crate) fn takes_calls_until(&self) -> Option<Moment> {
         (!self.has_waiters()).then(|| self.idle_since + LISTEN)
     }

@@ -27,7 +27,7 @@ pub(super) const HELD: Failure = Failure::Contended { free_in: None, split: fals
 pub(super) enum Input {
     /// A waiter joins after an attempt of its own has failed.
     Join(u64, Want),
-    /// The same with a ticket, behind this many others on the nodes.
+    /// A waiter joins with a ticket, behind this many others on the nodes.
     JoinWithTicket(u64, u32),
     Poll(u64, Deadline),
     Leave(u64),
