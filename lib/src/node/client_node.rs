@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::ReentrantMutex;
 
 use super::recovery::{RecoveryOp, Response};
-use super::unanswered::{Reporter, UnansweredCommand};
+use super::unanswered::{Reporter, Unanswered};
 use super::{
     Checked, Node, NodeFuture, OnRelease, Purpose, RecoveryReply, RecoveryRequest, ReplySender,
     Subscription, serves,
@@ -79,7 +79,7 @@ impl Shared {
             let operation = op.name();
             let trace = sender.trace.take();
             let trace = trace.and_then(|trace| trace.command(self.node.id(), operation));
-            sender.unanswered = Some(UnansweredCommand::new(&self.reporter, operation, trace));
+            sender.unanswered = Some(Unanswered::new(&self.reporter, operation, trace));
         }
         self.node.submit(op, not_after, sender);
     }
@@ -168,7 +168,7 @@ impl Node for ClientNode {
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {
         Box::pin(async move {
-            let mut unanswered = UnansweredCommand::new(&self.0.reporter, MARK, None);
+            let mut unanswered = Unanswered::new(&self.0.reporter, MARK, None);
             let state = self.0.node.mark(command).await;
             unanswered.report(&as_vote(state.as_ref().map(MarkerState::not_voting)));
             state
@@ -180,7 +180,7 @@ impl Node for ClientNode {
             return self.0.node.recover(request);
         }
         Box::pin(async move {
-            let mut unanswered = UnansweredCommand::new(&self.0.reporter, MARK, None);
+            let mut unanswered = Unanswered::new(&self.0.reporter, MARK, None);
             let reply = self.0.node.recover(request).await;
             match &reply {
                 Ok(RecoveryReply(Response::Marked(marked))) => {

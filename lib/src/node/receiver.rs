@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use super::unanswered::UnansweredCommand;
+use super::unanswered::Unanswered;
 use crate::observer::Trace;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
@@ -112,7 +112,7 @@ impl ReplyReceiver {
         }
     }
 
-    /// Gives the receiver a trace for its commands.
+    /// The same receiver with a trace for its commands.
     pub(crate) fn followed(mut self, trace: Option<&Arc<dyn Trace>>) -> Self {
         self.trace = trace.cloned();
         self
@@ -155,7 +155,7 @@ pub struct ReplySender {
     node: usize,
     shared: Option<Arc<Shared>>,
     /// Reports the reply to the observer.
-    pub(super) unanswered: Option<UnansweredCommand>,
+    pub(super) unanswered: Option<Unanswered>,
     /// Traces the operation, until the command is submitted.
     pub(super) trace: Option<Arc<dyn Trace>>,
     /// Whether the command is sent later, or not at all if the lock is released before.

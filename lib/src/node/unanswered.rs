@@ -17,7 +17,7 @@ pub(super) struct Reporter {
 /// A command that was submitted. If this is dropped without a report, the command has timed out.
 #[derive(derive_more::Debug)]
 #[debug("Unanswered({operation})")]
-pub(super) struct UnansweredCommand {
+pub(super) struct Unanswered {
     /// `None` after the report.
     by: Option<Arc<Reporter>>,
     operation: &'static str,
@@ -25,7 +25,7 @@ pub(super) struct UnansweredCommand {
     pub(super) trace: Option<Box<dyn CommandTrace>>,
 }
 
-impl UnansweredCommand {
+impl Unanswered {
     pub(super) fn new(
         by: &Arc<Reporter>,
         operation: &'static str,
@@ -52,7 +52,7 @@ impl UnansweredCommand {
     }
 }
 
-impl Drop for UnansweredCommand {
+impl Drop for Unanswered {
     fn drop(&mut self) {
         if self.by.is_some() {
             self.report(&Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, "")));
