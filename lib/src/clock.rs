@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::runtime::{Handle, Id};
 
-pub use crate::protocol::time::{Moment, WallTime};
+pub use crate::time::{Moment, WallTime};
 
 /// A source of time.
 pub trait Clock: Any + Send + Sync + fmt::Debug {

@@ -38,7 +38,7 @@ use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::Node;
-pub(crate) use crate::node::within;
+use crate::node::within;
 use crate::observer::Observer;
 use crate::protocol::members::init::{Init, PrefixMistake};
 use crate::protocol::members::marker::stored::Marked;

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng};
 
-use crate::clock::{Clock as _, SystemClock, WallTime};
-use crate::protocol::names::OwnerId;
+use crate::time::WallTime;
 
 /// A source of random numbers.
 pub trait Entropy: Send + Sync + fmt::Debug {
@@ -81,32 +80,9 @@ pub(crate) fn uuid_v7(entropy: &dyn Entropy, wall: WallTime) -> uuid::Uuid {
     uuid::Builder::from_unix_timestamp_millis(wall.as_micros() / 1_000, &random).into_uuid()
 }
 
-/// A new owner id: a UUID of version 7.
-pub(crate) fn owner_id(entropy: &dyn Entropy, wall: WallTime) -> OwnerId {
-    let mut buffer = uuid::Uuid::encode_buffer();
-    let text = uuid_v7(entropy, wall).hyphenated().encode_lower(&mut buffer);
-    OwnerId::new(&*text).expect("a UUID has 36 bytes")
-}
-
-impl OwnerId {
-    /// A new owner id, a UUID of version 7. Acquires without an owner use such an id.
-    pub fn fresh() -> Self {
-        check_process();
-        owner_id(&SystemEntropy, SystemClock.wall())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn owner_ids_are_version_7_uuids() {
-        let owner = owner_id(&SystemEntropy, WallTime::from_micros(1_700_000_000_000_000));
-        let uuid = uuid::Uuid::parse_str(owner.as_str()).unwrap();
-        assert_eq!(uuid.get_version_num(), 7);
-        assert_eq!(uuid.get_timestamp().unwrap().to_unix().0, 1_700_000_000);
-    }
 
     #[test]
     fn fresh_owner_ids_differ() {

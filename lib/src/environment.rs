@@ -11,17 +11,16 @@ use crate::clock::Clock;
 use crate::config::Settings;
 use crate::config::process_note::ProcessNote;
 use crate::config::scope::Sign;
-use crate::entropy;
 use crate::entropy::Entropy;
+use crate::names::OwnerId;
 use crate::observer::{Event, Observer, Trace};
 use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::members::short_pause::short_wait;
-use crate::protocol::names::OwnerId;
-use crate::protocol::time::micros;
 use crate::protocol::validity::LossReason;
 use crate::protocol::wait::backlog::Backlog;
 use crate::protocol::wait::outage_retry::Freezes;
 use crate::runtime::Background;
+use crate::time::micros;
 
 #[derive(Clone)]
 pub(crate) struct Environment {
@@ -68,7 +67,7 @@ impl Environment {
 
     /// A new owner id with this note, whose length has been checked.
     pub(crate) fn new_owner_id(&self, note: Option<&str>) -> OwnerId {
-        let id = entropy::owner_id(&*self.entropy, self.clock.wall());
+        let id = OwnerId::random(&*self.entropy, self.clock.wall());
         let Some(note) = note else { return id };
         id.with_note(note).expect("the length of the note was checked")
     }

@@ -9,7 +9,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::protocol::names::{InvalidName, NodeId};
+use crate::names::{InvalidName, NodeId};
 use crate::protocol::step::Step;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote, majority};

@@ -18,6 +18,7 @@ pub use crate::config::{
     MIN_NODE_TIMEOUT, QueuePlace, mistakes, scope, text,
 };
 pub use crate::entropy::{Entropy, SystemEntropy};
+pub use crate::names::MAX_OWNER_BYTES;
 pub use crate::node::redis::{DataNode, not_initialised};
 pub use crate::observer::health::{ClusterMonitor, NodeHealth};
 pub use crate::protocol::members::admission::ServerFacts;
@@ -25,7 +26,6 @@ pub use crate::protocol::members::marker::{
     DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE, NotVoting,
 };
 pub use crate::protocol::members::settings::LONGEST_MAX_LEASE;
-pub use crate::protocol::names::MAX_OWNER_BYTES;
 pub use crate::protocol::op::NewLease;
 pub use crate::protocol::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_DRIFT_FACTOR};
 pub use crate::protocol::vote::majority;

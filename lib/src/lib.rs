@@ -23,6 +23,7 @@ mod error;
 #[doc(hidden)]
 pub mod internal;
 pub mod lease;
+mod names;
 mod node;
 mod observe;
 mod parsing;
@@ -32,6 +33,7 @@ mod subscription;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub mod testing;
+mod time;
 
 /// The version of deadpool-redis whose configurations and pools the [builder](RedlockBuilder) takes.
 pub use deadpool_redis;
@@ -47,13 +49,13 @@ pub use crate::client::guard::{Guard, Held, Outcome, UpgradeError};
 pub use crate::client::hold::{Extension, Released};
 pub use crate::config::{AcquireOptions, Credentials, NodeTls};
 pub use crate::error::{ConfigError, Error};
+pub use crate::names::{InvalidName, NodeId, OwnerId, Resource};
 #[cfg(feature = "metrics")]
 pub use crate::observe::metrics;
 pub use crate::observe::observer;
 #[cfg(feature = "tracing")]
 pub use crate::observe::tracing;
 pub use crate::protocol::hold::receipt::Receipt;
-pub use crate::protocol::names::{InvalidName, NodeId, OwnerId, Resource};
 pub use crate::protocol::token::FencingToken;
 pub use crate::protocol::validity::LossReason;
 

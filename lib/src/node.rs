@@ -26,12 +26,12 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use crate::clock::Moment;
+use crate::names::{NodeId, Resource};
 use crate::protocol::members::admission::ServerFacts;
-use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{MarkerCommand, MarkerState};
-use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::vote::{Fault, FaultKind};
+use crate::protocol::members::marker::stored::Marked;
 
 /// The future of a node's less frequent operations.
 pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;

@@ -6,7 +6,7 @@
 // and random numbers are arguments, so production, the simulation and the model checker run the same code. But Redis nodes
 // have the rules of `node_state` as Lua scripts.
 //
-// Invariant: this folder imports nothing from the rest of the crate.
+// Invariant: this folder imports only the values of `names.rs` and `time.rs` from the rest of the crate.
 //
 // Start with `op`, the operations of a node, `node_state`, its rules, and `quorum`, which counts the votes of all nodes.
 // `docs/internals/glossary.md` defines the words.
@@ -16,7 +16,6 @@ pub(crate) mod heal;
 pub(crate) mod hold;
 pub(crate) mod inspect;
 pub(crate) mod members;
-pub(crate) mod names;
 pub(crate) mod node_state;
 pub(crate) mod op;
 pub(crate) mod quorum;
@@ -24,7 +23,6 @@ pub(crate) mod rebuild;
 pub(crate) mod shared;
 pub(crate) mod step;
 pub(crate) mod stored;
-pub(crate) mod time;
 pub(crate) mod token;
 pub(crate) mod validity;
 pub(crate) mod vote;

@@ -36,7 +36,7 @@ pub use self::handles::{Mutex, RwLock, Semaphore};
 use super::sync::handle::Handle;
 use crate::client::inspect::status::LockStatus;
 use crate::error::Error;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::runtime::executor::block_on;
 
 /// A client whose methods block, from [`connect_blocking`](crate::RedlockBuilder::connect_blocking). Clones are cheap and share all state.

@@ -12,7 +12,7 @@ mod health;
 mod hidden;
 
 use crate::error::Error;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 fn name_of<R>(resource: R) -> Result<Resource, Error>
 where

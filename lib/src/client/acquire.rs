@@ -23,7 +23,7 @@ use crate::client::attempt::request::Names;
 use crate::client::spec::{Locks, Spec};
 use crate::config::MAX_TOGETHER;
 use crate::error::{ConfigError, Error};
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::want::Want;
 
 /// Acquires the keys of a request, which may be in several groups of nodes. Clones share all state.

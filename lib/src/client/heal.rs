@@ -18,7 +18,7 @@ use self::leftovers::Leftovers;
 use self::missed::Searches;
 use self::overdue::Overdue;
 use super::group::Group;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 /// The repairs on one group of nodes.
 pub(crate) struct Healer {

@@ -18,7 +18,7 @@ use super::attempt::freed_permits::FreedPermits;
 use super::group::{Group, PerGroup};
 use super::heal::Healer;
 use super::wait::Waiters;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 /// Finds the keys of a held lock, and joins the outcomes of several. Clones share all state.
 #[derive(Clone)]

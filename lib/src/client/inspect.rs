@@ -10,7 +10,7 @@ pub(crate) mod survey;
 
 use super::group::{Group, PerGroup};
 use super::hold::Holds;
-use crate::protocol::names::{InvalidName, Resource};
+use crate::names::{InvalidName, Resource};
 
 /// Reads locks for operators, and ends those that are stuck.
 pub(crate) struct Inspector {

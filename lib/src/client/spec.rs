@@ -19,7 +19,7 @@ use crate::config::process_note::MAX_NOTE_BYTES;
 use crate::config::{Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MIN_LEASE, check_want};
 use crate::environment::Environment;
 use crate::error::{ConfigError, Error};
-use crate::protocol::names::{InvalidName, OwnerId, Resource, bounded};
+use crate::names::{InvalidName, OwnerId, Resource, bounded};
 use crate::protocol::quorum::adoption::Adoption;
 use crate::protocol::want::Want;
 

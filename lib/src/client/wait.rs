@@ -37,7 +37,7 @@ use super::attempt::{Acquired, Proposer};
 use super::group::Group;
 use super::heal::ReleaseListener;
 use crate::error::Error;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::wait::outage_retry::Rests;
 use crate::protocol::wait::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position, RENEW_EVERY};
 

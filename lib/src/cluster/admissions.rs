@@ -15,12 +15,12 @@ use crate::clock::Clock;
 use crate::config::scope::Sign;
 use crate::error::ConfigError;
 use crate::error::messages::FOR_LOCKS;
+use crate::names::NodeId;
 use crate::node::redis::LONGEST_DNS_DELAY;
 use crate::node::{Admission, Node};
 use crate::protocol::members::admission::{IS_REPLICA, mismatch};
 use crate::protocol::members::marker::ClusterInfo;
 use crate::protocol::members::moving::AWAITS_MOVE;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::look_up_faults::is_slow_dns;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 

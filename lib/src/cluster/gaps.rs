@@ -10,9 +10,9 @@ use futures_util::future::try_join_all;
 
 use super::{Cluster, Overview};
 use crate::error::ConfigError;
+use crate::names::Resource;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::recovery::Markers;
-use crate::protocol::names::Resource;
 use crate::protocol::rebuild::gaps::{Gap, gaps};
 use crate::protocol::vote::Fault;
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT};
 use crate::entropy::uuid_v7;
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::init::PrefixMistake;
 use crate::protocol::members::marker::change::Change;
@@ -21,7 +22,6 @@ use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{ClusterInfo, DEFAULT_MAX_LEASE, MarkerCommand, NotVoting};
 use crate::protocol::members::recovery::Markers;
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// Another client has this long to finish. After that, nodes that are not active count as lost.

@@ -11,7 +11,7 @@ use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{ClusterInfo, DataLoss, NotVoting};
 use crate::protocol::members::recovery::Markers;
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::time::median;
+use crate::time::median;
 
 impl Cluster {
     /// Guards the empty nodes that may join the cluster of the others. Returns whether there were any.

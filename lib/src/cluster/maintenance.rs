@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use super::{Admissions, STEP_TIMEOUT};
 use crate::clock::{Clock, Moment};
 use crate::entropy::Entropy;
+use crate::names::NodeId;
 use crate::node::redis::{LONGEST_DNS_DELAY, timeout_beside_dns};
 use crate::node::{Checked, Node, RecoveryClient};
 use crate::observer::{Event, Observer};
@@ -28,9 +29,8 @@ use crate::protocol::members::marker::{MarkerCommand, NotVoting};
 use crate::protocol::members::recovery::Markers;
 use crate::protocol::members::servers::Servers;
 use crate::protocol::members::settings::{ClusterSettings, address_hash};
-use crate::protocol::names::NodeId;
-use crate::protocol::time::{median, micros};
 use crate::protocol::vote::{Fault, Vote, majority};
+use crate::time::{median, micros};
 
 /// The interval between two looks at a rebuild that another task is at.
 const REBUILD_INTERVAL: Duration = Duration::from_millis(50);

@@ -8,10 +8,10 @@ use super::Cluster;
 use super::admissions::connect_time;
 use crate::environment::Environment;
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::node::redis::ClientContext;
 use crate::node::{ClientNode, Node};
 use crate::observer::{Event, Observer};
-use crate::protocol::names::NodeId;
 use crate::protocol::token::TokenClock;
 use crate::protocol::vote::majority;
 

@@ -6,10 +6,10 @@ use futures_util::future::join_all;
 
 use super::{Admissions, Cluster};
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::protocol::members::marker::stored::{Marked, Phase};
 use crate::protocol::members::marker::{Cause, NotVoting};
 use crate::protocol::members::recovery::Markers;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// The limits of a cluster, and the recovery of its nodes.

@@ -14,10 +14,10 @@ use super::opening::{Group, Opener};
 use super::{Admissions, Cluster, InitOptions, Initialised, NodeUpgrade, Upgrade};
 use crate::clock::Clock;
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::node::redis::{Endpoint, HashSlots, RedisNode};
 use crate::protocol::members::admission::unfit;
 use crate::protocol::members::layout::{Layout, MOST_GROUPS, Shape};
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// How long a Redis Cluster may refuse commands at the start, and another client may take to initialise it.

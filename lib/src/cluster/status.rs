@@ -6,16 +6,16 @@ use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, STEP_TIMEOUT, within};
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::node::{Node, ReplyReceiver};
 use crate::protocol::clocks::Span;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::clock_monitor::{ClockMonitor, ClockSample};
 use crate::protocol::members::marker::MarkerCommand;
 use crate::protocol::members::recovery::Markers;
-use crate::protocol::names::NodeId;
 use crate::protocol::op::Op;
-use crate::protocol::time::Moment;
 use crate::protocol::vote::{Fault, Vote, majority};
+use crate::time::Moment;
 
 /// The status of one node.
 #[derive(Clone, Debug)]

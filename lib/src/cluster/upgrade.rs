@@ -22,16 +22,16 @@ use self::raw::Converted;
 use self::stored::Stored;
 use super::{Cluster, STEP_TIMEOUT, within};
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::node::redis::format;
 use crate::node::redis::server::Server;
 use crate::node::{Node, RecoveryClient};
 use crate::protocol::members::admission::unfit;
 use crate::protocol::members::marker::ClusterInfo;
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::names::NodeId;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind};
+use crate::time::WallTime;
 
 /// The newest format that any number of nodes can have. It rises with later versions. A single node can also have
 /// format 4.

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 
 use super::text::{MARK, decode, read_file};
 use crate::error::ConfigError;
-use crate::protocol::names::NodeId;
+use crate::names::NodeId;
 
 /// Tokens of cloud services have a few kilobytes.
 const MAX_FILE_BYTES: usize = 64 * 1024;

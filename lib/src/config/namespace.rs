@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::sync::OnceLock;
 
 use crate::error::ConfigError;
-use crate::protocol::names::{InvalidName, MAX_RESOURCE_BYTES, Resource};
+use crate::names::{InvalidName, MAX_RESOURCE_BYTES, Resource};
 
 /// The default of the first segment of all keys.
 pub const DEFAULT_GLOBAL_PREFIX: &str = "Evermind";

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Caller;
-use crate::protocol::names::MAX_OWNER_BYTES;
+use crate::names::MAX_OWNER_BYTES;
 
 /// The rest of an owner id after a UUID and the separator.
 pub(crate) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::names::NodeId;
+use crate::names::NodeId;
 use crate::protocol::vote::{FaultKind, Report, Vote, majority};
 
 /// The `need` of nodes that a client needs for its locks. It goes without saying.

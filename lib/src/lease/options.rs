@@ -10,7 +10,7 @@ use derive_setters::Setters;
 use super::backend::Defaults;
 use crate::config::MAX_DELAY;
 use crate::error::ConfigError;
-use crate::protocol::names::{MAX_RESOURCE_BYTES, bounded};
+use crate::names::{MAX_RESOURCE_BYTES, bounded};
 
 /// The default ttl: long enough for two failed renewals, short enough to recover from a crash.
 pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(15);

@@ -22,9 +22,9 @@ use crate::clock::{Clock, Moment};
 use crate::config::{Caller, MIN_LEASE};
 use crate::entropy;
 use crate::error::{ConfigError, Error};
+use crate::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
 use crate::protocol::inspect::lock_state::LockState;
 use crate::protocol::members::settings::LONGEST_MAX_LEASE;
-use crate::protocol::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
 use crate::protocol::op::NewLease;
 use crate::protocol::validity::LossReason;
 use crate::protocol::vote::Vote;
@@ -83,7 +83,7 @@ impl RedlockBackend {
     async fn try_acquire(&self) -> Result<AcquireResult<Grant>, Error> {
         let resource = Resource::new(self.options.name())?;
         let random = &*self.client.group().entropy;
-        let id = entropy::owner_id(random, self.client.group().clock.wall());
+        let id = OwnerId::random(random, self.client.group().clock.wall());
         let id = id.with_note(self.options.owner())?;
         let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
         for round in 1..=MAX_ROUNDS {

@@ -24,10 +24,10 @@ use super::{
 };
 use crate::clock::Moment;
 use crate::environment::Environment;
+use crate::names::{NodeId, Resource};
 use crate::observer::Event;
 use crate::protocol::members::admission::{Admission, ServerFacts};
 use crate::protocol::members::marker::{MarkerCommand, MarkerState, NotVoting};
-use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::vote::{Fault, Reply, Vote};
 

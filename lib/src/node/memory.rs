@@ -22,12 +22,12 @@ use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
 };
 use crate::clock::{Clock, Moment, WallTime};
+use crate::names::{NodeId, Resource};
 use crate::protocol::inspect::survey::Seen;
 use crate::protocol::members::admission::{Admission, ServerFacts, admit_marked};
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::{Marked, ServerRun};
 use crate::protocol::members::marker::{MarkerCommand, MarkerState};
-use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::node_state::NodeState;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;

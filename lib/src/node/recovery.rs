@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use super::{Node, within};
 use crate::clock::Moment;
+use crate::names::Resource;
 use crate::protocol::inspect::survey::Seen;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::names::Resource;
 use crate::protocol::rebuild::StoredLock;
 use crate::protocol::rebuild::shares::Ended;
 use crate::protocol::token::FencingToken;

@@ -72,10 +72,10 @@ use super::{
     Subscription,
 };
 use crate::clock::Moment;
+use crate::names::{NodeId, Resource};
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::{MarkerCommand, MarkerState};
-use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::vote::{Fault, FaultKind};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::Subscription;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 /// Called with the sequence number of each release of a lock on a node, and with `None` if a release may have been
 /// missed. It must not block.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::clock::Moment;
 use crate::environment::Environment;
+use crate::names::NodeId;
 use crate::observer::{CommandTrace, Event};
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 
 /// The node whose answers are reported, and the environment with the observer.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 
+use crate::names::NodeId;
 use crate::observer::{CommandTrace, Event, Observer, Trace};
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::Vote;
 use crate::runtime::application::Application;
 use crate::runtime::scope::Scope;

@@ -8,9 +8,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::names::NodeId;
 use crate::protocol::inspect::survey::Acquisition;
 use crate::protocol::members::marker::Cause;
-use crate::protocol::names::NodeId;
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::validity::LossReason;
 use crate::protocol::vote::{Fault, Vote};

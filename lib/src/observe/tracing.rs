@@ -38,8 +38,8 @@ use ::tracing::{Level, Span, debug, enabled, info, trace, trace_span, warn};
 use super::observer::health::ClusterMonitor;
 use super::observer::{CommandTrace, Event, Observer, Trace};
 use crate::error::messages::{MAY_HAVE_LOST, paused};
+use crate::names::NodeId;
 use crate::protocol::members::marker::Cause;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::Vote;
 
 const TARGET: &str = "everlock";

@@ -14,7 +14,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::time::{Moment, WallTime, micros};
+use crate::time::{Moment, WallTime, micros};
 
 /// Smaller steps can't be told from noise. No lease of two seconds or more depends on them, since more is
 /// reserved for clock drift.

@@ -16,8 +16,8 @@ use std::time::Duration;
 use super::members::marker::stored::StoredMarker;
 use super::members::settings::discovery_time;
 use super::op::Op;
-use super::time::Moment;
 use super::validity::Drift;
+use crate::time::Moment;
 
 /// What a node's marker says about its successors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,16 +32,16 @@ use self::tokens::Tokens;
 use super::members::marker::change::Change;
 use super::members::marker::stored::{ServerRun, StoredMarker};
 use super::members::marker::{HEADROOM, Marker, MarkerCommand};
-use super::names::{OwnerId, Resource};
 use super::op::{AcquireMode, NewLease, Op, Turn};
 use super::rebuild::tombstone;
 use super::stored::codes::StoredOwner;
 use super::stored::entry::Entry;
 use super::stored::minimum::rest;
 use super::stored::revocation;
-use super::time::WallTime;
 use super::token::FencingToken;
 use super::vote::{Fault, FaultKind, Reply, Vote};
+use crate::names::{OwnerId, Resource};
+use crate::time::WallTime;
 
 /// Expired entries are deleted after this many commands. Until then they are ignored.
 const CLEAN_UP_AFTER: u32 = 1_024;

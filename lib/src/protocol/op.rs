@@ -10,10 +10,10 @@ pub(crate) use hold::Hold;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::names::{OwnerId, Resource};
 use super::shared::{Access, PermitNumbers, Take};
 use super::stored::entry::Call;
 use super::token::FencingToken;
+use crate::names::{OwnerId, Resource};
 
 /// In place of `began_by`: the extension is for any acquisition of its owner.
 pub const ANY_TIME: u64 = Call::MAX_NUMBER;

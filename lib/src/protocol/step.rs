@@ -10,11 +10,12 @@ use std::fmt;
 
 use smallvec::SmallVec;
 
-use super::names::OwnerId;
 use super::quorum::hold_outcome::Counts;
 use super::quorum::replies::Replies;
-use super::stored::codes::{Blocker, StoredOwner};
+use super::stored::codes::StoredOwner;
 use super::vote::{Vote, majority};
+use crate::names::OwnerId;
+use crate::protocol::vote::blocker::Blocker;
 
 /// In place of a sequence number: the caller knows no step, so the request ends nothing.
 pub(crate) const UNKNOWN: u64 = 0;
@@ -209,8 +210,8 @@ impl Sighting {
 mod tests {
     use super::*;
     use crate::protocol::quorum::replies::Details;
-    use crate::protocol::time::Moment;
     use crate::protocol::vote::{Fault, FaultKind, Reply};
+    use crate::time::Moment;
 
     #[test]
     fn a_step_survives_its_text_and_other_texts_are_refused() {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::time::{Moment, WallTime, micros};
+use crate::time::{Moment, WallTime, micros};
 
 /// A number that rises with every acquisition of one resource.
 ///

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::time::Moment;
+use crate::time::Moment;
 
 /// The part of each lease that is reserved for clock drift: `lease × factor + margin`.
 #[derive(Clone, Copy, Debug, PartialEq)]

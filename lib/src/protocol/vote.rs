@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clocks::{NodeClock, Span};
-use super::names::NodeId;
-use super::time::Moment;
 use super::token::FencingToken;
+use crate::names::NodeId;
+use crate::time::Moment;
 
 /// The size of a quorum: any two of them share a node.
 pub const fn majority(nodes: usize) -> usize {

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use crate::clock::{Clock, Moment};
 use crate::protocol::hold::schedule::Pace;
-use crate::protocol::time::micros;
 use crate::protocol::validity::LossReason;
+use crate::time::micros;
 
 /// Tokio's timers stop while the machine is suspended, and the validity does not. So the clock is
 /// read at least this often.

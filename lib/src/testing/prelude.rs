@@ -11,8 +11,8 @@ use crate::cluster::Cluster;
 use crate::entropy::Entropy;
 use crate::internal::methods::methods;
 pub use crate::internal::prelude::*;
+use crate::names::NodeId;
 use crate::node::Node;
-use crate::protocol::names::NodeId;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
 

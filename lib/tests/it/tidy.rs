@@ -26,6 +26,12 @@ fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
+/// The Rust files of the crate in this folder, with paths like `src/a/b.rs`.
+fn sources(root: &str) -> Vec<(PathBuf, String)> {
+    let all = files(&Path::new(root).join("src").to_string_lossy(), "rs").into_iter();
+    all.map(|(path, text)| (path.strip_prefix(root).unwrap().to_owned(), text)).collect()
+}
+
 /// The text without comments and without its tests.
 fn code(text: &str) -> String {
     let mut lines = text.lines().map(|line| line.split("//").next().unwrap_or_default());
@@ -72,7 +78,7 @@ fn the_protocol_has_no_dependencies() {
     let layers = "crate::node crate::client crate::api crate::runtime crate::clock crate::entropy crate::config crate::error \
         crate::cluster crate::observer";
     absent("src/protocol", layers, "");
-    let system = "Instant SystemTime .await std::env std::net std::fs std::thread";
+    let system = "Instant SystemTime fresh( .await std::env std::net std::fs std::thread";
     absent("src/protocol", system, "");
 }
 
@@ -158,26 +164,21 @@ fn each_part_of_the_client_uses_only_those_below_it() {
     absent("src/api/sync", "Redlock Client", "");
 }
 
+/// So the imports of a file show whose methods it can call, and the check for circles sees these calls.
 #[test]
-fn no_modules_import_each_other_in_a_circle() {
-    for root in ["", "../proxy"] {
-        let mut files = files(&Path::new(root).join("src").to_string_lossy(), "rs");
-        for (path, _) in &mut files {
-            *path = path.strip_prefix(root).unwrap().to_owned();
-        }
-        let circles = imports::circles(&files);
-        assert!(circles.is_empty(), "{}", circles.join("\n"));
+fn the_methods_of_each_type_are_in_its_folder() {
+    for root in ["", "../proxy", "../sdk/python"] {
+        let strays = imports::stray_methods(&sources(root));
+        assert!(strays.is_empty(), "{}", strays.join("\n"));
     }
 }
 
 #[test]
-fn no_modules_of_the_chaos_program_import_each_other_in_a_circle() {
-    let mut files = files("../testing/chaos/src", "rs");
-    for (path, _) in &mut files {
-        *path = path.strip_prefix("../testing/chaos").unwrap().to_owned();
+fn no_modules_import_each_other_in_a_circle() {
+    for root in ["", "../proxy", "../testing/chaos"] {
+        let circles = imports::circles(&sources(root));
+        assert!(circles.is_empty(), "{}", circles.join("\n"));
     }
-    let circles = imports::circles(&files);
-    assert!(circles.is_empty(), "{}", circles.join("\n"));
 }
 
 /// `scripts/test` runs such a test where that program is installed.

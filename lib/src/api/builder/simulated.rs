@@ -10,9 +10,9 @@ use redis::{AsyncConnectionConfig, ProtocolVersion, RedisConnectionInfo, RedisRe
 use tokio::io::DuplexStream;
 
 use super::RedlockBuilder;
+use crate::names::NodeId;
 use crate::node::redis::codec::errors::of_connect;
 use crate::node::redis::{Connect, Link, Listener};
-use crate::protocol::names::NodeId;
 
 impl RedlockBuilder {
     /// Gets the sockets for each URL of one server from `open`, each with the address that DNS has given. This is for the simulation.

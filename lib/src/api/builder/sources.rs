@@ -11,12 +11,12 @@ use super::RedlockBuilder;
 use crate::config::scope::Scope;
 use crate::config::{Credentials, NodeTls, Provider};
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::node::Node;
 use crate::node::redis::{
     Asker, ClientCertificates, Connect, Endpoint, Located, Target, from_function,
 };
 use crate::protocol::members::init::{Init, PrefixMistake};
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::majority;
 
 #[cfg(feature = "sentinel")]

@@ -7,7 +7,7 @@ use crate::api::sync::{Mutex, RwLock, Semaphore};
 use crate::error::{ConfigError, Error};
 use crate::lease::LeaseOptions;
 use crate::lease::redlock::{RedlockBackend, RedlockLease, lease_on};
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 /// # Handles
 ///

@@ -10,9 +10,9 @@ use crate::client::group::Readiness;
 use crate::client::inspect::status::rebuild_of;
 use crate::cluster::{Admissions, Cluster, NodeStatus};
 use crate::config::MAX_PERMITS;
+use crate::names::NodeId;
 use crate::protocol::members::init::{PrefixMistake, unprotected};
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::names::NodeId;
 
 /// # The health and the limits of the nodes
 impl Redlock {

@@ -16,9 +16,9 @@ use crate::client::inspect::revoke::Revocation;
 use crate::client::spec::{CallState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
 use crate::error::Error;
+use crate::names::Resource;
 use crate::node::redis::DataNode;
 use crate::protocol::inspect::survey::Acquisition;
-use crate::protocol::names::Resource;
 use crate::protocol::step::Step;
 
 impl Redlock {

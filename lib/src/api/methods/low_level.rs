@@ -12,7 +12,7 @@ use crate::client::hold::{Extension, Released};
 use crate::client::spec::{CallState, Locks, Spec};
 use crate::config::AcquireOptions;
 use crate::error::Error;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::op::NewLease;
 
 /// # Low level: guards with options

@@ -7,8 +7,8 @@ use crate::client::inspect::list::LockPage;
 use crate::client::inspect::revoke::Revocation;
 use crate::client::inspect::status::LockStatus;
 use crate::error::Error;
+use crate::names::{NodeId, Resource};
 use crate::protocol::inspect::survey::Acquisition;
-use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::vote::Vote;
 
 /// # Inspecting and freeing locks

@@ -7,7 +7,7 @@ use crate::client::guard::{Guard, Held, Renewer};
 use crate::client::spec::{Locks, Minimum, Spec, Wait};
 use crate::config::Caller;
 use crate::error::Error;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::want::Want;
 
 #[derive(Clone, derive_more::Debug)]
@@ -218,7 +218,7 @@ macro_rules! setters {
         /// and only one with [`fifo`](Self::fifo).
         pub fn also<R>(mut self, name: R) -> Self
         where
-            R: TryInto<$crate::protocol::names::Resource, Error: Into<$crate::error::Error>>,
+            R: TryInto<$crate::names::Resource, Error: Into<$crate::error::Error>>,
         {
             self.handle.add_name(name);
             self

@@ -6,7 +6,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::op::Hold;
 
 #[derive(Default)]

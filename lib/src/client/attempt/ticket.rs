@@ -18,9 +18,9 @@ use crate::config::QueuePlace;
 use crate::observer::Event;
 use crate::protocol::op::{Op, Turn};
 use crate::protocol::quorum::vote_count::VoteCount;
-use crate::protocol::time::micros;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Vote, majority};
+use crate::time::micros;
 
 /// A ticket is at most this far ahead of the token clock, in microseconds.
 const MOST_AHEAD: u64 = 1_000_000;

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::Moment;
 use crate::environment::Environment;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::vote::Vote;
 pub(crate) use crate::protocol::wait::line::Rank;
 use crate::protocol::wait::line::{Line, Position};

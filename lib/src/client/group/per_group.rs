@@ -3,8 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::names::Resource;
 use crate::protocol::members::groups::group_of;
-use crate::protocol::names::Resource;
 
 /// One `T` for each group of nodes, in their order. There is at least one. Clones share them.
 pub(crate) struct PerGroup<T>(Arc<[Arc<T>]>);

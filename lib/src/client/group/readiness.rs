@@ -3,9 +3,9 @@
 use futures_util::future::join_all;
 
 use super::Group;
-use crate::cluster::within;
+use crate::names::NodeId;
+use crate::node::within;
 use crate::protocol::members::marker::{Cause, MarkerCommand};
-use crate::protocol::names::NodeId;
 use crate::protocol::op::Op;
 use crate::protocol::vote::Vote;
 

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 
 use super::Group;
 use crate::error::Error;
+use crate::names::Resource;
 use crate::node::{RecoveryClient, serves};
 use crate::protocol::inspect::share_state;
 use crate::protocol::inspect::share_state::ShareHolder;
@@ -14,7 +15,6 @@ use crate::protocol::inspect::survey::Seen;
 use crate::protocol::members::marker::NotVoting;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::names::Resource;
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::step::{Sighting, Step, is_recorded};

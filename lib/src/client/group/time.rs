@@ -13,8 +13,8 @@ use crate::protocol::clocks::SHIFT_ALLOWANCE;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::recovery::Markers;
 use crate::protocol::op::Op;
-use crate::protocol::time::{WallTime, median};
 use crate::protocol::vote::{Reply, Vote};
+use crate::time::{WallTime, median};
 
 /// Clients that are next to the nodes estimate their time less exactly than a round trip.
 const LEAST_LEAD: Duration = Duration::from_millis(1);

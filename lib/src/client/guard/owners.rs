@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::holding::Holding;
 use crate::client::grant::Grant;
 use crate::client::spec::Spec;
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::want::Want;
 
 type Key = (OwnerId, Resource);

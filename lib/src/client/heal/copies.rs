@@ -28,13 +28,13 @@ use super::cleanup::RETRY_FOR;
 use crate::client::grant::validity::Validity;
 use crate::client::group::broadcast::Broadcast;
 use crate::clock::Moment;
+use crate::names::{OwnerId, Resource};
 use crate::node::serves;
 use crate::protocol::heal::copies::{
     FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
 };
 use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
 use crate::protocol::members::servers::Servers;
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::shared::PermitNumbers;

@@ -20,8 +20,8 @@ use super::Holds;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::group::Group;
+use crate::names::Resource;
 use crate::protocol::inspect::survey::owners;
-use crate::protocol::names::Resource;
 use crate::protocol::step::RELEASED;
 
 /// Locks that are finished in the background if this is dropped.

@@ -18,11 +18,11 @@ use super::Inspector;
 use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
 use crate::client::group::Group;
 use crate::error::{ConfigError, Error};
+use crate::names::Resource;
 use crate::protocol::inspect::survey::{
     ListedKind, is_blocked, is_unanimous, limit, owners, placeholders,
 };
 use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::names::Resource;
 use crate::protocol::vote::Vote;
 
 /// A page ends when it has this many locks, or after this many steps of about 500 names each.

@@ -11,12 +11,12 @@ use futures_util::future::join_all;
 use super::list::{ListedLock, LockPage};
 use super::survey::{ListedHolder, SETTLE};
 use crate::cluster::Cluster;
+use crate::names::Resource;
 use crate::node::{Node, RecoveryClient, serves};
 use crate::protocol::inspect::survey::{Seen, limit, owners};
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{Cause, NotVoting};
-use crate::protocol::names::Resource;
 use crate::protocol::vote::{Fault, majority};
 
 /// The time for each answer of a node.

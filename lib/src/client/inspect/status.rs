@@ -9,13 +9,14 @@ use super::Inspector;
 use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
 use crate::client::group::Group;
 use crate::error::Error;
+use crate::names::{NodeId, Resource, note};
 use crate::protocol::inspect::lock_state::LockState;
 use crate::protocol::inspect::share_state::ShareHolder;
 use crate::protocol::inspect::survey::{ListedKind, Seen, is_blocked, owners, placeholders};
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::names::{NodeId, Resource, note};
 use crate::protocol::op::Op;
-use crate::protocol::stored::codes::{Blocker, StoredOwner};
+use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Reply, Vote};
 
 /// The state of a lock at one moment.

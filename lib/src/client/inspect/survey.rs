@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::client::group::Group;
 use crate::error::ConfigError;
+use crate::names::{Resource, note};
 use crate::protocol::inspect::survey::{Acquisition, Owner, Seen, leftovers};
-use crate::protocol::names::{Resource, note};
 
 /// A value counts as a leftover if it is still there after this time. Attempts and releases that are under way take less.
 pub(super) const SETTLE: Duration = Duration::from_millis(50);

@@ -5,7 +5,7 @@
 use super::{Minimum, Spec, Wait};
 use crate::config::{AcquireOptions, KindOptions};
 use crate::error::ConfigError;
-use crate::protocol::names::OwnerId;
+use crate::names::OwnerId;
 use crate::protocol::want::Want;
 
 impl Spec {

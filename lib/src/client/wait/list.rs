@@ -16,11 +16,11 @@ use tokio::sync::Semaphore;
 use super::Waiters;
 use super::queue::{Event, WaitQueue};
 use crate::clock::{Clock, Moment};
+use crate::names::Resource;
 use crate::node::{Node, Subscription, serves};
-use crate::protocol::names::Resource;
-use crate::protocol::time::micros;
 use crate::protocol::wait::list::{Call, Change, Place, head_start};
 use crate::protocol::wait::standing::{Order, Update};
+use crate::time::micros;
 
 /// The most requests for lists that one client has under way at one node. More could delay the renewals of its holders.
 const MOST_REQUESTS: usize = 64;

@@ -8,16 +8,16 @@ use futures_util::future::{join_all, try_join_all};
 
 use super::side::{Side, count_locks};
 use super::{Move, MovePlan};
+use crate::cluster::Cluster;
 use crate::cluster::status::extension_problem;
-use crate::cluster::{Cluster, within};
 use crate::error::ConfigError;
-use crate::node::Admission;
+use crate::names::Resource;
+use crate::node::{Admission, within};
 use crate::protocol::members::admission::mismatch;
 use crate::protocol::members::init::PrefixMistake;
 use crate::protocol::members::marker::ClusterInfo;
 use crate::protocol::members::moving::{AWAITS_MOVE, Continuation, OldNodes, Stage, Staged};
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::names::Resource;
 use crate::protocol::vote::{Fault, FaultKind};
 
 const NO_SOURCE: &str = "nothing was changed, since a quorum of the old nodes is needed";

@@ -18,17 +18,17 @@ use super::side::{CHANGED, Side, count_locks};
 use super::{INTERRUPTED, MoveStep};
 use crate::cluster::maintenance::rebuild::witness::Peers;
 use crate::error::ConfigError;
+use crate::names::Resource;
 use crate::protocol::members::groups::group_of;
 use crate::protocol::members::moving::{OldNodes, Stage};
-use crate::protocol::names::Resource;
 use crate::protocol::rebuild::SETTLE_TIME;
 use crate::protocol::rebuild::StoredLock;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::revocation;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Fault, FaultKind};
+use crate::time::WallTime;
 
 /// The number of locks in one request.
 const PAGE: usize = 500;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use futures_util::future::{join_all, try_join_all};
 
-use crate::cluster::{Cluster, STEP_TIMEOUT, within};
+use crate::cluster::{Cluster, STEP_TIMEOUT};
 use crate::error::ConfigError;
+use crate::names::{NodeId, Resource};
 use crate::node::redis::server::Server;
-use crate::node::{Node, RecoveryClient};
+use crate::node::{Node, RecoveryClient, within};
 use crate::protocol::members::moving::{OldNodes, Staged};
-use crate::protocol::names::{NodeId, Resource};
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// Running clients change a marker every few seconds.

@@ -21,9 +21,9 @@ use crate::protocol::members::marker::stored::{
 use crate::protocol::members::marker::{Cause, Marker, text};
 use crate::protocol::members::recovery::Markers;
 use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD};
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind};
+use crate::time::WallTime;
 
 const INDEX: &str = include_str!("format2/index.lua");
 /// The index of the marker's word that is 0 until the step is finished, and then 1.

@@ -16,9 +16,9 @@ use futures_util::future::join_all;
 use redis::Pipeline;
 
 use super::raw::{PAGE, call, last_answer};
+use crate::names::Resource;
 use crate::node::redis::codec::values::decode;
 use crate::node::redis::server::{Connection, Server};
-use crate::protocol::names::Resource;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::unconverted::{CONVERTED, SUFFIX};
 use crate::protocol::vote::{Fault, FaultKind};

@@ -5,10 +5,10 @@
 
 use super::stored::Stored;
 use crate::error::ConfigError;
+use crate::names::NodeId;
 use crate::node::redis::format::newer;
 use crate::protocol::members::admission::mismatch;
 use crate::protocol::members::marker::ClusterInfo;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// A node with the run id and the content of its server, or with the reason why these are not known.

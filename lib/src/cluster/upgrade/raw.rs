@@ -6,8 +6,8 @@ use crate::node::redis::codec::values::{self, decode};
 use crate::node::redis::format::unreadable;
 use crate::node::redis::scripts::assemble_text;
 use crate::node::redis::server::Connection;
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::Fault;
+use crate::time::WallTime;
 
 /// About this many keys are read at once, so that neither the client nor the server needs much memory or time.
 pub(super) const PAGE: usize = 1_000;

@@ -1,8 +1,8 @@
 //! Lets the simulation look into a request, and change it. This is no part of the public API.
 
 use super::{RecoveryOp, RecoveryRequest};
+use crate::names::Resource;
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::names::Resource;
 
 impl RecoveryRequest {
     /// Whether it only reads the marker, or confirms the server.

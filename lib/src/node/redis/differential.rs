@@ -32,7 +32,7 @@ use self::pair::{Difference, Pair};
 use self::server::TestServer;
 use self::steps::Steps;
 use super::scripts::{self, File};
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::op::OpDiscriminants;
 
 const SEEDS: u64 = 440;

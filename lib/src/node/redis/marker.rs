@@ -20,8 +20,8 @@ use crate::node::Checked;
 use crate::protocol::members::marker::MarkerCommand;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::{Marked, ServerRun, StoredMarker};
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::{Fault, FaultKind};
+use crate::time::WallTime;
 
 /// A marker must be written within this time after it was read, or within two round trips. Each further try has four
 /// times as long.

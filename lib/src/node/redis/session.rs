@@ -38,9 +38,9 @@ use super::inspect::check::Check;
 use super::look_up::schedule::{Dns, LookUpProgress, LookUpSchedule};
 use super::marker::CachedMarker;
 use crate::clock::{Moment, WallTime};
+use crate::names::Resource;
 use crate::node::ReplyReceiver;
 use crate::protocol::members::marker::stored::{Marked, StoredMarker};
-use crate::protocol::names::Resource;
 use crate::protocol::op::Op;
 use crate::protocol::vote::Fault;
 

@@ -23,9 +23,9 @@ use self::parameters::{PARAMETERS, decoded};
 use super::access::{Address, Encryption, ServerAccess};
 use crate::config;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
+use crate::names::NodeId;
 use crate::protocol::members::init::{Init, PrefixMistake};
 use crate::protocol::members::statements::Statements;
-use crate::protocol::names::NodeId;
 
 const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;

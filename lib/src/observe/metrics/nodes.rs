@@ -8,9 +8,9 @@ use ::metrics::{Counter, Gauge, Histogram};
 use parking_lot::Mutex;
 
 use super::{Counters, Source, names};
+use crate::names::NodeId;
 use crate::observer::Event;
 use crate::observer::health::{ClusterMonitor, NodeHealth};
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::look_up_faults::is_warning;
 use crate::protocol::vote::{FaultKind, Vote};
 

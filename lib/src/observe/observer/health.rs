@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::Event;
-use crate::protocol::names::NodeId;
+use crate::names::NodeId;
 use crate::protocol::vote::{FaultKind, Vote};
 
 /// The bit in the state of a node that was guarded, and has not voted since. It stays while the node is down.

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use crate::protocol::names::OwnerId;
+use crate::names::OwnerId;
 use crate::protocol::step::began_after;
-use crate::protocol::stored::codes::Blocker;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Vote, majority};
 
 /// The time before the first try. Most locks are released sooner, and need no copies.

@@ -22,14 +22,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::hold_outcome::Counts;
 use crate::protocol::rebuild::tombstone::holders;
 use crate::protocol::rebuild::{SETTLE_TIME, StoredLock};
 use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::time::Moment;
 use crate::protocol::vote::{Reply, Vote, majority};
+use crate::time::Moment;
 
 /// A rebuild keeps no copy of a value that is deleted within this time: its passes are further apart.
 const SOON: Duration = SETTLE_TIME.saturating_sub(Duration::from_millis(50));

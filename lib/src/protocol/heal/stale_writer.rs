@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::rebuild::shares::StoredShare;
 use crate::protocol::rebuild::{StoredLock, shared_value};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::protocol::quorum::hold_outcome::Counts;
 use crate::protocol::quorum::replies::Replies;
-use crate::protocol::time::Moment;
 use crate::protocol::vote::{Vote, majority};
+use crate::time::Moment;
 
 /// The back-offs before the further tries. They differ, so that they don't follow the rhythm of the rivals.
 const BACK_OFFS_MS: [u64; 6] = [1, 2, 4, 8, 16, 32];

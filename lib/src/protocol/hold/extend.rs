@@ -31,9 +31,9 @@ use crate::protocol::quorum::replies::{Confirmed, Details, Replies};
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::step::{RELEASED, Sighting, UNKNOWN, newer};
 use crate::protocol::stored::minimum::rest;
-use crate::protocol::time::Moment;
 use crate::protocol::validity::Drift;
 use crate::protocol::vote::{Vote, majority};
+use crate::time::Moment;
 
 /// How often a round that has met a cutoff is repeated. The repetition for a value with a higher sequence number does
 /// not count, since safety depends on it.

@@ -18,8 +18,8 @@ use crate::protocol::heal::missed::Missed;
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::replies::{Details, Replies};
 use crate::protocol::shared::PermitNumbers;
-use crate::protocol::time::{Moment, WallTime};
 use crate::protocol::vote::Vote;
+use crate::time::{Moment, WallTime};
 
 /// What a machine reads of the client that runs it.
 pub(crate) trait Client {

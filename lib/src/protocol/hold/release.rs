@@ -33,10 +33,10 @@ use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::quorum::stragglers::Keep;
 use crate::protocol::step::{UNKNOWN, is_recorded, newer};
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::stored::minimum::whole_millis;
-use crate::protocol::time::Moment;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Vote, majority};
+use crate::time::Moment;
 
 /// The most rounds of step 2, if nodes report a higher sequence number each time.
 const MAX_ROUNDS: u32 = 3;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::machine::{Client, Late, Machine, Request, Wait};
 use super::receipt::ReceiptPart;
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::replies::{Details, Replies};
 use crate::protocol::shared::PermitNumbers;
-use crate::protocol::time::Moment;
 use crate::protocol::vote::{Reply, Vote};
+use crate::time::Moment;
 
 /// A caller that has only the name of its lock, with a token clock that stands still.
 #[derive(Clone)]

@@ -4,22 +4,21 @@
 
 use std::time::Duration;
 
-use super::extend;
 use super::extend::Extend;
 use super::machine::{Effect, Late, Machine};
-use super::release;
 use super::release::{Bounds, Release};
 use super::scripted::{Caller, Scripted};
-use crate::protocol::names::{OwnerId, Resource};
+use super::{extend, release};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::op::{NewLease, Op};
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::hold_outcome::HoldOutcome::{HeldByAnother, NotHeld, Unavailable};
 use crate::protocol::quorum::replies::Details;
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::stored::revocation::is_holder_refused;
-use crate::protocol::time::Moment;
 use crate::protocol::validity::Drift;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Fault, FaultKind, Vote};
+use crate::time::Moment;
 
 const LEASE: Duration = Duration::from_secs(9);
 

@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use crate::protocol::time::Moment;
 use crate::protocol::validity::Drift;
+use crate::time::Moment;
 
 /// The lease of a lock and its bounds.
 #[derive(Clone, Copy, Debug)]

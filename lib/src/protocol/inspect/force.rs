@@ -9,7 +9,7 @@ use crate::protocol::members::settings::TOKEN_LEAD;
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::heir::Heir;
-use crate::protocol::time::micros;
+use crate::time::micros;
 
 /// What a release by force ends under one key.
 #[derive(Debug)]

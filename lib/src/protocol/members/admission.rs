@@ -7,8 +7,8 @@
 
 use super::marker::stored::Marked;
 use super::marker::{ClusterInfo, DataLoss, MarkerCommand, MarkerState, NotVoting};
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::Fault;
+use crate::time::WallTime;
 
 /// The problem of a server that may be the primary soon, or whose address may lead to it soon.
 pub(crate) const IS_REPLICA: &str = "it is a replica: give the address of its primary";

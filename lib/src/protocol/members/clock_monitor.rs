@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::marker::{Marker, MarkerState};
 use crate::protocol::clocks::{Agreement, Baseline, ClockStep, ClockUpdate, Span};
-use crate::protocol::time::{Moment, median, micros};
+use crate::time::{Moment, median, micros};
 
 /// A baseline is renewed when that makes it this much more accurate, which is after five seconds at the
 /// earliest. Otherwise, steps that are too small to notice could add up.

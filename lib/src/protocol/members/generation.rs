@@ -5,7 +5,7 @@
 //!
 //! Invariant: a vote does not count if any answer of the same round knows a higher generation of its node.
 
-use crate::protocol::time::WallTime;
+use crate::time::WallTime;
 
 /// The low bits of a generation are random, so that two servers don't get the same one.
 pub(crate) const RANDOM_BITS: u32 = 20;

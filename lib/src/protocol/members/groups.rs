@@ -6,7 +6,7 @@
 
 use crc16::{State, XMODEM};
 
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 /// The index of the group that has this key: its CRC-16/XMODEM, modulo the number of groups.
 pub(crate) fn group_of(key: &Resource, groups: usize) -> usize {

@@ -13,7 +13,7 @@ use super::marker::stored::StoredMarker;
 use super::marker::{ClusterInfo, DEFAULT_MAX_LEASE, DataLoss};
 use super::settings::{ClusterSettings, SHORT_DISCOVERY};
 use super::short_pause::{SHORTEST_PAUSE, node_timeout_for, pause_for};
-use crate::protocol::time::WallTime;
+use crate::time::WallTime;
 
 /// The values of the parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

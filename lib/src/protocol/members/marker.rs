@@ -38,8 +38,8 @@ pub(crate) mod text;
 use std::time::Duration;
 
 use crate::protocol::clocks::ClockRecord;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 pub use command::{DataLoss, MarkerCommand, MarkerState};
 

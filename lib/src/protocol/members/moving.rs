@@ -295,7 +295,7 @@ pub(crate) fn lacks_quorum(old: &[Option<&Staged>], id: &str) -> bool {
 mod tests {
     use super::*;
     use crate::protocol::members::marker::stored::ServerRun;
-    use crate::protocol::time::{Moment, WallTime};
+    use crate::time::{Moment, WallTime};
 
     const MINUTE: Duration = Duration::from_mins(1);
 

@@ -10,9 +10,9 @@ use super::marker::NotVoting;
 use super::marker::change::Change;
 use super::marker::stored::{Marked, Phase, Recovery};
 use super::settings::ClusterSettings;
-use crate::protocol::time::{WallTime, median};
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::majority;
+use crate::time::{WallTime, median};
 
 /// The markers of a client's nodes; `None` for nodes that did not answer, or belong to no cluster or another one.
 #[derive(Clone, Copy)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::marker::stored::Marked;
 use super::recovery::Markers;
-use crate::protocol::time::Moment;
+use crate::time::Moment;
 
 /// A client guesses the position of an empty server only after this time, since another client may know it. A wrong
 /// guess takes the vote from a node that was only silent.

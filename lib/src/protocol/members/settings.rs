@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::protocol::names::NodeId;
-use crate::protocol::time::{WallTime, millis_ceil};
+use crate::names::NodeId;
+use crate::time::{WallTime, millis_ceil};
 
 /// The longest maximum lease that a cluster can have.
 pub const LONGEST_MAX_LEASE: Duration = Duration::from_hours(7 * 24);

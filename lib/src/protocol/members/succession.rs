@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::marker::old_server::OldServer;
 use super::marker::stored::{Marked, ServerRun, StoredMarker};
-use crate::protocol::time::WallTime;
+use crate::time::WallTime;
 
 /// A client with a short list of Sentinels believes one for this long after it was cut off from the others.
 pub(crate) const SENTINEL_SILENCE: Duration = Duration::from_secs(5);

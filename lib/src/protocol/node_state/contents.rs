@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::NodeState;
 use super::tokens::Tokens;
+use crate::names::Resource;
 use crate::protocol::members::marker::KEEP_TOKENS;
 use crate::protocol::members::marker::stored::StoredMarker;
-use crate::protocol::names::Resource;
 use crate::protocol::op::Turn;
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// All data of a node that has not expired. Each list is in an order that is the same in each process.
 #[derive(Debug, Default)]

@@ -8,14 +8,14 @@ use super::holders::ShareEntry;
 use super::shares::Key;
 use super::stale::CUT_OFF;
 use super::{NodeState, Reading};
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::rebuild::shares::ShareId;
 use crate::protocol::rebuild::tombstone;
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
 use crate::protocol::vote::blocker::Blocker;
+use crate::time::WallTime;
 
 impl NodeState {
     pub(super) fn extend_entry(

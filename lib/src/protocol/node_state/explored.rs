@@ -9,6 +9,7 @@ use std::time::Duration;
 
 pub use self::proxy::{Answer, Aside, Next, Proxy, Wish};
 use super::NodeState;
+use crate::names::{OwnerId, Resource};
 use crate::protocol::clocks::ClockRecord;
 use crate::protocol::heal::stale_writer::Blocked;
 use crate::protocol::members::generation::Generations;
@@ -16,16 +17,15 @@ use crate::protocol::members::marker::evictions::EvictionRecord;
 use crate::protocol::members::marker::stored::{Claim, Phase, Recovery, ServerRun, StoredMarker};
 use crate::protocol::members::marker::{ClusterInfo, HEADROOM, Marker};
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op};
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone, doubted, tombstone_for};
 use crate::protocol::rebuild::witness::Witness;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::codes::Blocker;
 use crate::protocol::stored::entry::{Call, Entry};
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::protocol::vote::blocker::Blocker;
+use crate::time::WallTime;
 
 /// The time of the sequence number zero. Each further one is a grant's range of tokens later.
 const ZERO: u64 = 1_800_000_000_000_000;

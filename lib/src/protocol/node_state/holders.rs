@@ -7,9 +7,9 @@ use std::sync::Arc;
 use crate::protocol::rebuild::shares::ShareId;
 use crate::protocol::shared::{Access, PermitNumbers, is_recorded};
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
+use crate::time::WallTime;
 
 /// Tokens are remembered for at least this many microseconds.
 const TOKEN_WINDOW: u64 = 2_000_000;

@@ -11,10 +11,10 @@ use crate::protocol::members::marker::evictions::EVICTED;
 use crate::protocol::members::marker::stored::{Phase, ServerRun, StoredMarker};
 use crate::protocol::op::Op;
 use crate::protocol::stored::stale::lost_up_to;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Fault, FaultKind, Vote};
+use crate::time::WallTime;
 
 /// A node's clock before a command, and its marker after it.
 #[derive(Clone, Copy, Debug)]

@@ -3,14 +3,14 @@
 use super::holders::{Holders, ShareEntry};
 use super::shares::Key;
 use super::{Lock, NodeState};
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::rebuild::shares::{Ended, StoredShare};
 use crate::protocol::rebuild::{StoredLock, tombstone};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::heir::Heir;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 impl NodeState {
     /// The names of all held locks, in their order.

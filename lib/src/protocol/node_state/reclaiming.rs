@@ -12,15 +12,15 @@ use std::time::Duration;
 use super::holders::ShareEntry;
 use super::shares::Key;
 use super::{NodeState, Reading};
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::rebuild::tombstone;
 use crate::protocol::shared::{PermitNumbers, UPGRADABLE_PERMIT};
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::revocation;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
 use crate::protocol::vote::blocker::Blocker;
+use crate::time::WallTime;
 
 /// The whole lock or an entry, in the way of a reclaim.
 struct Found {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::{Lock, NodeState, Reading};
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::{Call, Entry};
 use crate::protocol::stored::minimum::rest;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
+use crate::time::WallTime;
 
 impl Lock {
     /// Whether this owner holds the lock, or has finished its job under it.

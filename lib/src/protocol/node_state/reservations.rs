@@ -2,8 +2,8 @@
 
 use super::ticket_queue::{TICKET_LIFE, count};
 use crate::protocol::op::{Op, Turn};
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::Vote;
+use crate::time::WallTime;
 
 /// A waiter that keeps later requests from taking permits above `limit`.
 #[derive(Clone, Copy, Debug)]

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::holders::{Holders, ShareEntry};
 use super::{NodeState, Reading, reservations, unexpected};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::members::marker::stored::StoredMarker;
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::rebuild::shares::ShareId;
 use crate::protocol::rebuild::tombstone;
@@ -18,10 +18,10 @@ use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::{Call, Entry};
 use crate::protocol::stored::unconverted;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
 use crate::protocol::vote::blocker::Blocker;
+use crate::time::WallTime;
 
 /// The state of a lock's key.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -8,14 +8,14 @@ use super::NodeState;
 use super::holders::ShareEntry;
 use super::shares::Key;
 use super::ticket_queue::count;
+use crate::names::Resource;
 use crate::protocol::inspect::survey::{ListedKind, Seen, SeenHolder};
-use crate::protocol::names::Resource;
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::revocation;
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::Vote;
 use crate::protocol::vote::blocker::Blocker;
+use crate::time::WallTime;
 
 /// The number of names in a page.
 const PAGE: usize = 500;

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use crate::protocol::op::Turn;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
+use crate::time::WallTime;
 
 /// A ticket expires after this time unless it is renewed, so that a waiter that died does not block the
 /// others. It covers several renewals, and the longest attempt.

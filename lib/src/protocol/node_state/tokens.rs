@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use super::Reading;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::token::FencingToken;
 
 #[derive(Clone, Debug, Default)]

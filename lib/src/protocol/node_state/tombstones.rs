@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::Reading;
+use crate::names::Resource;
 use crate::protocol::members::marker::stored::StoredMarker;
 use crate::protocol::members::settings::TOKEN_LEAD;
-use crate::protocol::names::Resource;
 use crate::protocol::rebuild::StoredLock;
 use crate::protocol::rebuild::tombstone::{HolderId, LIFE, Tombstone};
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::Vote;
+use crate::time::WallTime;
 
 /// The entry and the expiry for each key.
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{NewLease, Op};
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::entry::Call;
 

@@ -140,8 +140,8 @@ pub(crate) fn strays(replies: &Replies) -> usize {
 mod tests {
     use super::*;
     use crate::protocol::quorum::replies::Details;
-    use crate::protocol::time::Moment;
     use crate::protocol::vote::Reply;
+    use crate::time::Moment;
 
     /// `o`: another request of the owner has the key, `g`: granted, `u`: the token is too low, `r`: a rival, `?`: no reply.
     #[test]

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use super::adoption;
 use super::replies::Replies;
-use crate::protocol::time::{Moment, WallTime};
 use crate::protocol::token::FencingToken;
 use crate::protocol::validity::Drift;
 use crate::protocol::vote::{Reply, Vote, majority};
+use crate::time::{Moment, WallTime};
 
 /// The parameters of a round.
 #[derive(Clone, Copy, Debug)]

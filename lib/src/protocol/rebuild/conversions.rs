@@ -68,7 +68,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::protocol::names::Resource;
+    use crate::names::Resource;
     use crate::protocol::rebuild::witness::Witness;
     use crate::protocol::rebuild::{candidates, copy};
     use crate::protocol::shared::{PermitNumbers, UPGRADABLE_PERMIT};

@@ -15,7 +15,7 @@ use sha1_smol::Sha1;
 
 use super::shares::StoredShare;
 use super::{StoredLock, shared_value};
-use crate::protocol::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::codes::StoredOwner;

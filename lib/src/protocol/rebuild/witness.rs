@@ -5,7 +5,7 @@ use super::shares;
 use super::shares::StoredShare;
 use super::tombstone::{HolderId, Tombstone, missed_releases, without_released};
 use super::{Candidate, StoredLock, candidates, copy};
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::op::Op;
 
 /// Those who may hold a lock, by one read of it from each peer.

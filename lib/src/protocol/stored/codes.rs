@@ -6,8 +6,7 @@
 //!
 //! Invariant: each such owner is too long for an owner id, so no client can extend or release its key.
 
-use crate::protocol::names::OwnerId;
-pub(crate) use crate::protocol::vote::blocker::Blocker;
+use crate::names::OwnerId;
 
 const SHARES: &str = "everlock shared: readers or permits hold this lock, and this key lasts \
     as long as any of them does; the keys beside it have their entries";
@@ -77,7 +76,7 @@ impl<'a> StoredOwner<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::names::{MAX_OWNER_BYTES, note};
+    use crate::names::{MAX_OWNER_BYTES, note};
 
     #[test]
     fn codes_are_read_as_they_are_written() {

@@ -8,7 +8,7 @@
 //!
 //! Invariant: an undo deletes a lock only if its value is exactly that of the undone round.
 
-use crate::protocol::names::OwnerId;
+use crate::names::OwnerId;
 
 /// The length of an entry and the space after it.
 pub(crate) const HEAD_BYTES: usize = 34;

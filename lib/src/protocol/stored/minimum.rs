@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::time::millis_ceil;
+use crate::time::millis_ceil;
 
 /// The longest minimum hold: a month.
 pub const MAX_MIN_HOLD: Duration = Duration::from_hours(31 * 24);

@@ -11,7 +11,7 @@ use data_encoding::HEXLOWER;
 use sha1_smol::Sha1;
 
 use super::entry::digits;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Vote, majority};
 

@@ -13,8 +13,8 @@
 use std::time::Duration;
 
 use crate::protocol::members::marker::KEEP_TOKENS;
-use crate::protocol::time::{WallTime, micros};
 use crate::protocol::token::FencingToken;
+use crate::time::{WallTime, micros};
 
 /// Nodes take no cutoff that is further ahead of their clocks. So a client with a wrong clock can't stop later rounds.
 pub(crate) const MOST_AHEAD: Duration = Duration::from_millis(500);

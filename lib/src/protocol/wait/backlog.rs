@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::time::Moment;
+use crate::time::Moment;
 
 /// A command and its reply wait for about five turns. If each takes this long, the default node timeout is almost over.
 const LATE: Duration = Duration::from_millis(50);

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use super::standing::TURN;
-use crate::protocol::time::Moment;
+use crate::time::Moment;
 
 /// A period has at least this many holders, and lasts at least this long. But it lasts no longer than a [`TURN`].
 const HOLDERS: u32 = 8;

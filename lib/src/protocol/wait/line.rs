@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 /// A wasted turn costs the nodes as much as two others. With this many in between, that is about 6 % of their time.
 const OVERTAKERS: u32 = 32;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::protocol::time::Moment;
 use crate::protocol::vote::{FaultKind, Report, Vote};
+use crate::time::Moment;
 
 /// The time between attempts, to which a random part of it is added. An operator may end a pause at any time.
 const RETRY_EVERY: Duration = Duration::from_millis(250);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::schedule::Schedule;
 use crate::protocol::quorum::vote_count::{Failure, VoteCount};
-use crate::protocol::time::Moment;
 use crate::protocol::vote::Vote;
+use crate::time::Moment;
 
 /// The limit of [`Progress::leaves_nodes_until`]. An attempt takes longer only if it waits for a hung node.
 const LONGEST_REST: Duration = Duration::from_millis(500);

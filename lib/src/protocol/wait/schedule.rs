@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use crate::protocol::quorum::vote_count::Failure;
-use crate::protocol::time::Moment;
+use crate::time::Moment;
 
 /// The options of a retry plan.
 #[derive(Clone, Copy, Debug)]

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use super::list::{Call, FRONT, SERIALS};
 use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
-use crate::protocol::time::Moment;
 use crate::protocol::vote::majority;
+use crate::time::Moment;
 
 /// A turn ends with the first release after this time, unless its [period](super::fairness) ends sooner.
 pub(super) const TURN: Duration = Duration::from_millis(500);

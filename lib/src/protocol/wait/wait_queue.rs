@@ -33,8 +33,8 @@ use super::release_quorum::ReleaseQuorum;
 use super::standing::Standing;
 use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
 use crate::protocol::op::Op;
-use crate::protocol::time::Moment;
 use crate::protocol::want::Want;
+use crate::time::Moment;
 
 /// A caller must take its lock within this time. Even on a busy machine, a future that is polled needs far
 /// less.

@@ -1,4 +1,4 @@
-//! Finds circles among the imports of a crate.
+//! Finds circles among the imports of a crate, and methods that hide a dependency from them.
 //!
 //! A module includes its children, so a circle is always one among siblings. A name counts for the module that
 //! defines it, also if it is imported through another one. A re-export alone is no import.
@@ -14,6 +14,10 @@ struct Module {
     used: Vec<Path>,
     /// The paths of all its `use` declarations.
     declared: Vec<Path>,
+    /// The types that it gives methods, and those that it defines.
+    extended: Vec<String>,
+    defined: Vec<String>,
+    aliases: Vec<String>,
 }
 
 /// Describes each import that is part of a circle. The files have paths like `src/a/b.rs`.
@@ -57,6 +61,47 @@ pub(super) fn out_of_order(files: &[(PathBuf, String)], parent: &str, order: &st
     wrong
 }
 
+/// Describes each `impl` block without a trait whose type is defined neither in its file nor in a module that contains it.
+pub(super) fn stray_methods(files: &[(PathBuf, String)]) -> Vec<String> {
+    let (modules, mut strays) = (read_all(files), Vec::new());
+    for (name, module) in &modules {
+        for extended in module.extended.iter().filter(|it| !module.defined.contains(it)) {
+            let path = module.declared.iter().find(|path| path.last() == Some(extended));
+            if path.is_none() && !extended.contains("::") && !module.aliases.contains(extended) {
+// A macro of this file defines it.
+continue;
+}
+let home = path.and_then(|path| resolve(&modules, name, path));
+            let is_home =
+                |home: Path| name.starts_with(&home) && modules[&home].defined.contains(extended);
+            if !home.is_some_and(is_home) {
+                strays.push(format!("{} has methods of {extended}", name.join("::")));
+            }
+        }
+    }
+    strays
+}
+
+/// The types of the `impl` blocks without a trait. A macro's blocks are for the types that it defines.
+fn extended_types(text: &str) -> Vec<String> {
+    let of_head = |head: &str| {
+        let (mut depth, mut words) = (0, split(head.split('{').next()?));
+        words.retain(|word| {
+            depth += i32::from(*word == "<") - i32::from(*word == ">");
+            depth <= 0 && ![">", "dyn"].contains(word)
+        });
+        let words: Vec<_> = words.into_iter().take_while(|word| *word != "where").collect();
+        (!words.contains(&"for") && !words.contains(&"$")).then(|| words.concat())
+    };
+    let code: Vec<_> = text.lines().map(str::trim_start).collect();
+    let code = format!("\n{}", code.join("\n"));
+    code.split("\nimpl")
+        .skip(1)
+        .filter(|head| head.starts_with([' ', '<']))
+        .filter_map(of_head)
+        .collect()
+}
+
 fn read_all(files: &[(PathBuf, String)]) -> BTreeMap<Path, Module> {
     files.iter().filter_map(|(file, text)| read(file, text)).collect()
 }
@@ -98,7 +143,12 @@ fn read(file: &std::path::Path, text: &str) -> Option<(Path, Module)> {
     }
     let own = text.split("mod tests {").next().unwrap_or_default();
     let mut words = own.lines().flat_map(|line| split(line.split("//").next().unwrap())).peekable();
-    let mut module = Module { used: Vec::new(), declared: Vec::new() };
+    let mut module = Module {
+        used: Vec::new(),
+        declared: Vec::new(),
+        extended: extended_types(own),
+        defined: Vec::new(), aliases: Vec::new(),
+    };
     let mut last = "";
     while let Some(word) = words.next() {
         let mut paths = Vec::new();
@@ -111,6 +161,8 @@ fn read(file: &std::path::Path, text: &str) -> Option<(Path, Module)> {
         if (last, word) != ("pub", "use") {
             module.used.append(&mut paths);
         }
+        module.defined.extend(["struct", "enum", "trait"].contains(&last).then(|| word.to_owned()));
+        module.aliases.extend((last == "type").then(|| word.to_owned()));
         last = word;
     }
     Some((name, module))
@@ -176,4 +228,23 @@ fn a_part_may_use_neither_a_later_one_nor_its_parent() {
     assert_eq!(count(["", "use super::low::L;"]), 0);
     assert_eq!(count(["use super::high::H;", ""]), 1);
     assert_eq!(count(["", "use crate::p::All;"]), 1);
+}
+
+#[test]
+fn methods_are_found_outside_the_folder_of_their_type() {
+    let count = |[child, b]: [&str; 2]| {
+        let files = [("lib", ""), ("a", "struct A<T>(T);"), ("a/child", child), ("b", b)];
+        stray_methods(&files.map(|(name, text)| (format!("src/{name}.rs").into(), text.to_owned())))
+            .len()
+    };
+    assert_eq!(
+        count([
+            "use super::A;\nimpl<T: Into<u8>> A<T> {}",
+            "use crate::a::A;\nimpl Drop for A<u8> {}"
+        ]),
+        0
+    );
+    assert_eq!(count(["", "use crate::a::A;\nimpl A<u8> {}"]), 1);
+    assert_eq!(count(["", "impl crate::a::A<u8> {}"]), 1);
+    assert_eq!(count(["", "type B = crate::a::A<u8>;\nimpl B {}"]), 1);
 }

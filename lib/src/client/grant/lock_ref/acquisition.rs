@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::{LockRef, Source};
 use crate::client::grant::validity::Validity;
 use crate::clock::Moment;
+use crate::names::{OwnerId, Resource};
 use crate::protocol::hold::receipt::{Receipt, ReceiptPart};
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::step::Step;
 use crate::protocol::token::{FencingToken, TOKENS_PER_GRANT};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::{Gap, HeldLock};
 use crate::clock::Moment;
+use crate::names::Resource;
 use crate::protocol::heal::copies::{FIRST_BACK_OFF, next_back_off};
-use crate::protocol::names::Resource;
 use crate::protocol::op::Hold;
 use crate::protocol::rebuild::SETTLE_TIME;
 use crate::protocol::vote::Vote;

@@ -19,7 +19,7 @@ use crate::client::group::broadcast::Broadcast;
 use crate::client::hold::Holds;
 use crate::protocol::op::{ANY_TIME, NewLease};
 use crate::protocol::quorum::replies::Replies;
-use crate::protocol::stored::codes::Blocker;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Reply, Vote};
 
 /// The question to the nodes. If this is dropped, a revoked holder's locks are released in the background.

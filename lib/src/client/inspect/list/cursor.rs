@@ -8,7 +8,7 @@ use data_encoding::BASE64URL_NOPAD;
 use sha1_smol::Sha1;
 
 use crate::error::ConfigError;
-use crate::protocol::time::micros;
+use crate::time::micros;
 
 /// After this time, most locks of the earlier pages have changed.
 const LIFE: Duration = Duration::from_mins(10);

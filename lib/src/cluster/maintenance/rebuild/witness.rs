@@ -6,8 +6,8 @@ use futures_util::future::{join, try_join_all};
 
 use super::{Rebuild, Stop};
 use crate::cluster::STEP_TIMEOUT;
+use crate::names::Resource;
 use crate::node::{RecoveryClient, ReplyReceiver};
-use crate::protocol::names::Resource;
 use crate::protocol::rebuild::StoredLock;
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone, doubted};
 use crate::protocol::rebuild::witness::Witness;

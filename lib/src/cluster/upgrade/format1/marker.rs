@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::protocol::clocks::{Baseline, ClockRecord};
 use crate::protocol::members::marker::{Cause, ClusterInfo, HEADROOM, Marker};
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// The marker with these fields. `None` if one is missing or invalid.
 pub(super) fn translate(fields: &HashMap<&str, &str>) -> Option<Marker> {

@@ -6,7 +6,7 @@ use redis::{RedisWrite, ToRedisArgs};
 
 use crate::protocol::op::NewLease;
 use crate::protocol::stored::entry::digits;
-use crate::protocol::time::millis_ceil;
+use crate::time::millis_ceil;
 
 /// Arguments up to this length need no allocation.
 const SHORT: usize = 128;

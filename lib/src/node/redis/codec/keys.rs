@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::arguments::Joined;
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 
 /// The node's marker. No lock can have one of these keys, since they have a `~`.
 pub(crate) const MARKER_KEY: &str = "everlock~marker";

@@ -7,8 +7,8 @@ use redis::{FromRedisValue, Value};
 
 use super::errors::unreadable;
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::{Fault, Vote};
+use crate::time::WallTime;
 
 /// Converts an answer. An error of the server is a fault, and so is an answer of another form.
 pub(crate) fn decode<T: FromRedisValue>(answer: Value) -> Result<T, Fault> {

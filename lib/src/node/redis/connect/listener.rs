@@ -14,9 +14,9 @@ use redis::{Msg, PushInfo, PushKind};
 use tokio::sync::mpsc;
 
 use super::feed::{Feed, Heard};
+use crate::names::Resource;
 use crate::node::redis::dns::delay::timeout_beside_dns;
 use crate::node::subscribers::{OnRelease, Subscribers};
-use crate::protocol::names::Resource;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The back-off before the second connection is opened again. It doubles until a subscription succeeds.

@@ -11,8 +11,8 @@ use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 
 use crate::config::{Credentials, Provider};
+use crate::names::NodeId;
 use crate::node::redis::access::ServerAccess;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The provider is asked this often for the credentials of an open connection.

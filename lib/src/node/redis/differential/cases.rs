@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::main_lock;
-use crate::protocol::names::OwnerId;
+use crate::names::OwnerId;
 use crate::protocol::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::protocol::stored::entry::Call;

@@ -3,7 +3,7 @@
 use crate::node::redis::ops::shares::field;
 use crate::protocol::node_state::contents::{Contents, Record};
 use crate::protocol::shared::PermitNumbers;
-use crate::protocol::time::WallTime;
+use crate::time::WallTime;
 
 pub(super) const fn millis(time: WallTime) -> u64 {
     time.as_micros() / 1_000

@@ -7,15 +7,15 @@ use super::same;
 use super::server::TestServer;
 use crate::cluster::upgrade::format1;
 use crate::cluster::upgrade::raw::Converted;
+use crate::names::{OwnerId, Resource};
 use crate::node::redis::scripts::File;
 use crate::protocol::members::marker::HEADROOM;
 use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::node_state::NodeState;
 use crate::protocol::op::{AcquireMode, Op};
 use crate::protocol::stored::entry::Call;
-use crate::protocol::time::{WallTime, millis_ceil};
 use crate::protocol::token::FencingToken;
+use crate::time::{WallTime, millis_ceil};
 
 pub(super) const FILES: [File<'static>; 3] = [
     ("format1/stop.lua", include_str!("../../../cluster/upgrade/format1/stop.lua")),

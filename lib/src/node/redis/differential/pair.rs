@@ -17,6 +17,7 @@ use super::server::{ChannelKind, TestServer};
 use super::steps::{FILLERS, Steps, TestStep};
 use super::{format1, main_lock, same};
 use crate::clock::{Clock, Moment, WallTime};
+use crate::names::Resource;
 use crate::node::memory::MemoryNode;
 use crate::node::recovery::{RecoveryClient, RecoveryOp, Response};
 use crate::node::redis::codec::values;
@@ -24,17 +25,16 @@ use crate::node::redis::marker::SHORTEST_ALLOWANCE;
 use crate::node::redis::ops::commands;
 use crate::node::{Node as _, Subscription};
 use crate::protocol::members::marker::stored::StoredMarker;
-use crate::protocol::names::Resource;
 use crate::protocol::node_state::NodeState;
 use crate::protocol::node_state::contents::Contents;
 use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::rebuild::shares::StoredShare;
-use crate::protocol::time::millis_ceil;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Reply, Vote};
+use crate::time::millis_ceil;
 
 const REMOVE_EXPIRED_TICKETS: &str = "
     for _, request in ipairs(redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', ARGV[1])) do

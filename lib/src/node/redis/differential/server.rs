@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
+use crate::names::Resource;
 use crate::node::recovery::{RecoveryOp, Response};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values;
@@ -26,13 +27,12 @@ use crate::node::redis::marker;
 use crate::node::redis::ops::{KnownState, commands, replies, shares};
 use crate::node::redis::ops::{listing, rebuilding};
 use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
-use crate::protocol::names::Resource;
 use crate::protocol::node_state::Reading;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::rebuild::shared_value;
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::{Fault, Reply};
+use crate::time::WallTime;
 
 const PATIENCE: Duration = Duration::from_mins(1);
 

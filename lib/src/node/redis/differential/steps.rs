@@ -19,6 +19,7 @@ use super::contents::millis;
 use super::format1::{LastGrant, OldData};
 use super::main_lock;
 use super::server::ChannelKind;
+use crate::names::{OwnerId, Resource};
 use crate::node::recovery::{RecoveryOp, RecoveryOpDiscriminants};
 use crate::protocol::clocks::{Baseline, ClockRecord};
 use crate::protocol::members::generation::Generations;
@@ -26,13 +27,12 @@ use crate::protocol::members::marker::evictions::EvictionRecord;
 use crate::protocol::members::marker::stored::{Phase, Recovery, ServerRun, StoredMarker};
 use crate::protocol::members::marker::{ClusterInfo, HEADROOM, Marker};
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::node_state::contents::Contents;
 use crate::protocol::node_state::ticket_queue::MAX_QUEUE;
 use crate::protocol::op::{Op, OpDiscriminants};
 use crate::protocol::stored::heir::Heir;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// The instants of one seed. Most have one step.
 const TICKS: u64 = 40;

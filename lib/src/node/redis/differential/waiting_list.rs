@@ -9,8 +9,8 @@ use crate::node::recovery::{RecoveryOp, Response};
 use crate::node::redis::scripts::WAITING_LIST;
 use crate::node::redis::server::waiting_list;
 use crate::protocol::rebuild::shared_value;
-use crate::protocol::time::WallTime;
 use crate::protocol::wait::list::{Call, Change, Place};
+use crate::time::WallTime;
 
 /// A number is a process, and also the order of its place.
 #[derive(Clone, Copy, Debug)]

@@ -16,6 +16,7 @@ use super::first::{self, Findings};
 use super::sign::has_sign;
 use super::texts::lacking_texts;
 use crate::clock::{Moment, WallTime};
+use crate::names::NodeId;
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::Facts;
@@ -31,7 +32,6 @@ use crate::protocol::members::init::unfit_without_wait;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::{Marked, StoredMarker};
 use crate::protocol::members::marker::{DataLoss, MarkerCommand};
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// Commands wait for at most this long after a marker was restored.

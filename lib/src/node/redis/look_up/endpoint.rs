@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use super::moves::Moves;
 use super::sentinel::Sentinels;
+use crate::names::NodeId;
 use crate::node::redis::connect::connector::Route;
 use crate::node::redis::connect::link::Connect;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::protocol::members::statements::Statements;
-use crate::protocol::names::NodeId;
 
 #[derive(Clone)]
 pub(crate) struct Endpoint {

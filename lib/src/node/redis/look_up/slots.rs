@@ -24,6 +24,7 @@ use self::recent::Recent;
 use self::topology::Topology;
 use super::endpoint::Endpoint;
 use crate::clock::Clock;
+use crate::names::NodeId;
 use crate::node::redis::access::Address;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::{LOOK_UP_AGE, Route};
@@ -31,7 +32,6 @@ use crate::node::redis::connect::dialer::Dialer;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::layout::{Layout, Tag};
 use crate::protocol::members::statements::Statements;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// A client's access to one Redis Cluster.

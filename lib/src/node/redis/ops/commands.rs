@@ -9,6 +9,7 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline};
 
 use super::{KnownState, shares};
+use crate::names::{OwnerId, Resource};
 use crate::node::redis::codec::arguments::{ExtensionArguments, Joined, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
@@ -16,7 +17,6 @@ use crate::node::redis::scripts::{
     begin, script, variant,
 };
 use crate::protocol::members::marker::KEEP_TOKENS;
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::op::{AcquireMode, Op, Turn};
 use crate::protocol::rebuild::tombstone;
 use crate::protocol::rebuild::tombstone::Tombstone;
@@ -25,8 +25,8 @@ use crate::protocol::stored::entry::{Entry, digits};
 use crate::protocol::stored::minimum::rest;
 use crate::protocol::stored::revocation;
 use crate::protocol::stored::unconverted;
-use crate::protocol::time::{WallTime, micros, millis_ceil};
 use crate::protocol::token::FencingToken;
+use crate::time::{WallTime, micros, millis_ceil};
 
 const PING_LIFE: Duration = Duration::from_secs(1);
 /// The most old tokens that one call deletes, so that other commands don't wait long.

@@ -9,6 +9,7 @@ use redis::{Pipeline, Value};
 
 use super::rebuilding::page;
 use super::shares;
+use crate::names::Resource;
 use crate::node::recovery::Response;
 use crate::node::redis::codec::errors::unreadable;
 use crate::node::redis::codec::values;
@@ -16,9 +17,8 @@ use crate::node::redis::codec::values::number;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts::{LACKING, SCAN, SHORTEN, SURVEY, script};
 use crate::protocol::inspect::survey::{Seen, SeenHolder};
-use crate::protocol::names::Resource;
-use crate::protocol::time::millis_ceil;
 use crate::protocol::vote::Fault;
+use crate::time::millis_ceil;
 
 /// The most locks of one script call. Lua limits the arguments of a command.
 const MAX_KEYS: usize = 2_000;

@@ -8,20 +8,20 @@ use std::time::Duration;
 use redis::{Pipeline, Script};
 
 use super::shares;
+use crate::names::Resource;
 use crate::node::recovery::Response;
 use crate::node::redis::codec::errors::unreadable;
 use crate::node::redis::codec::values::decode;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts;
 use crate::node::redis::scripts::{COPY_SHARES, READ, SCAN, STORE};
-use crate::protocol::names::Resource;
 use crate::protocol::rebuild::StoredLock;
 use crate::protocol::rebuild::shares::{Ended, StoredShare};
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::time::millis_ceil;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Fault;
+use crate::time::millis_ceil;
 
 /// The number of names that one script call looks at, so that other commands wait about a millisecond at most.
 const PAGE: u32 = 500;

@@ -13,11 +13,11 @@ use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
 use crate::protocol::node_state::Reading;
 use crate::protocol::op::{AcquireMode, NewLease, Op};
 use crate::protocol::stored::entry::{Entry, HEAD_BYTES};
-#[cfg(feature = "test-util")]
-use crate::protocol::time::WallTime;
-use crate::protocol::time::millis_ceil;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
+#[cfg(feature = "test-util")]
+use crate::time::WallTime;
+use crate::time::millis_ceil;
 
 /// The reply to a command. `reading` is `None` if no answer of the write can count.
 pub(crate) fn reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Reply {

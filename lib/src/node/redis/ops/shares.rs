@@ -7,21 +7,21 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline, Script, Value};
 
 use super::KnownState;
+use crate::names::{OwnerId, Resource};
 use crate::node::redis::codec::arguments::{ExtensionArguments, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values::{held, number, queued, text};
 use crate::node::redis::scripts::{
     HOLDER, RECLAIM, RELEASE_SHARE, SHARE, STALE, WAITER, script, variant,
 };
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::node_state::Reading;
 use crate::protocol::op::{Op, Turn};
 use crate::protocol::shared::{Access, PermitNumbers, Take, is_recorded};
 use crate::protocol::stored::entry::{Call, Entry};
 use crate::protocol::stored::unconverted;
-use crate::protocol::time::millis_ceil;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Reply, Vote};
+use crate::time::millis_ceil;
 
 /// The field of an entry in the hash of holders.
 pub(crate) fn field(owner: &str, is_exclusive: bool) -> String {

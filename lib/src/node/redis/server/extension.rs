@@ -5,9 +5,9 @@ use std::time::Duration;
 use redis::Pipeline;
 
 use super::Server;
+use crate::names::Resource;
 use crate::node::redis::codec::keys::PING_KEY;
 use crate::node::redis::ops::listing;
-use crate::protocol::names::Resource;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::vote::{Fault, FaultKind};
 

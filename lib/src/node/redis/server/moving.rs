@@ -14,8 +14,8 @@ use crate::protocol::clocks::Span;
 use crate::protocol::members::clock_monitor::ClockSample;
 use crate::protocol::members::marker::stored::{Marked, StoredMarker};
 use crate::protocol::members::moving::{Stage, Staged};
-use crate::protocol::time::{Moment, WallTime};
 use crate::protocol::vote::Fault;
+use crate::time::{Moment, WallTime};
 
 /// A marker is replaced within this time after it was read, or read again.
 const ALLOWANCE: Duration = Duration::from_secs(10);

@@ -3,9 +3,9 @@
 use redis::{Pipeline, Script};
 
 use super::Server;
+use crate::names::Resource;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{WAITING_LIST, script, variant};
-use crate::protocol::names::Resource;
 use crate::protocol::vote::Fault;
 use crate::protocol::wait::list::{Change, HIGHEST_ORDER, Place};
 

@@ -70,7 +70,7 @@ impl BackOff {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::names::{OwnerId, Resource};
+    use crate::names::{OwnerId, Resource};
     use crate::protocol::op::NewLease;
 
     /// The back-off after another timeout, in milliseconds.

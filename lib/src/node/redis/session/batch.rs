@@ -183,8 +183,8 @@ impl Batch {
 mod tests {
     use super::*;
     use crate::clock::Moment;
+    use crate::names::{OwnerId, Resource};
     use crate::node::ReplyReceiver;
-    use crate::protocol::names::{OwnerId, Resource};
     use crate::protocol::op::NewLease;
     use crate::protocol::stored::entry::Call;
     use crate::protocol::token::FencingToken;

@@ -28,8 +28,8 @@ use crate::protocol::members::marker::stored::{Marked, StoredMarker};
 use crate::protocol::node_state::Reading;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
-use crate::protocol::time::WallTime;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
+use crate::time::WallTime;
 
 /// A server is asked this often whether it has got a replica or another eviction policy. It can't fail over and back
 /// sooner.

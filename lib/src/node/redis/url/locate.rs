@@ -6,6 +6,7 @@ use futures_util::future::FutureExt;
 
 use super::{NamedServers, Target};
 use crate::config::Provider;
+use crate::names::NodeId;
 use crate::node::redis::access::{Address, Encryption, ServerAccess};
 use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::dialer::Dialer;
@@ -14,7 +15,6 @@ use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::look_up::endpoint::Endpoint;
 use crate::node::redis::look_up::sentinel::{Asker, Sentinels};
 use crate::protocol::members::statements::Statements;
-use crate::protocol::names::NodeId;
 
 /// The ways to the servers of a target.
 pub(crate) enum Located {

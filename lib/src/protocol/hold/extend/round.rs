@@ -7,8 +7,8 @@ use crate::protocol::op::{Hold, NewLease};
 use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::protocol::quorum::replies::{Confirmed, Replies};
 use crate::protocol::step::began_after;
-use crate::protocol::time::Moment;
 use crate::protocol::vote::Vote;
+use crate::time::Moment;
 
 /// The outcome, once missing replies can't change it.
 pub(super) fn verdict(replies: &Replies) -> Option<HoldOutcome> {

@@ -15,7 +15,7 @@ use crate::protocol::heal::copies::FIRST_BACK_OFF;
 use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::step::UNKNOWN;
-use crate::protocol::stored::codes::Blocker;
+use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{FaultKind, Vote};
 
 /// The clocks of two clients differ by less than this many microseconds.
@@ -119,8 +119,8 @@ pub(crate) fn on_voters(
 mod tests {
     use super::*;
     use crate::protocol::quorum::replies::Details;
-    use crate::protocol::time::Moment;
     use crate::protocol::vote::Reply;
+    use crate::time::Moment;
 
     /// The outcome if one node has deleted the lock, one is free, and the last one has this vote and this floor base.
     fn outcome(last: Vote, floor_base: u64) -> Option<HoldOutcome> {

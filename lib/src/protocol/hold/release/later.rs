@@ -2,8 +2,8 @@
 //!
 //! Only the caller knows whether it has acquired the lock again. So the release never goes on by itself.
 
+use crate::names::OwnerId;
 use crate::protocol::heal::copies::{is_later, is_own};
-use crate::protocol::names::OwnerId;
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::step::Sighting;

@@ -13,8 +13,8 @@ use super::{Cause, ClusterInfo, DataLoss, HEADROOM, MarkerCommand, NotVoting};
 use crate::protocol::clocks::Baseline;
 use crate::protocol::members::generation::{Generations, generation_at};
 use crate::protocol::members::settings::{ClusterSettings, SHORT_DISCOVERY, TOKEN_LEAD};
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// A client must renew its claim within this time. Otherwise another one takes over.
 pub(crate) const CLAIM_LIFE: Duration = Duration::from_secs(2);

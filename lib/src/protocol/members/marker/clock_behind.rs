@@ -3,8 +3,8 @@
 use super::stored::{Phase, ServerRun, StoredMarker};
 use super::{DEFAULT_MAX_LEASE, HEADROOM, NotVoting};
 use crate::protocol::members::short_pause::short_wait;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// Whether a marker that has survived a loss of data shows that the server's clock is behind the one that wrote it. A
 /// healthy marker is up to [`HEADROOM`] ahead.

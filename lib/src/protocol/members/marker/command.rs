@@ -8,8 +8,8 @@
 use super::{Cause, ClusterInfo, HEADROOM, Marker, NotVoting, not_voting};
 use crate::protocol::clocks::ClockUpdate;
 use crate::protocol::clocks::{ClockRecord, ClockStep};
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// Reads or changes a node's marker.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::protocol::time::WallTime;
+use crate::time::WallTime;
 
 /// A client that allows eviction says so in the marker for this long. Idle ones write it once a minute.
 const ALLOWED_FOR: Duration = Duration::from_mins(3);

@@ -17,8 +17,8 @@ use super::NotVoting;
 use super::stored::{Phase, ServerRun, StoredMarker};
 use crate::protocol::members::generation::time_of;
 use crate::protocol::members::settings::SHORT_DISCOVERY;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// A client's reason to believe that an old server may still grant locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

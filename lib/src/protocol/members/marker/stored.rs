@@ -14,8 +14,8 @@ use super::evictions::{EVICTED, EvictionRecord, RESET, Statistics};
 use super::{Marker, MarkerState, NotVoting, not_voting};
 use crate::protocol::members::generation::Generations;
 use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD, discovery_time};
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
+use crate::time::WallTime;
 
 /// One run of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

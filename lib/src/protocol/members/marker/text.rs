@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::{Cause, ClusterInfo, Marker};
 use crate::protocol::clocks::{Baseline, ClockRecord};
-use crate::protocol::time::{WallTime, millis_ceil};
 use crate::protocol::token::FencingToken;
+use crate::time::{WallTime, millis_ceil};
 
 /// The first word of a prepared marker. Clients of 0.9.0 initialise nodes with the same one.
 const PREPARED: &str = "2";

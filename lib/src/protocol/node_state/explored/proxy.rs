@@ -1,20 +1,20 @@
 //! Translates between the model and the state machines of the first owner's releases and extensions.
 
 use super::{Kind, LEASE, OWNERS, Order, Verb, micros, name, small};
+use crate::names::OwnerId;
 use crate::protocol::hold::extend;
 use crate::protocol::hold::extend::Extend;
 use crate::protocol::hold::machine::{Effect, Machine as _};
 use crate::protocol::hold::release;
 use crate::protocol::hold::release::{Bounds, Release};
 use crate::protocol::hold::scripted::{Caller, Scripted};
-use crate::protocol::names::OwnerId;
 use crate::protocol::op::{ANY_TIME, NewLease, Op};
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::step::UNKNOWN;
-use crate::protocol::time::Moment;
 use crate::protocol::validity::Drift;
 use crate::protocol::vote::Vote;
+use crate::time::Moment;
 
 /// A node's reply.
 #[derive(Clone, Debug)]

@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use super::{DOUBTED, Details, Replies, for_permits};
+use super::permits::for_permits;
+use super::{DOUBTED, Details, Replies};
 use crate::protocol::members::generation::Generations;
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::vote::Vote;

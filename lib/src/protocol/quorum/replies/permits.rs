@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::Replies;
 use crate::protocol::clocks::Span;
 use crate::protocol::shared::PermitNumbers;
-use crate::protocol::time::Moment;
 use crate::protocol::vote::{Vote, majority};
+use crate::time::Moment;
 
 /// Replaces the vote of a node that lacks one of the agreed permits, or has a higher total.
 static OTHER_PERMITS: Vote = Vote::Unfenced { floor: None };

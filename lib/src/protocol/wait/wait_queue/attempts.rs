@@ -8,9 +8,9 @@ use super::{
     Action, Actions, CLAIM_TIMEOUT, Position, Profile, RENEW_EVERY, SHORTEST_INTERVAL, WaitQueue,
 };
 use crate::protocol::quorum::vote_count::Failure;
-use crate::protocol::time::Moment;
 use crate::protocol::wait::progress::{FailedAttempt, Progress};
 use crate::protocol::want::Want;
+use crate::time::Moment;
 
 /// A queue without waiters is kept for this long, in case a request waits again. Until then, the process keeps its order.
 const LINGER: Duration = Duration::from_secs(5);

@@ -7,11 +7,11 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::protocol::op::Op;
-use crate::protocol::time::Moment;
 use crate::protocol::wait::list::Call;
 use crate::protocol::wait::progress::Progress;
 use crate::protocol::wait::standing::Update;
 use crate::protocol::want::Want;
+use crate::time::Moment;
 
 /// The order of waiters: the ticket, or the token clock when the waiter joined, and the request id.
 pub(crate) type Position = (u64, u64);

@@ -3,7 +3,7 @@
 //! Other files only record reasons for an attempt, with [`WaitQueue::try_by`]. [`WaitQueue::next_attempt`] weighs them.
 
 use super::{Position, Profile, WaitQueue};
-use crate::protocol::time::Moment;
+use crate::time::Moment;
 
 pub(super) enum NextAttempt {
     At(Moment),

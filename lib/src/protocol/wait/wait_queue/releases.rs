@@ -9,8 +9,8 @@
 
 use super::{Action, Actions, Position, Profile, WaitQueue};
 use crate::protocol::op::Op;
-use crate::protocol::time::Moment;
 use crate::protocol::want::Want;
+use crate::time::Moment;
 
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Until when a new request must leave the lock to other processes. Plain readers take it from none.

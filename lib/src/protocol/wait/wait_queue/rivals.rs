@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use super::{Action, Actions, Profile, WaitQueue};
-use crate::protocol::time::Moment;
 use crate::protocol::wait::list::Call;
 use crate::protocol::wait::progress::FailedAttempt;
 use crate::protocol::wait::standing::Order;
+use crate::time::Moment;
 
 /// Subscriptions outlast their need by this time only, since others take each subscriber for a waiter.
 pub(super) const LISTEN: Duration = Duration::from_millis(100);

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Action, Deadline, Event, Exit, Profile, WaitQueue};
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::vote_count::Failure;
-use crate::protocol::time::Moment;
 use crate::protocol::wait::list::Call;
 use crate::protocol::wait::progress::{FailedAttempt, Progress};
 use crate::protocol::wait::schedule::{Plan, Schedule};
 use crate::protocol::wait::standing::{Standing, Update};
 use crate::protocol::want::Want;
+use crate::time::Moment;
 
 /// The delay of each waiter.
 const DELAY: Duration = Duration::from_millis(200);

@@ -13,8 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::events::{Position, Profile};
-use crate::protocol::time::Moment;
 use crate::protocol::wait::progress::Progress;
+use crate::time::Moment;
 
 pub(super) enum WaiterPhase<L> {
     /// The queue keeps the request's progress, to which it adds the failures of others.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{MAX_LEASE, OWNERS, Steps, Theme, main_lock};
+use crate::names::{OwnerId, Resource};
 use crate::node::redis::differential::contents::millis;
 use crate::protocol::members::marker::stored::StoredMarker;
 use crate::protocol::members::settings::TOKEN_LEAD;
-use crate::protocol::names::{OwnerId, Resource};
 use crate::protocol::node_state::contents::{Contents, Record, StoredValue};
 use crate::protocol::op::{ANY_TIME, AcquireMode, NewLease, Op, OpDiscriminants, Turn};
 use crate::protocol::rebuild::tombstone::HolderId;
@@ -17,8 +17,8 @@ use crate::protocol::stored::heir::Heir;
 use crate::protocol::stored::revocation;
 use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::protocol::stored::unconverted;
-use crate::protocol::time::{micros, millis_ceil};
 use crate::protocol::token::FencingToken;
+use crate::time::{micros, millis_ceil};
 
 /// The owner that a step is about, and what it has on the node.
 pub(super) struct Subject {

@@ -6,21 +6,21 @@ use std::time::Duration;
 use strum::VariantArray as _;
 
 use super::{MAX_LEASE, Steps, TestStep, main_lock};
+use crate::names::Resource;
 use crate::node::recovery::{RecoveryOp, RecoveryOpDiscriminants};
 use crate::protocol::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
 use crate::protocol::members::marker::old_server::OldServer;
 use crate::protocol::members::marker::stored::{Claim, Phase};
 use crate::protocol::members::marker::{DataLoss, MarkerCommand};
-use crate::protocol::names::Resource;
 use crate::protocol::node_state::contents::{Contents, Record};
 use crate::protocol::rebuild::shares::{Ended, StoredShare};
 use crate::protocol::rebuild::{StoredLock, shared_value};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::stored::heir::Heir;
-use crate::protocol::time::WallTime;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
+use crate::time::WallTime;
 
 /// The id of the claim in the marker, if that has one.
 const CLAIM: u64 = 7;

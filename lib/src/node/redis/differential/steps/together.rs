@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::ops::owner_in;
 use super::{MAX_LEASE, Steps, TestStep};
-use crate::protocol::names::Resource;
+use crate::names::Resource;
 use crate::protocol::node_state::contents::Contents;
 use crate::protocol::op::{AcquireMode, NewLease, Op};
 use crate::protocol::stored::entry::{Call, Entry};

@@ -9,17 +9,18 @@ use std::time::Duration;
 
 use deadpool::managed::{Manager, Object, Pool, PoolError, TimeoutType, Timeouts};
 use futures_util::future::FutureExt;
-use futures_util::stream::{self, FuturesOrdered, StreamExt};
-use redis::aio::{ConnectionLike, MultiplexedConnection};
+use futures_util::stream;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use redis::aio::{MultiplexedConnection, ConnectionLike};
 use redis::{Cmd, Pipeline, RedisError};
 use tokio::runtime::Handle;
 
 use super::Endpoint;
+use crate::names::NodeId;
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::feed::Feed;
 use crate::node::redis::connect::link::Link;
 use crate::node::redis::connect::listener::Listener;
-use crate::protocol::names::NodeId;
 use crate::protocol::vote::{Fault, FaultKind};
 use crate::runtime::callbacks::on_blocking_thread;
 use crate::runtime::scope::Scope;

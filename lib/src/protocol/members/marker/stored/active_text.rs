@@ -17,7 +17,7 @@ use crate::protocol::members::marker::evictions::EvictionRecord;
 use crate::protocol::members::marker::text;
 use crate::protocol::members::marker::text::NONE;
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::time::{WallTime, millis_ceil};
+use crate::time::{WallTime, millis_ceil};
 
 /// The word after the generations. An upgrade writes it last, and clients refuse a marker with another one.
 const COMPLETE: &str = "1";

@@ -10,6 +10,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::clock::{Clock as _, SystemClock};
+use crate::entropy::{Entropy, SystemEntropy, check_process, uuid_v7};
+use crate::time::WallTime;
+
 /// The longest resource name in bytes. That leaves room for a prefix, an identity and a name of 512 bytes.
 pub const MAX_RESOURCE_BYTES: usize = 1024;
 /// The longest owner id in bytes.
@@ -147,6 +151,18 @@ impl Borrow<str> for Resource {
 pub struct OwnerId(Arc<str>);
 
 impl OwnerId {
+    /// A new owner id, a UUID of version 7. Acquires without an owner use such an id.
+    pub fn fresh() -> Self {
+        check_process();
+        Self::random(&SystemEntropy, SystemClock.wall())
+    }
+
+    /// A UUID of version 7 for this time.
+    pub(crate) fn random(entropy: &dyn Entropy, wall: WallTime) -> Self {
+        let mut buffer = uuid::Uuid::encode_buffer();
+        Self::unchecked(uuid_v7(entropy, wall).hyphenated().encode_lower(&mut buffer))
+    }
+
     /// Checks an owner id. Returns an error if it is empty or too long.
     pub fn new(id: impl Into<Arc<str>>) -> Result<Self, InvalidName> {
         let id = id.into();
@@ -246,6 +262,14 @@ impl NodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn owner_ids_are_version_7_uuids() {
+        let owner = OwnerId::random(&SystemEntropy, WallTime::from_micros(1_700_000_000_000_000));
+        let uuid = uuid::Uuid::parse_str(owner.as_str()).unwrap();
+        assert_eq!(uuid.get_version_num(), 7);
+        assert_eq!(uuid.get_timestamp().unwrap().to_unix().0, 1_700_000_000);
+    }
 
     #[test]
     fn names_are_bounded_in_bytes() {
