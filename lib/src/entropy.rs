@@ -83,6 +83,7 @@ pub(crate) fn uuid_v7(entropy: &dyn Entropy, wall: WallTime) -> uuid::Uuid {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::names::OwnerId;
 
     #[test]
     fn fresh_owner_ids_differ() {

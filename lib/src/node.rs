@@ -13,7 +13,7 @@ mod unanswered;
 
 pub use crate::protocol::members::admission::Admission;
 pub(crate) use crate::subscription::Subscription;
-pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
+pub(crate) use client_node::ClientNode;
 pub(crate) use receiver::Purpose;
 pub use receiver::{ReplyReceiver, ReplySender};
 pub(crate) use recovery::RecoveryClient;
@@ -28,10 +28,10 @@ use std::time::Duration;
 use crate::clock::Moment;
 use crate::names::{NodeId, Resource};
 use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{MarkerCommand, MarkerState};
 use crate::protocol::op::Op;
 use crate::protocol::vote::{Fault, FaultKind};
-use crate::protocol::members::marker::stored::Marked;
 
 /// The future of a node's less frequent operations.
 pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;

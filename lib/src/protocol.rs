@@ -10,11 +10,13 @@
 //
 // Start with `op`, the operations of a node, `node_state`, its rules, and `quorum`, which counts the votes of all nodes.
 // `docs/internals/glossary.md` defines the words.
+pub(crate) mod acquire;
 pub(crate) mod clocks;
 pub(crate) mod confirmation;
 pub(crate) mod heal;
 pub(crate) mod hold;
 pub(crate) mod inspect;
+pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod node_state;
 pub(crate) mod op;

@@ -4,6 +4,7 @@
 //! This is the lowest part of the client. It sends commands and collects replies, and keeps no state about any lock.
 
 pub(crate) mod broadcast;
+pub(crate) mod driver;
 pub(crate) mod gate;
 mod leases;
 mod look_ups;

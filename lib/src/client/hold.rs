@@ -1,8 +1,8 @@
 //! Extends and releases locks that are held, by their grants or by their names.
 
 mod conversions;
-mod driver;
 mod extend;
+mod host;
 mod minimum;
 mod release;
 mod resolve;

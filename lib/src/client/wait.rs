@@ -31,13 +31,14 @@ use self::list::Way;
 pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, WaitQueue};
 use self::reservation::Reservation;
-use super::attempt::request::{MAX_ROUNDS, Request};
+use super::attempt::request::Request;
 use super::attempt::ticket::Ticket;
 use super::attempt::{Acquired, Proposer};
 use super::group::Group;
 use super::heal::ReleaseListener;
 use crate::error::Error;
 use crate::names::Resource;
+use crate::protocol::acquire::MAX_ROUNDS;
 use crate::protocol::wait::outage_retry::Rests;
 use crate::protocol::wait::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position, RENEW_EVERY};
 
@@ -88,7 +89,7 @@ impl Waiters {
 
     /// How long a new request must leave the lock to other processes, and whether it must then ask the waiting list.
     fn before_request(&self, request: &Request) -> (Duration, bool) {
-        let Some(queue) = self.queue(&request.key) else { return (Duration::ZERO, false) };
+        let Some(queue) = self.queue(&request.goal.key) else { return (Duration::ZERO, false) };
         let (state, now) = (queue.state.lock(), request.group().clock.now());
         // Tickets have their own order. But a lone waiter with `fifo` would always overtake those without one.
         let backs_off = !request.spec.fifo || state.has_rivals(now) && !state.has_waiters();
@@ -98,7 +99,7 @@ impl Waiters {
 
     /// Records an attempt that was made without the queue's task.
     fn tried(&self, request: &Request, acquired: Option<&Acquired>) {
-        if let Some(queue) = self.queue(&request.key) {
+        if let Some(queue) = self.queue(&request.goal.key) {
             acquired.inspect(|lock| queue.note_holder(lock));
             queue.handle(Event::TriedAlone {
                 want: request.spec.want,
@@ -142,7 +143,7 @@ fn with_queue<T>(
 
 impl Place {
     fn join(waiters: &Arc<Waiters>, request: &Arc<Request>, ticket: Option<&Arc<Ticket>>) -> Self {
-        with_queue(waiters, &request.key, |queue| Self {
+        with_queue(waiters, &request.goal.key, |queue| Self {
             queue: Arc::clone(queue),
             position: queue.add(request, ticket),
         })

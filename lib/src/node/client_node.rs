@@ -33,7 +33,6 @@ use crate::protocol::vote::{Fault, Reply, Vote};
 
 /// Attempts are deferred for at least this time.
 const DELAY: Duration = Duration::from_millis(5);
-pub(crate) const LONGEST_DELAY: Duration = Duration::from_millis(10);
 /// The turns that the client's other tasks get before due attempts are sent. In an idle client, they take no time.
 const TURNS: usize = 3;
 /// The operation's name for reads and changes of the marker.

@@ -77,6 +77,9 @@ const FAR_AHEAD: u64 = 1_000_000;
 /// The replies to a longer round only show a range of the nodes' present time.
 const SHORT_ROUND: Duration = Duration::from_millis(250);
 
+/// Clients that are next to the nodes estimate their time less exactly than a round trip.
+const LEAST_LEAD: Duration = Duration::from_millis(1);
+
 /// A clock that follows the median of the nodes' clocks, and strictly rises. Its readings in microseconds are
 /// the sequence numbers of rounds, releases and extensions. Tokens are made from them.
 ///
@@ -168,6 +171,13 @@ impl TokenClock {
         if self.last > latest.saturating_add(FAR_AHEAD) {
             (self.last, self.floor) = (time, FencingToken::ZERO);
         }
+    }
+
+    /// Makes the next sequence numbers higher than the cutoffs that a request may meet, after a round that `took` this long.
+    /// The clock is behind the nodes by up to a round trip, so a distant client would otherwise be cut off again.
+    pub(crate) fn pass_cutoffs(&mut self, took: Duration, now: Moment, median: WallTime) {
+        self.align_after(took, now, median);
+        self.pass(now, median.plus(took.max(LEAST_LEAD)).as_micros());
     }
 }
 

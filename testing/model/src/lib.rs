@@ -1,7 +1,7 @@
 //! Models of the quorum protocol. They explore every order of messages, losses and expiries, with few
 //! clients and small tokens. `docs/internals/protocol.md` describes the protocol.
 //!
-//! [`together`] has all steps of one owner, on nodes that execute the library's own rules. The others explore what it
+//! [`together`] has all steps of one owner, with the library's own machines and its rules for a node. The others explore what it
 //! leaves out, such as time.
 //!
 //! [`node`] has the rules of one node. `tests/node.rs` compares them with those of the library.

@@ -44,6 +44,7 @@ impl Explorable for share_tokens::Config {}
 impl Explorable for shares::Config {}
 impl Explorable for tickets::Config {}
 impl Explorable for crate::together::Config {}
+impl Explorable for crate::together::attempt::Config {}
 impl Explorable for tokens::Config {}
 impl Explorable for crate::zones::Config {}
 

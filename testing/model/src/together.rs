@@ -1,5 +1,5 @@
-//! The model of all steps together, on three nodes that execute the library's own rules. Releases and extensions run
-//! the library's state machines.
+//! The model of all steps together, on three nodes that execute the library's own rules. Acquires, extensions and
+//! releases run the library's state machines. [`attempt`] explores one acquire message by message.
 //!
 //! An owner acquires a lock, repeats that, extends, upgrades, downgrades and releases it, and acquires it again. Each
 //! request passes through one of three proxies, whose clocks differ. It reaches some nodes at once, and the others at any
@@ -9,6 +9,7 @@
 //! **Left to other models.** No lease ends, and readers ask for different permits. A rebuild is one step:
 //! [`rebuild`](super::rebuild) explores its passes.
 
+pub mod attempt;
 mod background;
 mod machines;
 mod nodes;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use everlock::testing::explored::Kind;
 use stateright::{Model, Property};
 
-use self::machines::Machines;
+use self::machines::{Attempts, Machines};
 use self::nodes::Nodes;
 pub use self::state::{Action, Clock, Request, State};
 use self::state::{NODES, OWNER, QUORUM, RIVAL, Set, is_quorum};
@@ -92,6 +93,7 @@ pub struct Config {
     pub rules: Rules,
     nodes: Arc<Nodes>,
     machines: Arc<Machines>,
+    attempts: Arc<Attempts>,
 }
 
 impl Config {

@@ -5,12 +5,25 @@ use everlock_model::configs::{
     refused, released_twice, renewed,
 };
 use everlock_model::named::{LONG, SHORT, keep_promises, named, walked};
+use everlock_model::together::attempt::{self, Before};
 use everlock_model::together::{Config, FREE, KEPT, Rules, SPARED};
 
 #[track_caller]
 fn breaks(setting: fn(&mut Config), promise: &'static str, change: impl FnOnce(&mut Rules)) {
     let mut config = Config::default();
     setting(&mut config);
+    change(&mut config.rules);
+    everlock_model::run::breaks(config, promise);
+}
+
+fn attempt_after(before: Before, reads: bool) -> impl FnOnce(&mut attempt::Config) {
+    move |config| (config.before, config.reads, config.late) = (before, reads, 3)
+}
+
+#[track_caller]
+fn breaks_attempt(promise: &'static str, change: impl FnOnce(&mut attempt::Rules)) {
+    let mut config = attempt::Config::default();
+    attempt_after(Before::DeadKey, false)(&mut config);
     change(&mut config.rules);
     everlock_model::run::breaks(config, promise);
 }
@@ -28,6 +41,11 @@ fn with_all_rules_every_promise_is_kept() {
         named("together-rival", SHORT, beside_a_rival),
         named("together-conversions", SHORT, conversions),
         named("together-downgrades", SHORT, downgrades),
+        named("attempt", SHORT, attempt_after(Before::Nothing, false)),
+        named("attempt-dead-key", SHORT, attempt_after(Before::DeadKey, false)),
+        named("attempt-repeated", SHORT, attempt_after(Before::Held, false)),
+        named("attempt-reader", SHORT, attempt_after(Before::DeadKey, true)),
+        named("attempt-reader-repeated", SHORT, attempt_after(Before::Held, true)),
         walked("together-walks", SHORT, 5_000, all_together()),
         walked("together-walks-long", LONG, 300_000, all_together()),
     ]);
@@ -121,4 +139,19 @@ fn a_request_that_is_refused_keeps_a_released_lock_alive() {
 #[test]
 fn nodes_must_refuse_a_late_extension_for_the_next_acquisition() {
     breaks(renewed, SPARED, |rules| rules.extension_spares_later = false);
+}
+
+#[test]
+fn a_round_that_wins_after_its_undo_has_no_quorum() {
+    breaks_attempt(KEPT, |rules| rules.undone_round_loses = false);
+}
+
+#[test]
+fn a_silent_node_takes_the_lock_after_the_attempt_has_failed() {
+    breaks_attempt(FREE, |rules| rules.undoes_on_silent_nodes = false);
+}
+
+#[test]
+fn a_caller_that_goes_away_leaves_its_values() {
+    breaks_attempt(FREE, |rules| rules.undoes_after_caller = false);
 }

@@ -3,51 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::host::AttemptHost;
 use super::request::Request;
-use super::round::Round;
-use super::undo::Undo;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
-use crate::protocol::quorum::vote_count::Won;
-use crate::protocol::token::FencingToken;
+use crate::client::group::driver::Operation;
+use crate::protocol::acquire::{Acquire, Granted};
+use crate::protocol::stored::entry::Call;
 use crate::protocol::wait::token_range::TokenRange;
-
-impl Request {
-    /// The result of a request that could adopt its owner's lock by this round. It holds nothing.
-    pub(super) fn adoptable(&self, round: &Round) -> Acquired {
-        let won = Won { token: FencingToken::ZERO, valid_until: round.votes.valid_until() };
-        let mut lock = self.acquired(won, round);
-        lock.source.0 = Some(Source::Adoptable);
-        lock
-    }
-
-    pub(super) fn acquired(&self, won: Won, round: &Round) -> Acquired {
-        let lease = self.spec.lease;
-        let undo = Arc::clone(&round.undo);
-        let permits = round.votes.replies().agreed_permits();
-        let grant = Grant {
-            resource: self.name.clone(),
-            key: self.key.clone(),
-            share: permits.cloned(),
-            min_hold: self.min_hold(),
-            owner: self.owner.clone(),
-            token: won.token,
-            number: undo.round_id.number(),
-            validity: Validity::new(won.valid_until, undo.round_id.number()),
-            attempts: self.attempts(),
-            clock: Arc::clone(&self.group().clock),
-            permit: permits.and_then(|permits| permits.numbers.first().copied().map(u32::from)),
-            parts: Arc::default(),
-            tokens: Arc::default(),
-            next_tokens: self
-                .is_section()
-                .then_some(TokenRange { proposed: round.proposed, lease }),
-        };
-        let min_validity = self.spec.min_validity;
-        Acquired { grant, min_validity, source: Untaken(Some(Source::Round(undo))) }
-    }
-}
 
 /// An acquired lock that the caller has not taken yet. If it is dropped, it is undone, or released if a section passed it
 /// on.
@@ -62,7 +26,8 @@ struct Untaken(Option<Source>);
 
 /// Where an acquired lock came from.
 enum Source {
-    Round(Arc<Undo>),
+    /// The round with this id, which its attempt can still undo.
+    Round(Arc<Operation<AttemptHost, Acquire>>, Call),
     /// Another section of this client. The function releases the lock.
     Section(Box<dyn FnOnce() + Send + Sync>),
     /// Nowhere yet: the request has [deferred](Adoption::Deferred) its adoption.
@@ -70,6 +35,41 @@ enum Source {
 }
 
 impl Acquired {
+    pub(super) fn won(attempt: &Arc<Operation<AttemptHost, Acquire>>, granted: Granted) -> Self {
+        let source = Source::Round(Arc::clone(attempt), granted.round_id);
+        Self::new(&attempt.host.request, granted, source)
+    }
+
+    /// The result of a request that could adopt its owner's lock. It holds nothing.
+    pub(super) fn adoptable(request: &Request, granted: Granted) -> Self {
+        Self::new(request, granted, Source::Adoptable)
+    }
+
+    fn new(request: &Request, granted: Granted, source: Source) -> Self {
+        let Granted { round_id, token, valid_until, permits, proposed } = granted;
+        let grant = Grant {
+            resource: request.name.clone(),
+            key: request.goal.key.clone(),
+            permit: permits
+                .as_ref()
+                .and_then(|permits| permits.numbers.first().copied().map(u32::from)),
+            share: permits,
+            min_hold: request.goal.min_hold,
+            owner: request.goal.owner.clone(),
+            token,
+            number: round_id.number(),
+            validity: Validity::new(valid_until, round_id.number()),
+            attempts: request.attempts(),
+            clock: Arc::clone(&request.group().clock),
+            parts: Arc::default(),
+            tokens: Arc::default(),
+            next_tokens: request
+                .is_section()
+                .then_some(TokenRange { proposed, lease: request.spec.lease }),
+        };
+        Self { grant, min_validity: request.goal.min_validity, source: Untaken(Some(source)) }
+    }
+
     /// A lock that another section has passed on. If it is not taken, `release` gets it.
     pub(crate) fn passed_on(
         request: &Request,
@@ -88,8 +88,8 @@ impl Acquired {
 
     /// The id of the request that acquired the lock on the nodes.
     pub(crate) fn request(&self) -> Option<u64> {
-        let Some(Source::Round(undo)) = &self.source.0 else { return None };
-        Some(undo.round_id.request())
+        let Some(Source::Round(_, round_id)) = &self.source.0 else { return None };
+        Some(round_id.request())
     }
 
     /// Whether another request must adopt the lock before it can be taken.
@@ -99,8 +99,9 @@ impl Acquired {
 
     /// Takes the lock, which the caller must release.
     pub(crate) fn take(mut self) -> Grant {
-        if let Some(Source::Round(round)) = self.source.0.take() {
-            round.taken(&self.grant);
+        if let Some(Source::Round(attempt, _)) = self.source.0.take() {
+            attempt.host.validity.get_or_init(|| self.grant.validity.clone());
+            attempt.step(|machine, _| machine.take());
         }
         self.grant
     }
@@ -114,7 +115,9 @@ impl Acquired {
 impl Drop for Untaken {
     fn drop(&mut self) {
         match self.0.take() {
-            Some(Source::Round(round)) => round.send_all(true),
+            Some(Source::Round(attempt, _)) => {
+                attempt.step(|machine, host| machine.give_back(host, host.request.group().now()));
+            }
             Some(Source::Section(release)) => release(),
             Some(Source::Adoptable) | None => {}
         }

@@ -20,17 +20,18 @@ use crate::client::group::Group;
 use crate::client::heal::Healer;
 use crate::client::spec::{CallState, Minimum, Role, Spec};
 use crate::clock::Moment;
+use crate::entropy::roll;
 use crate::error::Error;
-use crate::names::{OwnerId, Resource};
+use crate::names::Resource;
 use crate::observer::{Event, Trace};
+use crate::protocol::acquire::view::Goal;
 use crate::protocol::quorum::vote_count::{Failure, VoteCount};
+use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::minimum::whole_millis;
+use crate::protocol::stored::revocation;
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 use crate::protocol::wait::progress::{FailedAttempt, Progress};
 use crate::protocol::wait::schedule::Schedule;
-
-/// The most rounds of one attempt, besides one that was undone too soon.
-pub(crate) const MAX_ROUNDS: u32 = 4;
 
 /// The name that the caller gave, and its key on the nodes.
 pub(crate) type Names = (Resource, Resource);
@@ -39,16 +40,12 @@ pub(crate) struct Request {
     pub(crate) proposer: Arc<Proposer>,
     /// The name that the caller gave.
     pub(crate) name: Resource,
-    /// Its key on the nodes.
-    pub(crate) key: Resource,
-    pub(crate) owner: OwnerId,
+    pub(crate) goal: Goal,
     pub(crate) spec: Spec,
     pub(crate) state: CallState,
     pub(crate) began: Moment,
-    /// A random number.
-    pub(crate) id: u64,
     /// The sequence number of its last round, if a node's highest token has put that ahead of the clock.
-    pub(crate) last_number: AtomicU64,
+    pub(super) last_number: AtomicU64,
     /// Traces the commands to the nodes, also those that the queue's task sends.
     pub(crate) trace: Option<Arc<dyn Trace>>,
     pub(crate) progress: Mutex<Progress>,
@@ -70,7 +67,7 @@ pub(crate) struct Request {
     pub(crate) limit_for_others: OnceLock<u16>,
     /// The rounds of its downgrade that a node may have executed. No undo restores the writer there, so the caller must
     /// not get a refusal.
-    conversions: AtomicU32,
+    pub(super) conversions: AtomicU32,
 }
 
 impl Request {
@@ -84,10 +81,26 @@ impl Request {
         Arc::new(Self {
             proposer: Arc::clone(proposer),
             name,
-            key,
             began: now,
-            owner: spec.owner_id(group),
-            id: spec.renews().unwrap_or_else(|| group.entropy.bits()),
+            goal: Goal {
+                key,
+                owner: spec.owner_id(group),
+                id: spec.renews().unwrap_or_else(|| group.entropy.bits()),
+                want: spec.want,
+                share: spec.want.access().map(PermitNumbers::any).map(Arc::new),
+                min_hold: if let Minimum::OnNodes(time) = spec.minimum {
+                    whole_millis(time)
+                } else {
+                    Duration::ZERO
+                },
+                min_validity: spec.min_validity,
+                adoption: spec.adoption(),
+                is_writer: spec.is_writer,
+                renews: spec.renews().is_some(),
+                shares_owner: spec.owner.is_some(),
+                has_retries: spec.wait.most_retries() > 0,
+                fifo: spec.fifo,
+            },
             last_number: AtomicU64::new(0),
             trace: group.follow(),
             progress: Mutex::new(Progress {
@@ -119,14 +132,6 @@ impl Request {
 
     pub(crate) fn healer(&self) -> &Arc<Healer> {
         &self.proposer.healer
-    }
-
-    /// The minimum hold that the nodes keep.
-    pub(crate) fn min_hold(&self) -> Duration {
-        match self.spec.minimum {
-            Minimum::OnNodes(time) => whole_millis(time),
-            Minimum::None | Minimum::ByLease(_) => Duration::ZERO,
-        }
     }
 
     /// Reports that the caller waits. Only the first call of an acquire has an effect.
@@ -166,6 +171,48 @@ impl Request {
         self.spec.role == Role::Section
     }
 
+    /// Waits until the client knows the nodes' time. Each try that no node answers counts as an attempt.
+    pub(crate) async fn await_time(&self) -> Result<(), Error> {
+        while let Err(Error::Unavailable { report, .. }) = self.group().learn_time().await {
+            self.count_attempt();
+            self.record_failure(Failure::Unavailable, None, 0);
+            let Some(next) = self.next_attempt() else {
+                return Err(Error::Unavailable { attempts: self.attempts(), report });
+            };
+            self.report_waiting();
+            tokio::time::sleep(self.group().remaining(next)).await;
+        }
+        Ok(())
+    }
+
+    pub(super) fn count_attempt(&self) {
+        self.progress.lock().schedule.begin(self.group().clock.now());
+        if let Some(counter) = &self.state.counter {
+            counter.raise(self.attempts());
+        }
+    }
+
+    /// Records an attempt that has failed, with the `votes` of its last round and the event index of that.
+    pub(super) fn record_failure(
+        &self,
+        reason: Failure,
+        votes: Option<Arc<VoteCount>>,
+        proposed: u64,
+    ) {
+        let (at, roll) = (self.group().now(), roll(&*self.group().entropy));
+        let is_revoked = matches!(reason, Failure::Contended { .. })
+            && votes.as_ref().is_some_and(|it| revocation::is_refused(it.replies().votes()));
+        self.is_revoked.store(is_revoked, Ordering::Relaxed);
+        let progress = &mut *self.progress.lock();
+        // The time of the attempt uses up no retries.
+        progress.schedule.after(reason, at, roll);
+        progress.blocks_others |= self.limit_for_others.get().is_some();
+        let last = &mut progress.last_failure;
+        let is_away = reason == Failure::Unavailable && last.reason == reason;
+        let since = if is_away { last.since } else { at };
+        *last = FailedAttempt { reason, votes, at, since, proposed, roll };
+    }
+
     /// The length of the queue, if the last attempt has found it full.
     pub(crate) fn full_queue(&self) -> Option<u32> {
         let votes = self.progress.lock().last_failure.votes.clone()?;
@@ -200,7 +247,7 @@ impl Request {
                 if let Some(place) = &self.state.place {
                     place.time_out();
                     // A request for several locks tries each once, and then waits.
-                    let goes_on = self.tries_once() && !self.spec.wait.is_single_try();
+                    let goes_on = self.goal.tries_once() && !self.spec.wait.is_single_try();
                     self.leaves_reservation.store(place.continues() || goes_on, Ordering::Relaxed);
                 }
                 let age = group.clock.now().saturating_since(at);

@@ -9,40 +9,25 @@ use std::sync::Arc;
 use crate::clock::{Clock, Moment};
 use crate::node::{Admission, Node, Purpose, ReplyReceiver, ReplySender};
 use crate::observer::Trace;
+use crate::protocol::machine::{Count, Route};
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::{Details, Replies};
-use crate::protocol::quorum::vote_count::VoteCount;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Report, Vote};
-
-/// Keeps the replies to one command.
-pub(crate) trait Count {
-    fn replies(&mut self) -> &mut Replies;
-}
-
-impl Count for Replies {
-    fn replies(&mut self) -> &mut Replies {
-        self
-    }
-}
-
-impl Count for VoteCount {
-    fn replies(&mut self) -> &mut Replies {
-        self.replies_mut()
-    }
-}
 
 /// One command to several nodes.
 pub(crate) struct Broadcast {
     receiver: ReplyReceiver,
-    /// Commands are not sent later than this, and the wait for replies ends.
+    /// Commands are not sent later than this.
     not_after: Moment,
+    /// The wait for replies ends then.
+    until: Moment,
     purpose: Purpose,
 }
 
 impl Broadcast {
     /// A broadcast that ignores late replies.
     pub(crate) fn new(not_after: Moment) -> Self {
-        Self { receiver: ReplyReceiver::new(), not_after, purpose: Purpose::Vote }
+        Self { receiver: ReplyReceiver::new(), not_after, until: not_after, purpose: Purpose::Vote }
     }
 
     /// A broadcast that passes replies to `late` once it was dropped.
@@ -50,18 +35,23 @@ impl Broadcast {
         not_after: Moment,
         late: impl Fn(usize, Reply) + Send + Sync + 'static,
     ) -> Self {
-        Self { receiver: ReplyReceiver::with_late(late), not_after, purpose: Purpose::Vote }
+        Self {
+            receiver: ReplyReceiver::with_late(late),
+            not_after,
+            until: not_after,
+            purpose: Purpose::Vote,
+        }
     }
 
     /// Like [`Broadcast::with_late`], with the vote and the details of each reply.
-    pub(crate) fn with_late_details(
+    pub(super) fn with_late_details(
         not_after: Moment,
         late: impl Fn(usize, &Vote, &Details) + Send + Sync + 'static,
     ) -> Self {
         let receiver = ReplyReceiver::with_late_details(move |(node, reply, details)| {
             late(node, &reply.vote, &details);
         });
-        Self { receiver, not_after, purpose: Purpose::Vote }
+        Self { receiver, not_after, until: not_after, purpose: Purpose::Vote }
     }
 
     /// Gives its commands a trace.
@@ -94,38 +84,31 @@ impl Broadcast {
         }
     }
 
-    /// Like [`Broadcast::send`], beginning with the node `begin`. Nodes that are not among the `first` ones defer
-    /// the command, and may send it until `latest`.
-    pub(crate) fn send_deferring(
-        &self,
-        nodes: &[Arc<dyn Node>],
-        op: &Op,
-        begin: usize,
-        first: Option<&[bool]>,
-        latest: Moment,
-    ) {
-        for node in (0..nodes.len()).map(|node| (begin + node) % nodes.len()) {
+    /// Submits the command to every node, by this route.
+    pub(super) fn send_by(&mut self, nodes: &[Arc<dyn Node>], op: &Op, route: &Route) {
+        self.purpose = if route.wants_holder { Purpose::Holder } else { Purpose::Vote };
+        for node in (route.begin..nodes.len()).chain(0..route.begin) {
             let mut sender = self.sender(node);
-            sender.may_defer = first.is_some_and(|first| !first[node]);
-            let not_after = if sender.may_defer { latest } else { self.not_after };
+            sender.may_defer = route.defers(node);
+            let not_after = route.latest.filter(|_| sender.may_defer).unwrap_or(self.not_after);
             nodes[node].submit(op.clone(), not_after, sender);
         }
     }
 
-    /// Ends the wait for replies at this time, unless it ends sooner.
-    pub(crate) fn shorten(&mut self, not_after: Moment) {
-        self.not_after = self.not_after.min(not_after);
+    /// Ends the wait for replies at this time, unless the node timeout ends sooner.
+    pub(crate) fn wait_until(&mut self, time: Moment) {
+        self.until = self.not_after.min(time);
     }
 
     /// Counts replies until there is a verdict. `verdict` gets the index and the time of each new reply. Returns
     /// `None` if the time for replies is over.
-    pub(crate) async fn decide<C: Count, T>(
+    pub(super) async fn decide<C: Count, T>(
         &mut self,
         clock: &dyn Clock,
         count: &mut C,
         mut verdict: impl FnMut(&mut C, usize, Moment) -> Option<T>,
     ) -> Option<T> {
-        let time = self.not_after.saturating_since(clock.now());
+        let time = self.until.saturating_since(clock.now());
         let decided = async {
             loop {
                 let (index, reply, details) = self.receiver.next_with_details().await;

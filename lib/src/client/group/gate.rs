@@ -329,12 +329,16 @@ impl Drop for Pass {
 impl DetachedPass {
     /// Counts the reply of a node.
     pub(crate) fn count(&self, vote: &Vote) {
-        if matches!(vote, Vote::Failed(_)) {
-            return;
+        if !matches!(vote, Vote::Failed(_)) {
+            self.count_answers(1);
         }
+    }
+
+    /// Counts so many replies without an error.
+    pub(crate) fn count_answers(&self, count: usize) {
         let ended = {
             let (missing, pass) = &mut *self.open.lock();
-            *missing = missing.saturating_sub(1);
+            *missing = missing.saturating_sub(count);
             pass.take_if(|_| *missing == 0)
         };
         if let Some(pass) = ended {

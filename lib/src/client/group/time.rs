@@ -16,9 +16,6 @@ use crate::protocol::op::Op;
 use crate::protocol::vote::{Reply, Vote};
 use crate::time::{WallTime, median};
 
-/// Clients that are next to the nodes estimate their time less exactly than a round trip.
-const LEAST_LEAD: Duration = Duration::from_millis(1);
-
 impl Group {
     /// The next sequence number of the token clock, for a round, a release or an extension.
     pub(crate) fn number(&self) -> u64 {
@@ -31,19 +28,9 @@ impl Group {
     }
 
     /// Aligns the token clock with the replies to a command that was sent at `started`.
-    pub(crate) fn align(&self, started: Moment, median: WallTime) {
+    fn align(&self, started: Moment, median: WallTime) {
         let (mut tokens, now) = (self.tokens.lock(), self.clock.now());
         tokens.align_after(now.saturating_since(started), now, median);
-    }
-
-    /// Makes the next sequence numbers higher than the cutoffs that a request may meet. The token clock is behind the
-    /// nodes by up to a round trip, so a distant client would otherwise be cut off again. The last round began at
-    /// `started`.
-    pub(crate) fn pass_cutoffs(&self, median: WallTime, started: Moment) {
-        self.align(started, median);
-        let now = self.clock.now();
-        let lead = now.saturating_since(started).max(LEAST_LEAD);
-        self.tokens.lock().pass(now, median.plus(lead).as_micros());
     }
 
     /// Sets the token clock forward if it is behind the times in these answers.

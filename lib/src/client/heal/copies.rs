@@ -13,6 +13,7 @@ mod stale;
 mod table;
 
 use std::collections::VecDeque;
+use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,14 +32,12 @@ use crate::clock::Moment;
 use crate::names::{OwnerId, Resource};
 use crate::node::serves;
 use crate::protocol::heal::copies::{
-    FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
+    Confirmation, FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
 };
 use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
 use crate::protocol::members::servers::Servers;
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::replies::Replies;
-use crate::protocol::shared::PermitNumbers;
-use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 
 /// The most inspections at once.
@@ -54,27 +53,32 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// A lock that a quorum has granted or extended.
 #[derive(Clone)]
 pub(crate) struct HeldLock {
-    pub(crate) key: Resource,
-    pub(crate) owner: OwnerId,
-    /// The owner's entry, if it shares the lock.
-    pub(crate) share: Option<Arc<PermitNumbers>>,
-    pub(crate) min_hold: Duration,
-    /// When it was first taken, by the token clock.
-    pub(crate) acquired_at: u64,
-    /// The sequence number of the acquire or extension. A later release has a higher one.
-    pub(crate) number: u64,
-    pub(crate) valid_until: Moment,
+    key: Resource,
+    owner: OwnerId,
+    min_hold: Duration,
     /// The validity of its grant, which ends with a release. `None` if the lock was extended by its name.
-    pub(crate) validity: Option<Validity>,
-    /// The nodes that have confirmed it, a bit each.
-    pub(crate) confirmed: u64,
-    /// Whether the nodes have shown that the owner was granted no other permits than those of `share`.
-    pub(crate) has_all_permits: bool,
-    /// The token with which a quorum has just granted the whole lock. `None` after an extension.
-    pub(crate) token: Option<FencingToken>,
+    validity: Option<Validity>,
+    confirmation: Confirmation,
+}
+
+impl Deref for HeldLock {
+    type Target = Confirmation;
+
+    fn deref(&self) -> &Confirmation {
+        &self.confirmation
+    }
 }
 
 impl HeldLock {
+    pub(crate) fn new(
+        hold: Hold<'_>,
+        validity: Option<Validity>,
+        confirmation: Confirmation,
+    ) -> Self {
+        let (key, owner) = (hold.lock.clone(), hold.owner.clone());
+        Self { key, owner, min_hold: hold.min_hold, validity, confirmation }
+    }
+
     /// The rest of the validity.
     fn remaining(&self, now: Moment) -> Duration {
         let until = self.validity.as_ref().map_or(self.valid_until, Validity::of_any_section);
@@ -98,11 +102,6 @@ impl HeldLock {
     }
 }
 
-/// The nodes that did not confirm one acquire or extension. Their replies may arrive before or after the caller
-/// has the lock.
-#[derive(Default)]
-pub(crate) struct Lacking(Mutex<(Vec<Gap>, Option<HeldLock>)>);
-
 /// A node that may lack a lock.
 #[derive(Clone, Copy)]
 pub(crate) struct Gap {
@@ -115,25 +114,6 @@ impl Gap {
     /// The node that has given this vote on an acquire or an extension.
     pub(crate) const fn after(node: usize, vote: &Vote) -> Self {
         Self { node, is_blocked: matches!(vote, Vote::Exists | Vote::Held { .. }) }
-    }
-}
-
-impl Lacking {
-    /// Notes a node that may lack the lock. Returns the lock if it is held.
-    pub(crate) fn add(&self, gap: Gap) -> Option<HeldLock> {
-        let (gaps, lock) = &mut *self.0.lock();
-        if lock.is_none() {
-            gaps.push(gap);
-        }
-        lock.clone()
-    }
-
-    /// Notes that the lock is held. Returns the nodes so far, each with the lock.
-    pub(crate) fn held(&self, held: HeldLock) -> Vec<(Gap, HeldLock)> {
-        let (gaps, lock) = &mut *self.0.lock();
-        let lacking = gaps.drain(..).map(|gap| (gap, held.clone())).collect();
-        *lock = Some(held);
-        lacking
     }
 }
 
@@ -228,18 +208,18 @@ impl Healer {
                 .votes()
                 .take(64)
                 .enumerate()
-                .any(|(node, it)| it.is_none() && lock.confirmed >> node & 1 == 1)
+                .any(|(node, it)| it.is_none() && lock.nodes >> node & 1 == 1)
         };
         if is_held == Some(true) && is_missing(&replies) {
             let now = self.group.clock.now();
-            broadcast.shorten(now + now.saturating_since(started).max(FIRST_BACK_OFF));
+            broadcast.wait_until(now + now.saturating_since(started).max(FIRST_BACK_OFF));
             broadcast
                 .outcome(&*self.group.clock, &mut replies, |all| (!is_missing(all)).then_some(()))
                 .await;
         }
         let has_lock = |vote: &Vote| is_own(vote, &lock.owner);
         let is_doubtful =
-            is_held == Some(false) || has_ended(replies.votes(), &lock.owner, lock.confirmed);
+            is_held == Some(false) || has_ended(replies.votes(), &lock.owner, lock.nodes);
         if is_doubtful && replies.votes().flatten().any(has_lock) {
             is_held = self.is_held_on_voters(lock, &replies).await.or(is_held.filter(|it| *it));
             self.delete_leftover(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
@@ -263,7 +243,7 @@ impl Healer {
         let votes = inspection.votes().zip(pings.voting());
         let votes: Vec<_> =
             votes.map(|(vote, votes)| vote.filter(|_| votes).or(Some(&unknown))).collect();
-        if has_ended(votes.iter().copied(), &lock.owner, lock.confirmed) {
+        if has_ended(votes.iter().copied(), &lock.owner, lock.nodes) {
             return Some(false);
         }
         may_be_held(votes, &lock.owner, lock.number)

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use super::driver::Operation;
+use super::host::HoldHost;
 use super::resolve::Purpose;
 use super::{Holds, Keeper};
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
 use crate::client::group::Group;
+use crate::client::group::driver::Driver;
 use crate::client::group::gate::Pass;
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
@@ -122,17 +123,12 @@ impl Keeper {
         let pass = if held.validity().is_none() { self.turn_to_extend(held).await } else { None };
         let (started, floor) =
             (self.group.clock.now(), held.validity().map_or(0, Validity::number));
-        let operation = Operation::new(
-            self,
-            held.clone(),
-            Extend::new(held.follows, lease, floor, self.group.settings.drift),
-        );
-        let present = self.group.tokens.lock().number(started);
-        let mut rounds = 0_u32;
-        let (outcome, now) = operation.run(started, present, || rounds += 1).await;
+        let machine = Extend::new(held.follows, lease, floor, self.group.settings.drift);
+        let mut driver = Driver::start(HoldHost::new(self, held.clone()), machine, started);
+        let (outcome, now) = driver.finish().await;
         if let Some(pass) = pass {
             // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.
-            let rounds = if self.group.nodes.len() == 1 { rounds.max(1) } else { 1 };
+            let rounds = if self.group.nodes.len() == 1 { driver.rounds } else { 1 };
             pass.end_after(now.saturating_since(started) / rounds);
         }
         let report = |outcome| {

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::driver::{Caller, Operation};
+use super::host::HoldHost;
 use super::resolve::{Purpose, second_if_held};
 use super::{Holds, Keeper};
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
+use crate::client::group::driver::Driver;
 use crate::client::heal::cleanup::RETRY_FOR;
 use crate::client::wait::AfterRelease;
 use crate::clock::Moment;
@@ -176,7 +177,7 @@ impl Keeper {
         let bounds = held.bounds(now, present);
         let mut release = Release::new(self.group.nodes.len(), bounds, now, present);
         if let Some(after_release) = self.prepare(held, &mut release, bounds.at_once) {
-            let op = release.op(&Caller { keeper: self, held }, bounds.at_once);
+            let op = release.command(held.hold(), held.validity().is_some(), bounds.at_once);
             for node in 0..self.group.nodes.len() {
                 self.healer.cleanup.send(node, op.clone(), RETRY_FOR, None);
             }
@@ -200,7 +201,7 @@ impl Keeper {
         self.healer.copies.cancel(held.hold(), held.follows);
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiters.queue(&held.resource).filter(|_| release.publish) {
-            let op = release.op(&Caller { keeper: self, held }, up_to);
+            let op = release.command(held.hold(), held.validity().is_some(), up_to);
             (release.publish, after_release) = queue.before_release(up_to, op);
         }
         Some(after_release)
@@ -224,15 +225,16 @@ impl Keeper {
         let started = self.group.clock.now();
         let present = self.group.tokens.lock().number(started);
         let bounds = held.bounds(started, present);
-        let (operation, mut after_release) = {
+        let mut driver = {
             let mut release = Release::new(self.group.nodes.len(), bounds, started, present);
             let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
                 return Err(Error::NotHeld { report: Report::default() });
             };
-            (Operation::new(self, held, release), Some(after_release))
+            let driver = Driver::start(HoldHost::new(self, held), release, started);
+            after_release();
+            driver
         };
-        let sent = move || after_release.take().map_or((), |then| then());
-        let (outcome, now) = operation.run(started, present, sent).await;
+        let (outcome, now) = driver.finish().await;
         drop(bypass);
         if let Some(mut pass) = pass {
             pass.took = Some(now.saturating_since(started));
@@ -244,7 +246,7 @@ impl Keeper {
             let held =
                 acquired_at.map(|acquired_at| age.unwrap_or_else(|| self.group.age(acquired_at)));
             let took = now.saturating_since(started);
-            if !operation.held.is_reported {
+            if !driver.operation.host.held.is_reported {
                 self.group.event(&Event::Released { outcome: Some(outcome), held, took });
             }
             held
@@ -259,7 +261,7 @@ impl Keeper {
                 Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
             }
             Outcome::Failed { why, acquired_at, replies } => {
-                let held = &operation.held;
+                let held = &driver.operation.host.held;
                 if why == HoldOutcome::Unavailable
                     && has_grant
                     && Box::pin(self.confirm_after_own_fault(held, bounds, &replies, started)).await
@@ -303,7 +305,7 @@ impl Keeper {
         if let Some(time) = self.group.tokens.lock().nodes_time(now) {
             release.nodes_time = time.as_micros();
         }
-        match Operation::new(self, held.clone(), release).run(now, present, || ()).await.0 {
+        match Driver::start(HoldHost::new(self, held.clone()), release, now).finish().await.0 {
             Outcome::Failed { why: HoldOutcome::Unavailable, replies, .. }
             | Outcome::Unanswered(replies) => Err(self.group.unavailable(replies.votes())),
             Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),

@@ -11,9 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Waiters;
 use crate::client::attempt::request::Request;
-use crate::client::attempt::round::{Kind, Round, next_event_index};
-use crate::client::attempt::ticket::{Ticket, requests_ahead};
-use crate::client::attempt::{Acquired, First};
+use crate::client::attempt::ticket::Ticket;
+use crate::client::attempt::{Acquired, Attempt, Opening, Tried, next_event_index};
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::group::gate::{Gate, InLine, Pass};
@@ -21,6 +20,7 @@ use crate::clock::{Clock, Moment};
 use crate::entropy::roll;
 use crate::names::Resource;
 use crate::node::{Node, Subscription};
+use crate::protocol::acquire::ticket::requests_ahead;
 use crate::protocol::op::Op;
 use crate::protocol::token::FencingToken;
 use crate::protocol::wait::progress::Progress;
@@ -42,7 +42,7 @@ pub(crate) struct WaitQueue {
     gate: Arc<Gate>,
     pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
     /// Attempts that have begun, and that the task has not taken yet.
-    pub(super) sent: Mutex<Vec<Attempt>>,
+    pub(super) sent: Mutex<Vec<QueuedAttempt>>,
     /// The update of the waiting list that the task has not taken yet.
     pub(super) update: Mutex<Option<Update>>,
     /// The last lock that this client has won while others waited.
@@ -67,15 +67,6 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    fn send(&self, kind: Kind) -> Box<Round> {
-        let ticket = self.ticket.as_ref().filter(|_| !matches!(kind, Kind::WithoutRival { .. }));
-        Box::new(Round::send(&self.request, kind, ticket, self.request.group().clock.now()))
-    }
-
-    fn start(&self, kind: Kind) -> Start {
-        self.request.enter().map_or_else(Start::AtGate, |pass| Start::Sent(self.send(kind), pass))
-    }
-
     /// The number of requests with earlier tickets, by the last attempt.
     fn ahead(&self, progress: &Progress) -> u32 {
         let votes = progress.last_failure.votes.as_deref().filter(|_| self.ticket.is_some());
@@ -123,18 +114,16 @@ impl WaitQueue {
             match action {
                 Action::Attempt { position, waiter, progress } => {
                     *waiter.request.progress.lock() = progress;
-                    let kind =
-                        if is_alone { Kind::WithoutRival { above } } else { Kind::First { above } };
-                    let Request { proposer, spec, .. } = &*waiter.request;
+                    let report = AttemptReporter { queue: Arc::downgrade(self), position, waiter };
+                    let Request { proposer, spec, .. } = &*report.waiter.request;
                     let start = if let Some(rest) = proposer.pace.rest_before(spec.want.access()) {
                         Start::AfterRest(rest)
                     } else if proposer.group.due_look_ups(None).is_some() {
                         Start::AfterLookUps
                     } else {
-                        waiter.start(kind)
+                        report.start(above, is_alone)
                     };
-                    let report = AttemptReporter { queue: Arc::downgrade(self), position, waiter };
-                    self.sent.lock().push(Attempt { start, above, report });
+                    self.sent.lock().push(QueuedAttempt { start, above, report });
                     self.changed.notify_one();
                 }
                 Action::Wake(waiter) => waiter.request.changed.notify_one(),
@@ -179,7 +168,7 @@ impl WaitQueue {
             longest_delay: spec.wait.delay + spec.wait.jitter,
         };
         let turn = ticket.and_then(|ticket| ticket.accepted());
-        let position = (request.priority(turn), request.id);
+        let position = (request.priority(turn), request.goal.id);
         let waiter = Waiter { request: Arc::clone(request), ticket: ticket.cloned() };
         let progress = request.progress.lock().clone();
         let ahead = waiter.ahead(&progress);
@@ -290,7 +279,7 @@ impl WaitQueue {
 }
 
 /// An attempt for a waiter. If it is dropped, its round is undone first, and then the queue learns of it.
-pub(super) struct Attempt {
+pub(super) struct QueuedAttempt {
     start: Start,
     above: Option<FencingToken>,
     report: AttemptReporter,
@@ -303,7 +292,7 @@ enum Start {
     /// The waiter has slept for so long that its client was idle.
     AfterLookUps,
     AtGate(InLine),
-    Sent(Box<Round>, Pass),
+    Sent(Box<Attempt>, Pass),
 }
 
 /// Reports the end of an attempt to its queue, also if the attempt is dropped.
@@ -314,11 +303,11 @@ struct AttemptReporter {
     waiter: Waiter,
 }
 
-impl Attempt {
+impl QueuedAttempt {
     /// Waits for the end of the attempt.
     pub(super) async fn run(self) {
         let Self { mut start, above, mut report } = self;
-        let (round, pass) = loop {
+        let (mut attempt, pass) = loop {
             start = match start {
                 Start::AfterRest(rest) => {
                     rest.cancelled().await;
@@ -331,31 +320,28 @@ impl Attempt {
                     if !report.is_wanted() {
                         return;
                     }
-                    report.waiter.start(Kind::First { above })
+                    report.start(above, false)
                 }
                 Start::AtGate(place) => match Box::pin(report.await_pass(place)).await {
-                    Some(pass) => Start::Sent(report.waiter.send(Kind::First { above }), pass),
+                    Some(pass) => Start::Sent(report.send(above, false), pass),
                     None => return,
                 },
-                Start::Sent(round, pass) => break (round, pass),
+                Start::Sent(attempt, pass) => break (attempt, pass),
             };
         };
-        let (was_oldest, mut is_abandoned) = (pass.was_oldest(), false);
-        let has_left = || {
-            is_abandoned = !report.is_wanted();
-            is_abandoned
-        };
-        let acquired = report.waiter.request.attempt(First::Sent(round), pass, has_left).await;
+        let was_oldest = pass.was_oldest();
+        let tried = attempt.finish(pass).await;
+        drop(attempt);
         if was_oldest && !report.is_wanted() {
             report.waiter.request.group().gates.attempts.record_waste();
         }
-        if is_abandoned {
+        if matches!(tried, Tried::Abandoned) {
             return;
         }
         let Some(queue) = std::mem::take(&mut report.queue).upgrade() else { return };
         let (position, request) = (report.position, &report.waiter.request);
         let group = request.group();
-        let event = if let Some(lock) = acquired {
+        let event = if let Tried::Acquired(lock) = tried {
             queue.note_holder(&lock);
             Event::Won { position, free: None, lock, roll: roll(&*group.entropy) }
         } else {
@@ -369,6 +355,21 @@ impl Attempt {
 }
 
 impl AttemptReporter {
+    /// Sends the first round if the gate is open.
+    fn start(&self, above: Option<FencingToken>, has_no_rival: bool) -> Start {
+        let entered = self.waiter.request.enter();
+        entered.map_or_else(Start::AtGate, |pass| Start::Sent(self.send(above, has_no_rival), pass))
+    }
+
+    /// Without a rival, the attempt needs no ticket.
+    fn send(&self, above: Option<FencingToken>, has_no_rival: bool) -> Box<Attempt> {
+        let (queue, position) = (Weak::clone(&self.queue), self.position);
+        let is_wanted = Box::new(move || has_waiter(&queue, position));
+        let opening = Opening { above, has_no_rival, is_wanted: Some(is_wanted) };
+        let ticket = self.waiter.ticket.as_ref().filter(|_| !has_no_rival);
+        Box::new(Attempt::begin(&self.waiter.request, ticket, opening))
+    }
+
     /// Waits for the attempt's turn. `None` if the waiter has left, or must leave now.
     async fn await_pass(&self, place: InLine) -> Option<Pass> {
         let request = &self.waiter.request;
@@ -383,7 +384,7 @@ impl AttemptReporter {
 
     /// Whether the waiter is still in the queue.
     fn is_wanted(&self) -> bool {
-        self.queue.upgrade().is_some_and(|queue| queue.state.lock().has_waiter(self.position))
+        has_waiter(&self.queue, self.position)
     }
 }
 
@@ -394,4 +395,8 @@ impl Drop for AttemptReporter {
             queue.handle(Event::Abandoned { position: self.position, progress });
         }
     }
+}
+
+fn has_waiter(queue: &Weak<WaitQueue>, position: Position) -> bool {
+    queue.upgrade().is_some_and(|queue| queue.state.lock().has_waiter(position))
 }

@@ -29,7 +29,8 @@ impl Reservation {
     /// The reservation of a waiter, if its attempts have shown that it needs one.
     pub(super) fn of(request: &Arc<Request>, priority: u64) -> Option<Self> {
         let limit = *request.limit_for_others.get()?;
-        let own = Turn { request: request.id, ticket: FencingToken::new(priority), accepted: true };
+        let own =
+            Turn { request: request.goal.id, ticket: FencingToken::new(priority), accepted: true };
         Some(Self {
             request: Arc::clone(request),
             limit,
@@ -43,8 +44,10 @@ impl Reservation {
         let (request, turn, limit) = (&self.request, self.turn, self.limit);
         if self.due <= request.group().clock.now() {
             if let Some(pass) = request.pass_to_remind().await {
-                request
-                    .remind(&Op::SetReservation { lock: request.key.clone(), turn, limit }, pass);
+                request.remind(
+                    &Op::SetReservation { lock: request.goal.key.clone(), turn, limit },
+                    pass,
+                );
             }
             self.due = request.group().clock.now() + RENEW_EVERY;
         }
@@ -79,7 +82,7 @@ impl Drop for EarlierReservation<'_> {
 
 fn remove(request: &Request, turn: Turn, limit: u16) {
     if !request.leaves_reservation.load(Ordering::Relaxed) {
-        let leave = Op::RemoveReservation { lock: request.key.clone(), turn, limit };
+        let leave = Op::RemoveReservation { lock: request.goal.key.clone(), turn, limit };
         for node in 0..request.group().nodes.len() {
             request.healer().cleanup.send(node, leave.clone(), RETRY_FOR, None);
         }

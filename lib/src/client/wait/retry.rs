@@ -1,4 +1,4 @@
-//! The retries of a request: another [attempt](Request::attempt) after the delay and a random part of the jitter, as
+//! The retries of a request: another [`Attempt`] after the delay and a random part of the jitter, as
 //! `protocol/wait/schedule.rs` plans them.
 //!
 //! The first attempt is made in the caller's future, unless other requests or processes are known to wait for the
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::{Waiters, wait};
 use crate::client::attempt::request::Request;
 use crate::client::attempt::ticket::Ticket;
-use crate::client::attempt::{Acquired, First};
+use crate::client::attempt::{Acquired, Attempt};
 use crate::error::Error;
 
 impl Waiters {
@@ -30,7 +30,7 @@ impl Waiters {
         }
         // A request with a given owner id may hold the lock already, so it must ask the nodes first.
         let may_join = spec.owner.is_none() && !spec.fifo && spec.wait.most_retries() > 0;
-        let must_join = || may_join && self.has_waiters(&request.key);
+        let must_join = || may_join && self.has_waiters(&request.goal.key);
         let (mut must_try, mut ticket, mut collisions) =
             (!(must_join() || may_join && gives_way), None, 0);
         gives_way &= !may_join;
@@ -60,9 +60,9 @@ impl Waiters {
                 if spec.fifo && ticket.is_none() {
                     ticket = Some(Ticket::new(request));
                 }
-                let (started, first) = (group.clock.now(), First::New(ticket.as_ref()));
+                let started = group.now();
                 // A request that waits does not need the memory of an attempt.
-                let acquired = Box::pin(request.attempt(first, pass, || false)).await;
+                let acquired = Box::pin(Attempt::make(request, ticket.as_ref(), pass)).await;
                 if let Some(turn) = turn {
                     pace.end(turn, group.clock.now().saturating_since(started));
                 }
@@ -93,7 +93,7 @@ impl Waiters {
             if let Some(result) = wait(self, request, ticket.as_ref()).await {
                 return result;
             }
-            must_try = spec.fifo || !self.has_waiters(&request.key);
+            must_try = spec.fifo || !self.has_waiters(&request.goal.key);
         }
     }
 }

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::Waiters;
 use super::list::List;
-use super::queue::{Action, Attempt, Event, WaitQueue};
+use super::queue::{Action, Event, QueuedAttempt, WaitQueue};
 use crate::protocol::wait::wait_queue::RENEW_EVERY;
 
 pub(super) fn start(waiters: &Arc<Waiters>, queue: &Arc<WaitQueue>) {
@@ -44,7 +44,7 @@ async fn run(waiters: Weak<Waiters>, queue: Weak<WaitQueue>) {
         };
         let sooner = [own.listen(&client.group().nodes), list.sync(&client, &own)];
         let until = sooner.into_iter().flatten().fold(until, Ord::min);
-        attempts.extend(own.sent.lock().drain(..).map(Attempt::run));
+        attempts.extend(own.sent.lock().drain(..).map(QueuedAttempt::run));
         let (time, changed) = (client.group().remaining(until), Arc::clone(&own.changed));
         // While the task sleeps, it must not keep the client or the queue alive.
         drop((client, own));

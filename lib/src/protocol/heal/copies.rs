@@ -5,15 +5,37 @@
 //!
 //! Invariant: a lock is copied only while a node has it, and a quorum may have it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::names::OwnerId;
+use crate::protocol::shared::PermitNumbers;
 use crate::protocol::step::began_after;
+use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Vote, majority};
+use crate::time::Moment;
 
 /// The time before the first try. Most locks are released sooner, and need no copies.
 pub(crate) const FIRST_BACK_OFF: Duration = Duration::from_millis(5);
+
+/// What the replies to an acquire or an extension have shown of the lock, for its copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Confirmation {
+    /// The owner's entry, if it shares the lock.
+    pub(crate) share: Option<Arc<PermitNumbers>>,
+    /// When it was first taken, by the token clock.
+    pub(crate) acquired_at: u64,
+    /// The sequence number of the acquire or extension. A later release has a higher one.
+    pub(crate) number: u64,
+    pub(crate) valid_until: Moment,
+    /// The nodes that have confirmed it, a bit each.
+    pub(crate) nodes: u64,
+    /// Whether the nodes have shown that the owner was granted no other permits than those of `share`.
+    pub(crate) has_all_permits: bool,
+    /// The token with which a quorum has just granted the whole lock. `None` after an extension.
+    pub(crate) token: Option<FencingToken>,
+}
 
 /// The back-off after this one. The first six tries take less than 100 ms, since a rival's attempt is soon undone.
 pub(crate) fn next_back_off(back_off: Duration) -> Duration {

@@ -40,7 +40,7 @@ pub(crate) fn may_be_copied(began: Moment, now: Moment) -> bool {
 }
 
 /// What a client knows of the round that it undoes on one node.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Undone {
     /// Whether the node has the round's value, unless a rebuild or another request has changed it.
     pub(crate) is_expected: bool,

@@ -1,4 +1,4 @@
-//! The extension of one lock or entry, as a [state machine](super::machine). The steps have the numbers of "Extend" in
+//! The extension of one lock or entry, as a [state machine](crate::protocol::machine). The steps have the numbers of "Extend" in
 //! `docs/internals/protocol.md`.
 //!
 //! ```text
@@ -20,11 +20,13 @@ use smallvec::SmallVec;
 
 use self::round::{Round, verdict};
 use super::copy_retry::{CopyRetry, to_fill};
-use super::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
 use super::receipt::ReceiptPart;
 use super::release::Bounds;
+use super::view::{Effect, HolderView};
+use crate::protocol::heal::copies::Confirmation;
 use crate::protocol::heal::leftover::may_be_raised;
 use crate::protocol::heal::missed::Missed;
+use crate::protocol::machine::{Late, Machine, Route, Wait, Work};
 use crate::protocol::op::{ANY_TIME, NewLease, Op};
 use crate::protocol::quorum::hold_outcome::{HoldOutcome, confirmed_for};
 use crate::protocol::quorum::replies::{Confirmed, Details, Replies};
@@ -104,7 +106,7 @@ pub(crate) struct Extend {
     effects: Vec<Effect>,
 }
 
-fn has_expired(client: &impl Client, now: Moment) -> bool {
+fn has_expired(client: &impl HolderView, now: Moment) -> bool {
     client.valid_until().is_some_and(|end| end <= now)
 }
 
@@ -148,7 +150,7 @@ impl Extend {
 
     fn after_inspection(
         &mut self,
-        client: &impl Client,
+        client: &impl HolderView,
         step: u64,
         replies: Replies,
     ) -> Option<Outcome> {
@@ -166,7 +168,7 @@ impl Extend {
     }
 
     /// Step 3, if the round has found that the node waits.
-    fn reclaim(&mut self, client: &impl Client, round: &Round, now: Moment) -> Option<State> {
+    fn reclaim(&mut self, client: &impl HolderView, round: &Round, now: Moment) -> Option<State> {
         let waits = |vote| matches!(vote, Some(&Vote::Guarded { remaining: Some(_), .. }));
         if !round.replies.votes().all(waits) || has_expired(client, now) {
             return None;
@@ -182,7 +184,7 @@ impl Extend {
     /// another round, unless that can't succeed.
     ///
     /// Only the holder knows that the lock was held without a gap. The nodes don't show whether it has expired.
-    fn fill(&mut self, client: &impl Client, round: &Round) -> Option<NewLease> {
+    fn fill(&mut self, client: &impl HolderView, round: &Round) -> Option<NewLease> {
         let end = (round.outcome == HoldOutcome::Unavailable).then(|| client.valid_until())??;
         let lacking = to_fill(&round.replies)?;
         // Without a grant, the permits come from the nodes.
@@ -214,7 +216,7 @@ impl Extend {
     /// Chooses between steps 2 to 5 after a round in the `last` state. `None` if none is needed, or none can help.
     fn next_state(
         &mut self,
-        client: &impl Client,
+        client: &impl HolderView,
         last: State,
         round: &Round,
         now: Moment,
@@ -252,7 +254,7 @@ impl Extend {
         Some(next)
     }
 
-    fn end(&mut self, client: &impl Client, round: Round, now: Moment) -> Outcome {
+    fn end(&mut self, client: &impl HolderView, round: Round, now: Moment) -> Outcome {
         let is_replaced = |step| round.began_after(step) >= majority(client.nodes());
         let why = if client.step().is_some_and(is_replaced) {
             HoldOutcome::NotHeld
@@ -282,7 +284,7 @@ impl Extend {
     /// Step 6, for the replies so far.
     fn begin_copying(
         &mut self,
-        client: &impl Client,
+        client: &impl HolderView,
         round: &Round,
         valid_until: Moment,
         now: Moment,
@@ -305,7 +307,7 @@ impl Extend {
 
     fn copy_if_lacking(
         &mut self,
-        client: &impl Client,
+        client: &impl HolderView,
         (node, vote, permits): (usize, &Vote, Option<&PermitNumbers>),
         now: impl FnOnce() -> Moment,
     ) {
@@ -333,18 +335,16 @@ impl Extend {
     }
 }
 
-impl Machine for Extend {
+impl<C: HolderView> Machine<C> for Extend {
+    type Count = Replies;
+    type Effect = Effect;
     type Outcome = Outcome;
 
-    fn begin_round(
-        &mut self,
-        client: &impl Client,
-        now: Moment,
-        present: u64,
-    ) -> (Request, Replies) {
+    fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Replies) {
+        let present = client.number(now); // TEMP
         let (hold, nodes) = (client.hold(), client.nodes());
         if let State::Inspecting(_) = self.state {
-            return (Request::Question(hold.inspect()), Replies::new(nodes, now));
+            return (Work::Question(hold.inspect()), Replies::new(nodes, now));
         }
         // The clock of this client may be behind that of the step.
         let step = self.step.map_or(0, |step| Bounds::of_step(step, present).first);
@@ -370,10 +370,13 @@ impl Machine for Extend {
             _ => hold.extend(number, self.began_by(), self.lease),
         };
         let granted = hold.share.filter(|_| client.has_grant()).map(|permits| &**permits);
-        (Request::Change { op, round: self.rounds }, Replies::of_extension(nodes, now, granted))
+        (
+            Work::Change { op, round: self.rounds, route: Route::default() },
+            Replies::of_extension(nodes, now, granted),
+        )
     }
 
-    fn reply(&mut self, client: &impl Client, replies: &Replies, _: usize, now: Moment) -> Wait {
+    fn reply(&mut self, client: &C, replies: &mut Replies, _: usize, now: Moment) -> Wait {
         match &mut self.state {
             State::Inspecting(step) => Wait::unless(
                 Sighting::of(replies, client.hold().owner, *step).is_replaced().is_some(),
@@ -390,12 +393,12 @@ impl Machine for Extend {
         }
     }
 
-    fn end_round(
-        &mut self,
-        client: &impl Client,
-        replies: Replies,
-        now: Moment,
-    ) -> Option<Outcome> {
+    fn time_out(&mut self, _: &C, replies: &mut Replies, _: Moment) -> Option<Moment> {
+        replies.time_out();
+        None
+    }
+
+    fn end_round(&mut self, client: &C, replies: Replies, now: Moment) -> Option<Outcome> {
         let last = replace(&mut self.state, State::Ended);
         if let State::Inspecting(step) = last {
             return self.after_inspection(client, step, replies);
@@ -414,7 +417,7 @@ impl Machine for Extend {
         }
     }
 
-    fn late_reply(&mut self, client: &impl Client, late: Late<'_>, now: impl FnOnce() -> Moment) {
+    fn late_reply(&mut self, client: &C, late: Late<'_>, now: impl FnOnce() -> Moment) {
         let Late { round, node, vote, details } = late;
         match &self.state {
             _ if round != self.rounds => {}
@@ -426,7 +429,7 @@ impl Machine for Extend {
         }
     }
 
-    fn abandon(&mut self) {
+    fn abandon(&mut self, _: &C, _: &Replies, _: Moment) {
         self.state = State::Ended;
     }
 

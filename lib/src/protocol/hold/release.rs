@@ -1,4 +1,4 @@
-//! The release of one lock or entry, as a [state machine](super::machine). The steps have the numbers of "Release" in
+//! The release of one lock or entry, as a [state machine](crate::protocol::machine). The steps have the numbers of "Release" in
 //! `docs/internals/protocol.md`.
 //!
 //! ```text
@@ -24,11 +24,12 @@ use self::denial::{may_have_had_it, on_voters};
 pub(crate) use self::denial::{slow_after, wait_for_release};
 use self::found::{Found, deleted_acquired_at};
 use self::later::{Later, Verdict};
-use super::machine::{Client, Effect, Late, Machine, Request, Wait};
+use super::view::{Effect, HolderView};
 use crate::protocol::heal::leftover::{
     SuspectedLeftover, Suspicion, Undone, for_all_nodes, may_be_raised,
 };
-use crate::protocol::op::Op;
+use crate::protocol::machine::{Late, Machine, Route, Wait, Work};
+use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::quorum::stragglers::Keep;
@@ -143,20 +144,29 @@ impl Release {
     }
 
     /// The operation of step 2 with this sequence number.
-    pub(crate) fn op(&self, client: &impl Client, up_to: u64) -> Op {
-        let mut hold = client.hold();
+    pub(crate) fn command(&self, mut hold: Hold<'_>, has_grant: bool, up_to: u64) -> Op {
         if !hold.min_hold.is_zero() {
             // The nodes take the sequence number for the present time when they compute the rest of the minimum.
             let ahead = Duration::from_millis(up_to.saturating_sub(self.nodes_time) / 1_000);
-            let age = if client.has_grant() { 0 } else { self.nodes_time.saturating_sub(up_to) };
+            let age = if has_grant { 0 } else { self.nodes_time.saturating_sub(up_to) };
             let minimum = (hold.min_hold + ahead).saturating_sub(Duration::from_micros(age));
             hold.min_hold = whole_millis(minimum);
         }
         hold.release(up_to, self.publish, true)
     }
 
+    fn op(&self, client: &impl HolderView, up_to: u64) -> Op {
+        self.command(client.hold(), client.has_grant(), up_to)
+    }
+
     /// Step 2: counts a reply. Returns whether the round is decided.
-    fn count(&mut self, client: &impl Client, replies: &Replies, node: usize, now: Moment) -> bool {
+    fn count(
+        &mut self,
+        client: &impl HolderView,
+        replies: &Replies,
+        node: usize,
+        now: Moment,
+    ) -> bool {
         let Some(reply) = replies.of(node) else { return false };
         self.unanswered -= 1;
         if let Some(count @ 1..) = reply.subscribers {
@@ -183,7 +193,7 @@ impl Release {
     /// A node has deleted the lock, which was first taken there at `acquired_at`.
     fn note_deleted(
         &mut self,
-        client: &impl Client,
+        client: &impl HolderView,
         node: usize,
         acquired_at: Option<u64>,
         up_to: u64,
@@ -204,7 +214,7 @@ impl Release {
     }
 
     /// Ends the read lock before an upgrade. Nodes that have missed the upgrade still have it.
-    fn release_reader(&mut self, client: &impl Client, up_to: u64) {
+    fn release_reader(&mut self, client: &impl HolderView, up_to: u64) {
         if client.hold().share.is_some_and(|it| it.is_exclusive()) && self.reader_up_to < up_to {
             self.reader_up_to = up_to;
             self.effects.push(Effect::ReleaseReader(up_to));
@@ -212,7 +222,7 @@ impl Release {
     }
 
     /// Chooses between steps 3, 4 and 5, and the end.
-    fn after_deletion(&mut self, client: &impl Client, replies: Replies) -> Option<Outcome> {
+    fn after_deletion(&mut self, client: &impl HolderView, replies: Replies) -> Option<Outcome> {
         self.first_acquired_at =
             deleted_acquired_at(&replies).flatten().chain(self.first_acquired_at).min();
         let newer = newer(&replies);
@@ -248,7 +258,11 @@ impl Release {
     }
 
     /// Step 4.
-    fn after_inspection(&mut self, client: &impl Client, inspection: Replies) -> Option<Outcome> {
+    fn after_inspection(
+        &mut self,
+        client: &impl HolderView,
+        inspection: Replies,
+    ) -> Option<Outcome> {
         let (owner, step) = (client.hold().owner, client.step().unwrap_or_default());
         match Later::of([&self.deletion, &inspection], owner, step, self.found.deletions()) {
             None => Some(Outcome::Unanswered(inspection.into())),
@@ -257,7 +271,7 @@ impl Release {
         }
     }
 
-    fn follow(&mut self, client: &impl Client, verdict: &Verdict) -> Option<Outcome> {
+    fn follow(&mut self, client: &impl HolderView, verdict: &Verdict) -> Option<Outcome> {
         let has_failed = self.found.counts(&self.deletion).unknown >= majority(client.nodes());
         match *verdict {
             Verdict::Rest { step, is_held } => self.go_to(State::RecordingStep { step, is_held }),
@@ -270,7 +284,7 @@ impl Release {
     }
 
     /// Step 5: a node without the lock may have just lost its data, and the reply to a release does not show that.
-    fn check_denial(&mut self, client: &impl Client, outcome: HoldOutcome) -> Option<Outcome> {
+    fn check_denial(&mut self, client: &impl HolderView, outcome: HoldOutcome) -> Option<Outcome> {
         if matches!(outcome, HoldOutcome::NotHeld | HoldOutcome::HeldByAnother) {
             let counts = self.found.counts(&self.deletion);
             if counts.done + counts.unknown + counts.pending > 0 {
@@ -292,7 +306,7 @@ impl Release {
     }
 
     /// Step 6: a node has failed.
-    fn repeat_on(&mut self, client: &impl Client, node: usize, up_to: u64) {
+    fn repeat_on(&mut self, client: &impl HolderView, node: usize, up_to: u64) {
         self.effects.push(Effect::Repeat { node, op: self.op(client, up_to) });
     }
 
@@ -301,7 +315,7 @@ impl Release {
         None
     }
 
-    fn end(&mut self, client: &impl Client, why: HoldOutcome) -> Outcome {
+    fn end(&mut self, client: &impl HolderView, why: HoldOutcome) -> Outcome {
         if why == HoldOutcome::Done {
             return self.succeed(client, None);
         }
@@ -312,7 +326,7 @@ impl Release {
         }
     }
 
-    fn succeed(&mut self, client: &impl Client, rest: Option<u64>) -> Outcome {
+    fn succeed(&mut self, client: &impl HolderView, rest: Option<u64>) -> Outcome {
         self.release_reader(client, self.up_to);
         let has_met_shares = client.hold().share.is_none()
             && deleted_acquired_at(&self.deletion).count() < majority(client.nodes())
@@ -327,10 +341,16 @@ impl Release {
     }
 }
 
-impl Machine for Release {
+impl<C: HolderView> Machine<C> for Release {
+    type Count = Replies;
+    type Effect = Effect;
     type Outcome = Outcome;
 
-    fn begin_round(&mut self, client: &impl Client, now: Moment, _: u64) -> (Request, Replies) {
+    fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Replies) {
+        if self.rounds > 0 {
+            client.number(now);
+        } // TEMP
+
         let request = match self.state {
             State::Deleting => {
                 self.rounds += 1;
@@ -341,20 +361,24 @@ impl Machine for Release {
                     // The process may end as soon as a quorum has replied, and the release would end with it.
                     self.effects.push(Effect::StoreTombstone(self.op(client, self.up_to)));
                 }
-                Request::Change { op: self.op(client, self.up_to), round: self.up_to }
+                Work::Change {
+                    op: self.op(client, self.up_to),
+                    round: self.up_to,
+                    route: Route::default(),
+                }
             }
-            State::Inspecting => Request::Question(client.hold().inspect()),
+            State::Inspecting => Work::Question(client.hold().inspect()),
             State::RecordingStep { step: number, .. } => {
-                Request::Question(Op::RecordStep { lock: client.hold().lock.clone(), number })
+                Work::Question(Op::RecordStep { lock: client.hold().lock.clone(), number })
             }
-            State::CheckingPause(_) => Request::Markers,
+            State::CheckingPause(_) => Work::Read,
             // A node answers the release before the ping.
-            _ => Request::Question(Op::Ping),
+            _ => Work::Question(Op::Ping),
         };
         (request, Replies::new(client.nodes(), now))
     }
 
-    fn reply(&mut self, client: &impl Client, replies: &Replies, node: usize, now: Moment) -> Wait {
+    fn reply(&mut self, client: &C, replies: &mut Replies, node: usize, now: Moment) -> Wait {
         let is_decided = match self.state {
             State::Deleting => self.count(client, replies, node, now),
             State::Lingering => {
@@ -378,13 +402,14 @@ impl Machine for Release {
         Wait::unless(is_decided || is_complete)
     }
 
-    fn time_out(&self, replies: &mut Replies) {
+    fn time_out(&mut self, _: &C, replies: &mut Replies, _: Moment) -> Option<Moment> {
         if !matches!(self.state, State::Lingering) {
             replies.time_out();
         }
+        None
     }
 
-    fn end_round(&mut self, client: &impl Client, replies: Replies, _: Moment) -> Option<Outcome> {
+    fn end_round(&mut self, client: &C, replies: Replies, _: Moment) -> Option<Outcome> {
         match replace(&mut self.state, State::Ended) {
             State::Deleting | State::Lingering => self.after_deletion(client, replies),
             State::Inspecting => self.after_inspection(client, replies),
@@ -411,7 +436,7 @@ impl Machine for Release {
     }
 
     /// Steps 6 and 7.
-    fn late_reply(&mut self, client: &impl Client, late: Late<'_>, _: impl FnOnce() -> Moment) {
+    fn late_reply(&mut self, client: &C, late: Late<'_>, _: impl FnOnce() -> Moment) {
         let Late { round: up_to, node, vote, .. } = late;
         self.unanswered -= 1;
         let is_last = matches!(self.state, State::Abandoned) && up_to == self.up_to;
@@ -444,12 +469,12 @@ impl Machine for Release {
     }
 
     /// Step 6: a node has not replied within the node timeout. A rebuild would copy its value.
-    fn overdue(&mut self, client: &impl Client) {
+    fn overdue(&mut self, client: &C) {
         self.is_overdue = true;
         self.effects.push(Effect::StoreTombstone(self.op(client, self.up_to)));
     }
 
-    fn abandon(&mut self) {
+    fn abandon(&mut self, _: &C, _: &Replies, _: Moment) {
         let is_deleting = matches!(self.state, State::Deleting | State::Lingering);
         self.state = if is_deleting { State::Abandoned } else { State::Ended };
     }

@@ -5,11 +5,13 @@
 use std::time::Duration;
 
 use super::extend::Extend;
-use super::machine::{Effect, Late, Machine};
 use super::release::{Bounds, Release};
-use super::scripted::{Caller, Scripted};
 use super::{extend, release};
 use crate::names::{OwnerId, Resource};
+use crate::protocol::hold::scripted::Holder;
+use crate::protocol::hold::view::Effect;
+use crate::protocol::machine::scripted::Scripted;
+use crate::protocol::machine::{Late, Machine};
 use crate::protocol::op::{NewLease, Op};
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::hold_outcome::HoldOutcome::{HeldByAnother, NotHeld, Unavailable};
@@ -22,17 +24,17 @@ use crate::time::Moment;
 
 const LEASE: Duration = Duration::from_secs(9);
 
-fn caller(nodes: usize, step: Option<u64>) -> Caller {
+fn caller(nodes: usize, step: Option<u64>) -> Holder {
     let (lock, owner) = (Resource::new("lock").unwrap(), OwnerId::new("me").unwrap());
-    Caller { nodes, lock, owner, share: None, step, valid_until: None, number: 10 }
+    Holder { nodes, lock, owner, share: None, step, valid_until: None, number: 10 }
 }
 
-fn release(step: Option<u64>) -> Scripted<Release> {
+fn release(step: Option<u64>) -> Scripted<Release, Holder> {
     let bounds = step.map_or(Bounds::by_owner(10), |step| Bounds::of_step(step, 10));
     Scripted::new(Release::new(3, bounds, Moment::default(), 10), caller(3, step))
 }
 
-fn renewal(caller: Caller) -> Scripted<Extend> {
+fn renewal(caller: Holder) -> Scripted<Extend, Holder> {
     Scripted::new(Extend::new(caller.step, NewLease::AtLeast(LEASE), 0, Drift::default()), caller)
 }
 
@@ -71,7 +73,10 @@ fn answer((node, text): (usize, &str)) -> Option<(usize, Vote, Details)> {
 
 /// Returns the outcome, which must come with the last line.
 #[track_caller]
-fn tell<M: Machine>(run: &mut Scripted<M>, story: &str) -> M::Outcome {
+fn tell<M: Machine<Holder, Count: Clone>>(
+    run: &mut Scripted<M, Holder>,
+    story: &str,
+) -> M::Outcome {
     let mut outcome = None;
     for line in story.trim().lines() {
         let (asked, answers) = line.trim().split_once(": ").unwrap();
@@ -84,7 +89,7 @@ fn tell<M: Machine>(run: &mut Scripted<M>, story: &str) -> M::Outcome {
 
 /// The step of the rest, or why it has failed.
 #[track_caller]
-fn released(run: &mut Scripted<Release>, story: &str) -> Result<Option<u64>, HoldOutcome> {
+fn released(run: &mut Scripted<Release, Holder>, story: &str) -> Result<Option<u64>, HoldOutcome> {
     match tell(run, story) {
         release::Outcome::Released { rest, .. } => Ok(rest),
         release::Outcome::Failed { why, .. } => Err(why),
@@ -94,7 +99,7 @@ fn released(run: &mut Scripted<Release>, story: &str) -> Result<Option<u64>, Hol
 
 /// The new step, or why it has failed.
 #[track_caller]
-fn extended(run: &mut Scripted<Extend>, story: &str) -> Result<u64, HoldOutcome> {
+fn extended(run: &mut Scripted<Extend, Holder>, story: &str) -> Result<u64, HoldOutcome> {
     match tell(run, story) {
         extend::Outcome::Extended { step, .. } => Ok(step),
         extend::Outcome::Failed { why, .. } => Err(why),
@@ -107,16 +112,16 @@ fn a_release_that_a_node_misses_gets_a_tombstone_and_is_later_sent_to_all() {
     let mut run = release(Some(5));
     let op = run.op();
     assert_eq!(released(&mut run, "release up to 5: deleted, deleted, silent"), Ok(None));
-    assert!(matches!(run.machine.take_effects()[..], [Effect::CheckAt(_)]));
+    assert!(matches!(run.effects()[..], [Effect::CheckAt(_)]));
     run.machine.overdue(&run.caller);
-    assert_eq!(run.machine.take_effects(), [Effect::StoreTombstone(op.clone())]);
+    assert_eq!(run.effects(), [Effect::StoreTombstone(op.clone())]);
     let (node, vote, details) = &answer((2, "deleted")).unwrap();
     run.machine.late_reply(
         &run.caller,
         Late { round: 5, node: *node, vote, details },
         Moment::default,
     );
-    assert_eq!(run.machine.take_effects()[0], Effect::SendToAll(op));
+    assert_eq!(run.effects()[0], Effect::SendToAll(op));
 }
 
 #[test]
@@ -222,10 +227,10 @@ fn only_a_holder_that_states_its_validity_fills_a_free_node() {
     let first = "extend at 10 if begun by 10: waits, extended, free";
     assert_eq!(extended(&mut renewal(caller(3, None)), first), Err(Unavailable));
     let mut run =
-        renewal(Caller { valid_until: Some(Moment::default() + LEASE), ..caller(3, None) });
+        renewal(Holder { valid_until: Some(Moment::default() + LEASE), ..caller(3, None) });
     let story = format!("{first}\nextend at 10 if begun by 10: waits, extended, extended");
     assert_eq!(extended(&mut run, &story), Ok(10));
-    let effects = run.machine.take_effects();
+    let effects = run.effects();
     assert!(effects.iter().any(|it| matches!(it, Effect::Copy { node: 2, .. })), "{effects:?}");
 }
 

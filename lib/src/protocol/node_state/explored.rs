@@ -1,12 +1,14 @@
-//! Lets the model in `testing/model/` execute the rules of a node, and of releases and extensions.
+//! Lets the model in `testing/model/` execute the rules of a node, and the machines of acquires, extensions and releases.
 //!
 //! A node has one lock, and its time stands still. Owners, requests and sequence numbers are small integers.
 
+mod attempt;
 mod proxy;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::attempt::{Ask, Attempt, Happening, Stage};
 pub use self::proxy::{Answer, Aside, Next, Proxy, Wish};
 use super::NodeState;
 use crate::names::{OwnerId, Resource};

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+pub(crate) use self::late::Confirmed;
 use self::permits::Wanted;
 use crate::protocol::clocks::{Agreement, Span};
 use crate::protocol::members::generation::Generations;
@@ -18,7 +19,6 @@ use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::stale::LONGEST_ROUND;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::time::{Moment, WallTime, median_of};
-pub(crate) use self::late::Confirmed;
 
 /// Replaces the vote of a node whose clock disagrees with the others, or whose server was replaced.
 static DOUBTED: Vote = Vote::Guarded { remaining: None, taken: true };

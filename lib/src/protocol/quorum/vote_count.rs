@@ -122,11 +122,6 @@ impl VoteCount {
         self.terms.drift.valid_until(started, lease)
     }
 
-    /// The lease that the round has asked for.
-    pub(crate) const fn lease(&self) -> Duration {
-        self.terms.lease
-    }
-
     /// The replies so far.
     pub const fn replies(&self) -> &Replies {
         &self.replies
@@ -171,7 +166,7 @@ impl VoteCount {
     }
 
     /// Whether missing replies may still give [`Self::floor_of_takers`] a quorum.
-    pub(crate) fn awaits_takers(&self) -> bool {
+    pub(crate) fn may_get_takers(&self) -> bool {
         self.replies.takers().any(|vote| *vote != Vote::Granted)
             && self.is_quorum(self.replies.takers().count()).is_none()
     }

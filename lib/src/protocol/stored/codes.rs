@@ -77,6 +77,7 @@ impl<'a> StoredOwner<'a> {
 mod tests {
     use super::*;
     use crate::names::{MAX_OWNER_BYTES, note};
+    use crate::protocol::vote::blocker::Blocker;
 
     #[test]
     fn codes_are_read_as_they_are_written() {

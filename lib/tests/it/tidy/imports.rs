@@ -68,10 +68,10 @@ pub(super) fn stray_methods(files: &[(PathBuf, String)]) -> Vec<String> {
         for extended in module.extended.iter().filter(|it| !module.defined.contains(it)) {
             let path = module.declared.iter().find(|path| path.last() == Some(extended));
             if path.is_none() && !extended.contains("::") && !module.aliases.contains(extended) {
-// A macro of this file defines it.
-continue;
-}
-let home = path.and_then(|path| resolve(&modules, name, path));
+                // A macro of this file defines it.
+                continue;
+            }
+            let home = path.and_then(|path| resolve(&modules, name, path));
             let is_home =
                 |home: Path| name.starts_with(&home) && modules[&home].defined.contains(extended);
             if !home.is_some_and(is_home) {
@@ -147,7 +147,8 @@ fn read(file: &std::path::Path, text: &str) -> Option<(Path, Module)> {
         used: Vec::new(),
         declared: Vec::new(),
         extended: extended_types(own),
-        defined: Vec::new(), aliases: Vec::new(),
+        defined: Vec::new(),
+        aliases: Vec::new(),
     };
     let mut last = "";
     while let Some(word) = words.next() {

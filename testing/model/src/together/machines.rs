@@ -1,10 +1,13 @@
-//! Runs the library's state machines for releases and extensions. Each runs only once for each history of replies.
+//! Runs the library's state machines for acquires, extensions and releases. Each runs only once for each history of replies.
 //!
 //! The library has no switches. A rule is switched off by changing what reaches the nodes, or what they answer.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use everlock::testing::explored::{self as explored, Aside, Kind, Next, Order, Proxy, Verb, Wish};
+use everlock::testing::explored::{
+    self as explored, Aside, Ask, Attempt, Happening, Kind, Next, Order, Proxy, Stage, Verb, Wish,
+};
 use parking_lot::RwLock;
 
 use super::Config;
@@ -55,7 +58,116 @@ impl Machines {
     }
 }
 
+/// The state of an attempt: its number in the table, and what a model reads of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Run {
+    id: usize,
+    pub(super) stage: Stage,
+    pub(super) round: Order,
+}
+
+/// The orders that an attempt sends, each with its nodes.
+type Sent = Arc<[(Set, Order)]>;
+
+#[derive(Debug, Default)]
+struct AttemptTables {
+    states: Vec<Attempt>,
+    ids: HashMap<String, usize>,
+    starts: HashMap<Ask, Run>,
+    steps: HashMap<(usize, Happening<Id>), (Run, Sent)>,
+}
+
+impl AttemptTables {
+    fn run(&mut self, attempt: Attempt) -> Run {
+        let Attempt { stage, round, .. } = attempt;
+        let id = *self.ids.entry(format!("{attempt:?}")).or_insert_with(|| {
+            self.states.push(attempt);
+            self.states.len() - 1
+        });
+        Run { id, stage, round }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Attempts(RwLock<AttemptTables>);
+
+impl Attempts {
+    pub(super) fn start(&self, ask: Ask) -> Run {
+        if let Some(known) = self.0.read().starts.get(&ask) {
+            return *known;
+        }
+        let mut tables = self.0.write();
+        let run = tables.run(Attempt::new(ask));
+        tables.starts.insert(ask, run);
+        run
+    }
+
+    pub(super) fn handle(
+        &self,
+        run: Run,
+        happening: Happening<Id>,
+        read: impl Fn(Id) -> explored::Answer,
+    ) -> (Run, Sent) {
+        if let Some(known) = self.0.read().steps.get(&(run.id, happening)) {
+            return known.clone();
+        }
+        let mut attempt = self.0.read().states[run.id].clone();
+        let sent = attempt.handle(match happening {
+            Happening::Reply(node, id) => Happening::Reply(node, read(id)),
+            Happening::TimeOut => Happening::TimeOut,
+            Happening::Leave => Happening::Leave,
+            Happening::Take => Happening::Take,
+        });
+        let mut tables = self.0.write();
+        let result = (tables.run(attempt), Sent::from(sent));
+        tables.steps.insert((run.id, happening), result.clone());
+        result
+    }
+}
+
+/// The last round of an attempt.
+pub(super) struct LastRound {
+    pub(super) acquire: Order,
+    pub(super) has_won: bool,
+    /// The nodes that have granted it, and those on which the attempt undoes it.
+    pub(super) granted: Set,
+    pub(super) undone: Set,
+}
+
 impl Config {
+    /// Runs an attempt to its end, while only the nodes `on` answer. Its earlier rounds never reach the others, and are
+    /// undone at once: the model [`attempt`](super::attempt) has those that are late.
+    pub(super) fn attempt(&self, state: &mut State, on: Set, ask: Ask) -> LastRound {
+        let mut run = self.attempts.start(ask);
+        loop {
+            let (asked, mut granted, mut undone) = (run.round, 0, 0);
+            state.highest = state.highest.max(asked.number);
+            let number = if self.rules.number_follows_token { asked.number } else { ask.clock };
+            let acquire = Order { number, ..asked };
+            let mut happen = |run: &mut Run, happening| {
+                if run.round == asked {
+                    let (next, sent) =
+                        self.attempts.handle(*run, happening, |id| self.nodes.reply(id));
+                    let undos = sent.iter().filter(|(_, order)| order.number == asked.number);
+                    (*run, undone) = (next, undos.fold(undone, |all, (nodes, _)| all | nodes));
+                }
+            };
+            for node in members(on) {
+                let (answer, reply) = self.reply(state, node, acquire);
+                granted |= Set::from(answer == Answer::Yes) << node;
+                happen(&mut run, Happening::Reply(node, reply));
+            }
+            while (run.stage, run.round) == (Stage::Voting, asked) {
+                happen(&mut run, Happening::TimeOut);
+            }
+            if run.stage != Stage::Voting {
+                return LastRound { acquire, has_won: run.stage == Stage::Won, granted, undone };
+            }
+            let verb = Verb::Undo { request: ask.request, of_copy: false };
+            self.execute(state, on & undone, Order { verb, ..acquire });
+        }
+    }
+
     /// Runs a request to its end, while only the nodes `on` answer. Returns those that have said yes in its last round.
     pub(super) fn run(
         &self,

@@ -1,8 +1,9 @@
 //! The owner's requests, as its proxies execute them.
 
-use everlock::testing::explored::{Kind, Next, Order, Value, Verb, Wish};
+use everlock::testing::explored::{Ask, Kind, Next, Order, Value, Verb, Wish};
 
 use super::Config;
+use super::machines::LastRound;
 use super::nodes::{Answer, Id};
 use super::state::{ALL, Action, Clock, Copying, OWNER, Request, Set, State, is_quorum, members};
 
@@ -113,7 +114,7 @@ impl Config {
         Some(())
     }
 
-    /// Whether the round that reaches these nodes is one that adopts. The one before it has changed nothing.
+    /// Whether the attempt begins with a round that adopts. The one before it has changed nothing.
     fn adopts(&self, state: &State, kind: Kind, on: Set) -> bool {
         let has_it = |node: &usize| !self.values(state, 1 << node, kind).is_empty();
         let own: Set = members(ALL).filter(has_it).map(|node| 1 << node).sum();
@@ -137,19 +138,24 @@ impl Config {
         on: Set,
     ) {
         let (proxy, request, reading) = (clock.proxy(), state.requests, state.read(clock));
-        let token = self.token(state, reading, on);
-        let number = if self.rules.number_follows_token { token } else { reading };
-        let downgrades = kind == Kind::Reader && follows.is_some();
-        let adopts = downgrades || self.adopts(state, kind, on);
-        let acquire = order(kind, number, Verb::Acquire { request, token, follows, adopts });
-        let granted = self.execute(state, on, acquire);
-        let has_won = is_quorum(granted);
+        let (least, downgrades) =
+            (self.token(state, reading, on), kind == Kind::Reader && follows.is_some());
+        let ask = Ask {
+            kind,
+            request,
+            follows,
+            clock: reading,
+            least,
+            adopts: self.adopts(state, kind, on),
+        };
+        let LastRound { acquire, has_won, granted, undone } = self.attempt(state, on, ask);
+        let number = acquire.number;
         let undo = order(kind, number, Verb::Undo { request, of_copy: false });
         state.send((proxy, ALL & !on), acquire, has_won);
         if !has_won {
             // The undo is late on the nodes that have taken the lock, too.
-            state.send((proxy, ALL & !on | granted), undo, false);
-            self.execute(state, on & !granted, undo);
+            state.send((proxy, undone & (!on | granted)), undo, false);
+            self.execute(state, undone & on & !granted, undo);
             state.unanswered += 1;
             if downgrades {
                 state.lacks_step = true;
@@ -157,7 +163,7 @@ impl Config {
             }
             return;
         }
-        self.execute(state, on & !granted, undo);
+        self.execute(state, undone, undo);
         state.owes =
             if follows.is_some() { state.owes & !state.holds.map_or(0, bit) } else { state.owes }
                 | bit(kind);

@@ -1,15 +1,11 @@
 //! Lets a new request wait behind other processes without a first attempt, which could take the lock from them.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use super::Request;
 use crate::client::group::gate::Pass;
 use crate::entropy::roll;
-use crate::protocol::op::Hold;
 use crate::protocol::quorum::replies::Replies;
-use crate::protocol::shared::PermitNumbers;
 use crate::protocol::vote::Vote;
 use crate::protocol::wait::progress::FailedAttempt;
 
@@ -27,18 +23,11 @@ impl Request {
 
     /// Whether a quorum shows that the given owner does not hold the lock. A holder that repeats its request must not wait.
     pub(crate) async fn holds_nothing(&self, pass: &mut Pass) -> bool {
-        let (group, share) =
-            (self.group(), self.spec.want.access().map(PermitNumbers::any).map(Arc::new));
-        let hold = Hold {
-            lock: &self.key,
-            owner: &self.owner,
-            share: share.as_ref(),
-            min_hold: Duration::ZERO,
-        };
+        let (group, hold) = (self.group(), self.goal.hold());
         let (sent, mut broadcast) =
             (group.clock.now(), group.broadcast().traced(self.trace.as_ref()));
         broadcast.send(&group.nodes, &hold.inspect());
-        let is_own = |vote: &Vote| matches!(vote, Vote::Holder { owner, .. } if **owner == *self.owner.as_str());
+        let is_own = |vote: &Vote| matches!(vote, Vote::Holder { owner, .. } if **owner == *self.goal.owner.as_str());
         let is_answer =
             |vote: &&Vote| matches!(vote, Vote::Holder { .. } | Vote::Held { .. } | Vote::Absent);
         let verdict = |replies: &Replies| {

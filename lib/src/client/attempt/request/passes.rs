@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{MAX_ROUNDS, Request};
+use super::Request;
 use crate::client::group::broadcast::Broadcast;
 use crate::client::group::gate::{InLine, Pass, Rank};
+use crate::protocol::acquire::MAX_ROUNDS;
 use crate::protocol::op::Op;
 
 /// Each attempt may wait this long for its turn, or as long as its rounds could take. So a short burst refuses nobody,
@@ -18,7 +19,7 @@ impl Request {
     /// The pass for an attempt, or else a place in the line.
     pub(crate) fn enter(&self) -> Result<Pass, InLine> {
         let (gate, spec) = (&self.group().gates.attempts, &self.spec);
-        if self.is_downgrade() {
+        if self.goal.is_downgrade() {
             // Its holder would lose the lock by a refusal.
             return Ok(gate.force());
         }
@@ -30,7 +31,7 @@ impl Request {
                     .as_ref()
                     .is_some_and(|it| it.turn().is_some() && self.attempts() == 0);
         let rank = if is_urgent { Rank::Urgent } else { Rank::Ordinary };
-        gate.enter(rank, spec.fifo.then_some(&self.key))
+        gate.enter(rank, spec.fifo.then_some(&self.goal.key))
     }
 
     /// Waits for the pass of an attempt. `None` if the request must [give up](Self::give_up).

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::hold::machine::Confirmation;
+use crate::protocol::heal::copies::Confirmation;
 use crate::protocol::op::{Hold, NewLease};
 use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::protocol::quorum::replies::{Confirmed, Replies};
@@ -99,6 +99,7 @@ impl Round {
             valid_until,
             nodes: confirmed.nodes,
             has_all_permits: confirmed.has_all_permits,
+            token: None,
         };
         Some((lock, confirmed))
     }

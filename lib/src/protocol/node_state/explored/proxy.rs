@@ -2,12 +2,13 @@
 
 use super::{Kind, LEASE, OWNERS, Order, Verb, micros, name, small};
 use crate::names::OwnerId;
-use crate::protocol::hold::extend;
 use crate::protocol::hold::extend::Extend;
-use crate::protocol::hold::machine::{Effect, Machine as _};
-use crate::protocol::hold::release;
 use crate::protocol::hold::release::{Bounds, Release};
-use crate::protocol::hold::scripted::{Caller, Scripted};
+use crate::protocol::hold::scripted::Holder;
+use crate::protocol::hold::view::Effect;
+use crate::protocol::hold::{extend, release};
+use crate::protocol::machine::Machine as _;
+use crate::protocol::machine::scripted::Scripted;
 use crate::protocol::op::{ANY_TIME, NewLease, Op};
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::replies::Details;
@@ -70,8 +71,8 @@ pub struct Aside {
 
 #[derive(Clone)]
 enum Run {
-    Release(Box<Scripted<Release>>),
-    Extend(Box<Scripted<Extend>>),
+    Release(Box<Scripted<Release, Holder>>),
+    Extend(Box<Scripted<Extend, Holder>>),
 }
 
 /// One request in a proxy.
@@ -91,7 +92,7 @@ impl Proxy {
             micros(clock),
             OwnerId::unchecked(OWNERS[0]),
         );
-        let caller = Caller {
+        let caller = Holder {
             nodes: 3,
             lock: name(),
             owner,
@@ -162,11 +163,11 @@ impl Proxy {
 }
 
 /// The model has steps of its own for copies and leftovers, which it may take at any time.
-fn aside(run: &mut Scripted<Release>) -> Aside {
-    let (mut aside, mut effects) = (Aside::default(), run.machine.take_effects());
+fn aside(run: &mut Scripted<Release, Holder>) -> Aside {
+    let (mut aside, mut effects) = (Aside::default(), run.effects());
     if effects.iter().any(|effect| matches!(effect, Effect::CheckAt(_))) {
         run.machine.overdue(&run.caller);
-        effects.extend(run.machine.take_effects());
+        effects.extend(run.effects());
     }
     for effect in effects {
         match effect {

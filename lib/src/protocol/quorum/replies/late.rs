@@ -11,7 +11,7 @@ use crate::protocol::shared::PermitNumbers;
 use crate::protocol::vote::Vote;
 
 /// The permits and generations that the quorum has shown.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Confirmed {
     /// Those of the first 64 nodes that belong to it, a bit each.
     pub(crate) nodes: u64,
@@ -34,11 +34,6 @@ impl Confirmed {
             has_all_permits: replies.agreed.is_some() && replies.rules_out_other_permits(),
             generations: generations.map(|(_, known)| Arc::clone(known)),
         }
-    }
-
-    /// Whether each of so many nodes has confirmed. No reply is missing then, and no node needs a copy.
-    pub(crate) const fn are_all(&self, nodes: usize) -> bool {
-        self.nodes.count_ones() as usize == nodes
     }
 
     /// A late vote as it would have counted.

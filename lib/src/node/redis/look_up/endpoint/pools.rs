@@ -11,7 +11,7 @@ use deadpool::managed::{Manager, Object, Pool, PoolError, TimeoutType, Timeouts}
 use futures_util::future::FutureExt;
 use futures_util::stream;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use redis::aio::{MultiplexedConnection, ConnectionLike};
+use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{Cmd, Pipeline, RedisError};
 use tokio::runtime::Handle;
 

@@ -1,0 +1,155 @@
+//! Connects the machine of an extension or a release to the client: what it reads, and how its effects are performed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use super::Keeper;
+use crate::client::grant::lock_ref::LockRef;
+use crate::client::group::Group;
+use crate::client::group::driver::{Host, Operation};
+use crate::client::heal::ReleaseListener as _;
+use crate::client::heal::cleanup::RETRY_FOR;
+use crate::client::heal::copies::{Gap, HeldLock};
+use crate::client::heal::overdue::Unanswered;
+use crate::clock::Moment;
+use crate::observer::Trace;
+use crate::protocol::hold::receipt::ReceiptPart;
+use crate::protocol::hold::view::{Effect, HolderView};
+use crate::protocol::machine::Machine;
+use crate::protocol::op::{Hold, Op};
+use crate::protocol::quorum::replies::Replies;
+use crate::protocol::shared::Access;
+
+pub(super) struct HoldHost {
+    keeper: Arc<Keeper>,
+    pub(super) held: LockRef,
+    trace: Option<Arc<dyn Trace>>,
+}
+
+impl HoldHost {
+    pub(super) fn new(keeper: &Arc<Keeper>, held: LockRef) -> Self {
+        Self { keeper: Arc::clone(keeper), held, trace: keeper.group.follow() }
+    }
+}
+
+impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M> for HoldHost {
+    fn group(&self) -> &Group {
+        &self.keeper.group
+    }
+
+    fn trace(&self) -> Option<&Arc<dyn Trace>> {
+        self.trace.as_ref()
+    }
+
+    fn before_change(&self, op: &Op) {
+        if let Some(number) = op.confirms() {
+            self.held.record_extension(number);
+        }
+    }
+
+    /// The vote of a node that waits is `Guarded`, also if it refuses pings.
+    fn read<'a>(&'a self, replies: &'a mut Replies) -> BoxFuture<'a, ()> {
+        Box::pin(self.keeper.group.ask_markers(replies))
+    }
+
+    fn perform(operation: &Arc<Operation<Self, M>>, effect: Effect) {
+        let Self { keeper, held, .. } = &operation.host;
+        let (group, healer) = (&keeper.group, &keeper.healer);
+        let held_lock = |lock| HeldLock::new(held.hold(), held.validity().cloned(), lock);
+        match effect {
+            Effect::Send { node, op } => healer.cleanup.send(node, op, RETRY_FOR, None),
+            Effect::Repeat { node, op } => healer.cleanup.send_again(node, op, RETRY_FOR),
+            Effect::SendToAll(op) => healer.cleanup.send_to_all(&op),
+            Effect::StoreTombstone(op) => {
+                // Beside a hung node, each release needs one. Together they must not fill the other nodes' queues.
+                let pass = group.gates.grant_releases.force().detach(group.now(), group.quorum());
+                healer.cleanup.store_tombstone(&op, &Arc::new(pass));
+            }
+            Effect::CheckAt(due) => {
+                healer.check_at(due, Arc::<Operation<Self, M>>::downgrade(operation))
+            }
+            Effect::ReleaseReader(up_to) => {
+                keeper.release_in_background(&held.entry(Access::Read).following(Some(up_to)));
+            }
+            Effect::NoteSubscribers { node, count } => {
+                Arc::clone(&keeper.waiters).published_to(&held.resource, node, count);
+            }
+            Effect::ValidUntil(end) => {
+                if let Some(validity) = held.validity() {
+                    validity.extend(end, group.now());
+                }
+            }
+            Effect::Copy { lock, node, number } => healer.send_copy(&held_lock(lock), node, number),
+            Effect::CopyLater { lock, node, vote } => {
+                healer.copy_later(held_lock(lock), Gap::after(node, &vote))
+            }
+            Effect::NoteGuard(vote) => group.maintenance.note(&vote),
+            Effect::CheckNodes => group.maintenance_due.notify_one(),
+            Effect::FindLeftover(leftover, why) => healer.delete_leftover(leftover, why),
+            Effect::FindRaised => healer.delete_raised(held.hold()),
+            Effect::PassOnReleases(missed) => {
+                healer.pass_on_releases_later(held.resource.clone(), missed)
+            }
+            Effect::PassNumber(number) => group.tokens.lock().pass(group.now(), number),
+            Effect::PassCutoffs { median, started } => {
+                let (mut tokens, now) = (group.tokens.lock(), group.now());
+                tokens.pass_cutoffs(now.saturating_since(started), now, median);
+            }
+        }
+    }
+}
+
+impl<M> Unanswered for Operation<HoldHost, M>
+where
+    M: Machine<HoldHost, Count = Replies, Effect = Effect> + Send + 'static,
+{
+    fn overdue(self: Arc<Self>) {
+        self.step(Machine::overdue);
+    }
+}
+
+impl HolderView for HoldHost {
+    fn number(&self, now: Moment) -> u64 {
+        self.keeper.group.tokens.lock().number(now)
+    }
+
+    fn nodes(&self) -> usize {
+        self.keeper.group.nodes.len()
+    }
+
+    fn node_timeout(&self) -> Duration {
+        self.keeper.group.settings.node_timeout
+    }
+
+    fn hold(&self) -> Hold<'_> {
+        self.held.hold()
+    }
+
+    fn has_grant(&self) -> bool {
+        self.held.validity().is_some()
+    }
+
+    fn step(&self) -> Option<u64> {
+        self.held.follows
+    }
+
+    fn valid_until(&self) -> Option<Moment> {
+        self.held.end_of_validity()
+    }
+
+    fn knows_of_rebuild(&self) -> bool {
+        self.keeper.group.maintenance.awaits_rebuild()
+    }
+
+    fn is_connecting(&self) -> bool {
+        self.nodes() > 1 && self.keeper.group.nodes.iter().any(|node| node.is_connecting())
+    }
+
+    fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)> {
+        let acquisition =
+            self.held.acquisition().filter(|_| self.keeper.group.maintenance.has_reclaims());
+        Some((acquisition?, self.keeper.group.max_lease()))
+    }
+}

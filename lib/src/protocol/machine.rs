@@ -1,0 +1,131 @@
+//! The interface of the state machines for an [acquire](super::acquire), an [extension](super::hold::extend) and a
+//! [release](super::hold::release).
+//!
+//! A machine works in rounds. Each round is one command to all nodes:
+//!
+//! ```text
+//! begin_round → reply, reply, … → (time_out) → end_round → an outcome, or the next round
+//! ```
+//!
+//! Replies after the end of their round go to `late_reply`, also after the outcome. Each call may leave effects, which the
+//! caller performs before it goes on. `client/group/driver.rs` does that on real nodes, and `machine/scripted.rs` for
+//! stories and for the model checker.
+
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) mod scripted;
+
+use std::time::Duration;
+
+use super::op::Op;
+use super::quorum::replies::{Details, Replies};
+use super::quorum::vote_count::VoteCount;
+use super::vote::Vote;
+use crate::time::Moment;
+
+/// An operation on a quorum, for a client of which it reads a `C`.
+pub(crate) trait Machine<C> {
+    type Count: Count;
+    /// What the client does for it beside its rounds. It waits for none of these.
+    type Effect;
+    type Outcome;
+
+    /// The work of the present state, and the empty count for its replies.
+    fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Self::Count);
+
+    /// The reply of this `node` was just added to the `count`.
+    fn reply(&mut self, client: &C, count: &mut Self::Count, node: usize, now: Moment) -> Wait;
+
+    /// The time for replies is over. Returns a later time if the round goes on.
+    fn time_out(&mut self, client: &C, count: &mut Self::Count, now: Moment) -> Option<Moment>;
+
+    /// Goes to the next state. Returns the outcome, or `None` if another round follows.
+    fn end_round(&mut self, client: &C, count: Self::Count, now: Moment) -> Option<Self::Outcome>;
+
+    fn late_reply(&mut self, client: &C, late: Late<'_>, now: impl FnOnce() -> Moment);
+
+    /// A reply is still missing at a time that the machine has asked to be told of.
+    fn overdue(&mut self, _client: &C) {}
+
+    /// The caller has gone away during a round. Its missing replies will be late.
+    fn abandon(&mut self, client: &C, count: &Self::Count, now: Moment);
+
+    fn take_effects(&mut self) -> Vec<Self::Effect>;
+}
+
+/// Keeps the replies to one command.
+pub(crate) trait Count {
+    fn replies(&mut self) -> &mut Replies;
+}
+
+impl Count for Replies {
+    fn replies(&mut self) -> &mut Replies {
+        self
+    }
+}
+
+impl Count for VoteCount {
+    fn replies(&mut self) -> &mut Replies {
+        self.replies_mut()
+    }
+}
+
+/// What a round does.
+#[derive(Clone, Debug)]
+pub(crate) enum Work {
+    /// Sends a command whose late replies come back with this number of the round.
+    Change { op: Op, round: u64, route: Route },
+    /// Sends a command whose late replies don't matter.
+    Question(Op),
+    /// Reads what no single command shows: the markers for a release, and the tombstones for an acquire.
+    Read,
+}
+
+/// How a command goes to the nodes. By default, all get it at once and in their order.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Route {
+    /// The command is of no use after this time.
+    pub(crate) latest: Option<Moment>,
+    /// The nodes that get it at once, a bit each. The others defer it.
+    pub(crate) first: Option<u64>,
+    /// The node that gets it before all others.
+    pub(crate) begin: usize,
+    /// Whether a node that has the key should name its holder, which saves a round.
+    pub(crate) wants_holder: bool,
+}
+
+impl Route {
+    /// When the round ends at the latest, if it has `started` then.
+    pub(crate) fn end(&self, started: Moment, node_timeout: Duration) -> Moment {
+        let timeout = started + node_timeout;
+        self.latest.map_or(timeout, |latest| latest.min(timeout))
+    }
+
+    pub(crate) fn defers(&self, node: usize) -> bool {
+        self.first.is_some_and(|first| first >> node & 1 == 0)
+    }
+}
+
+/// How long a round waits for further replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// As before. At first, that is the node timeout.
+    On,
+    /// Until this time, but not beyond the node timeout.
+    Until(Moment),
+    Over,
+}
+
+impl Wait {
+    pub(crate) const fn unless(is_over: bool) -> Self {
+        if is_over { Self::Over } else { Self::On }
+    }
+}
+
+/// A reply after the end of its round.
+#[derive(Clone, Copy)]
+pub(crate) struct Late<'a> {
+    pub(crate) round: u64,
+    pub(crate) node: usize,
+    pub(crate) vote: &'a Vote,
+    pub(crate) details: &'a Details,
+}
