@@ -110,7 +110,7 @@ impl Round {
         effects: &mut Vec<Effect>,
     ) -> Wait {
         match self.phase {
-            Phase::Keeping => self.undo_and_listen(client, votes, effects),
+            Phase::Keeping if now < self.end => self.undo_and_listen(client, votes, effects),
             Phase::Refused(reason) => {
                 if client.goal().is_downgrade() {
                     votes.replies_mut().time_out();

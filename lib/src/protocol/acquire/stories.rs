@@ -104,6 +104,7 @@ fn describe_effect(effect: Effect) -> Option<String> {
         }
         Effect::Fail { reason: Failure::Contended { .. }, .. } => "fail for a holder".to_owned(),
         Effect::Fail { reason, .. } => format!("fail as {reason:?}"),
+        Effect::NoteTicket(turn) => format!("note ticket {}", turn.ticket),
         Effect::MayConvert => "may have converted".to_owned(),
         Effect::NotConverted => "has not converted".to_owned(),
         _ => return None,
@@ -127,10 +128,12 @@ fn tell(asker: Asker, start: Start, story: &str) {
             (seconds, "seconds pass") => {
                 run.now = run.now + Duration::from_secs(seconds.parse().unwrap())
             }
-            (node, text) => {
-                let (vote, details) = answer(text);
-                is_over =
-                    run.reply(node[1..].parse::<usize>().unwrap() - 1, vote, details) && !has_ended;
+            _ => {
+                for (node, text) in event.split(" and ").filter_map(|it| it.split_once(' ')) {
+                    let (node, (vote, details)) =
+                        (node[1..].parse::<usize>().unwrap(), answer(text));
+                    is_over = run.reply(node - 1, vote, details) && !has_ended;
+                }
             }
         }
         has_ended |= event == "caller goes away";
@@ -251,6 +254,35 @@ fn a_node_that_took_the_lock_without_granting_it_gets_an_undo_and_then_a_copy() 
         N3 wants a token above 9000 => undo 6400 on N3 but not its copies
         caller takes the lock => copy to N3";
     tell(asker(Want::Whole), RETRY, story);
+}
+
+#[test]
+fn a_reply_that_arrives_together_with_the_quorum_is_not_lost() {
+    let story = "
+        begin => ask 6400
+        N1 grants and N2 grants and N3 breaks the connection => undo 6400 on N3 but not its copies, win with 6400
+        caller takes the lock => copy to N3";
+    tell(asker(Want::Whole), RETRY, story);
+}
+
+/// A release would cancel the deferred command, and N3 may need that release for a value of the owner's other request.
+#[test]
+fn all_nodes_are_asked_at_once_for_an_owner_id_of_the_caller_or_a_contended_lock() {
+    let mut asker = asker(Want::Whole);
+    asker.first = Some(0b011);
+    tell(asker.clone(), Start { is_contended: true, ..Asker::FRESH }, "begin => set 6400");
+    asker.goal.shares_owner = true;
+    tell(asker, Asker::FRESH, "begin => set 6400");
+}
+
+/// After its validity, a command could only keep others from the lock.
+#[test]
+fn a_round_with_a_short_lease_ends_before_the_node_timeout() {
+    let mut asker = asker(Want::Whole);
+    asker.lease = Duration::from_millis(100);
+    let run = Scripted::new(Acquire::new(Asker::FRESH), asker);
+    let Work::Change { route, .. } = run.work else { panic!("{:?}", run.work) };
+    assert!(route.end(run.now, Duration::from_millis(300)) < run.now + run.caller.lease);
 }
 
 #[test]
@@ -441,8 +473,8 @@ fn a_grant_counts_only_once_a_quorum_has_accepted_the_ticket() {
     let start =
         Start { ticket: Some(TicketState { asked: Moment::default(), turn }), ..Asker::FRESH };
     let story = "
-        begin => ask 6400 and ticket 6400
+        begin => note ticket 6400, ask 6400 and ticket 6400
         N1 grants
-        N2 grants => undo 6401 on N1 N2 N3, ask 6464 and ticket 6402";
+        N2 grants => note ticket 6400, undo 6401 on N1 N2 N3, note ticket 6402, ask 6464 and ticket 6402";
     tell(asker(Want::Whole), start, story);
 }

@@ -341,11 +341,11 @@ impl<C: HolderView> Machine<C> for Extend {
     type Outcome = Outcome;
 
     fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Replies) {
-        let present = client.number(now); // TEMP
         let (hold, nodes) = (client.hold(), client.nodes());
         if let State::Inspecting(_) = self.state {
             return (Work::Question(hold.inspect()), Replies::new(nodes, now));
         }
+        let present = client.number(now);
         // The clock of this client may be behind that of the step.
         let step = self.step.map_or(0, |step| Bounds::of_step(step, present).first);
         let number = present.max(step).max(self.floor);

@@ -347,10 +347,6 @@ impl<C: HolderView> Machine<C> for Release {
     type Outcome = Outcome;
 
     fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Replies) {
-        if self.rounds > 0 {
-            client.number(now);
-        } // TEMP
-
         let request = match self.state {
             State::Deleting => {
                 self.rounds += 1;
