@@ -2,7 +2,9 @@
 //! deletes the values of owners that are gone.
 //!
 //! This work outlives the request that has caused it. Only undos and releases also outlive the client.
+//! All that can't be done at once is a [`Chore`] in one table, and one task does these (`heal/agenda.rs`).
 
+mod agenda;
 pub(crate) mod cleanup;
 pub(crate) mod copies;
 mod leftovers;
@@ -11,14 +13,22 @@ pub(crate) mod overdue;
 mod sweep;
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use self::cleanup::Cleanup;
+use self::agenda::Agenda;
+use self::cleanup::{Cleanup, CleanupQueue};
 use self::copies::Copies;
 use self::leftovers::Leftovers;
 use self::missed::Searches;
 use self::overdue::Overdue;
+use self::sweep::Sweep;
 use super::group::Group;
 use crate::names::Resource;
+use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
+use crate::protocol::heal::missed::Missed;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::protocol::quorum::replies::Replies;
 
 /// The repairs on one group of nodes.
 pub(crate) struct Healer {
@@ -29,6 +39,54 @@ pub(crate) struct Healer {
     overdue: Overdue,
     pub(crate) searches: Searches,
     listener: Weak<dyn ReleaseListener>,
+    agenda: Arc<Agenda>,
+}
+
+/// One piece of the healer's work.
+#[derive(Clone)]
+enum Chore {
+    /// Sends a node the undos and releases again that it has failed to execute.
+    Repeat(Arc<CleanupQueue>),
+    /// Copies held locks until no node lacks one.
+    Copy,
+    /// Tells releases that a node has not answered them in time.
+    CheckOverdue,
+    /// Makes one try to delete a leftover. It waits for these nodes, which have failed in the last one.
+    Search(SuspectedLeftover, Vec<usize>),
+    /// Begins a new search for a leftover.
+    Suspect(SuspectedLeftover),
+    /// Sends all nodes the release that another process has begun.
+    Forward(Op),
+    /// Sends nodes the releases of a lock that they have missed.
+    PassOn(Resource, Missed),
+    /// Looks for leftovers in one page of a node's locks.
+    Sweep(Sweep),
+}
+
+impl Chore {
+    /// Does it once. Returns what follows, and after how long. Without a `client`, only repetitions go on.
+    async fn perform(self, client: &Weak<Healer>) -> Option<(Duration, Self)> {
+        match self {
+            Self::Repeat(queue) => return Some((queue.repeat().await?, Self::Repeat(queue))),
+            Self::Copy => copies::run(client).await,
+            Self::CheckOverdue => {
+                return Some((client.upgrade()?.check_overdue()?, Self::CheckOverdue));
+            }
+            Self::Search(leftover, mut awaited) => {
+                let back_off = leftovers::search(client, &leftover, &mut awaited).await?;
+                return Some((back_off, Self::Search(leftover, awaited)));
+            }
+            Self::Suspect(leftover) => {
+                client.upgrade()?.delete_leftover(leftover, Suspicion::Unexplained)
+            }
+            Self::Forward(release) => client.upgrade()?.cleanup.send_to_all(&release),
+            Self::PassOn(lock, missed) => client.upgrade()?.pass_on_releases(&lock, &missed).await,
+            Self::Sweep(mut sweep) => {
+                return Some((client.upgrade()?.sweep_on(&mut sweep).await?, Self::Sweep(sweep)));
+            }
+        }
+        None
+    }
 }
 
 /// Learns from the replies to releases that other processes wait for a lock.
@@ -39,15 +97,27 @@ pub(crate) trait ReleaseListener: Send + Sync {
 
 impl Healer {
     pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
-        Arc::new_cyclic(|healer| Self {
-            group: Arc::clone(group),
-            cleanup: Cleanup::new(&group.nodes, group.environment(), healer),
-            copies: Copies::default(),
-            leftovers: Leftovers::default(),
-            overdue: Overdue::default(),
-            searches: Searches::default(),
-            listener,
+        Arc::new_cyclic(|healer| {
+            let agenda = Agenda::new(&group.background, healer);
+            Self {
+                group: Arc::clone(group),
+                cleanup: Cleanup::new(&group.nodes, group.environment(), healer, &agenda),
+                copies: Copies::default(),
+                leftovers: Leftovers::default(),
+                overdue: Overdue::default(),
+                searches: Searches::default(),
+                listener,
+                agenda,
+            }
         })
+    }
+
+    /// Sends a cutoff to all nodes. Returns their replies if a quorum has confirmed it, so that no round up to it can
+    /// win any more. Only then may a stale value or a leftover be deleted.
+    async fn confirm_cutoff(&self, cut_off: &Op) -> Option<Replies> {
+        let (outcome, replies) =
+            self.group.ask_until(cut_off, |all| Counts::of(all.counted()).extend()).await;
+        (outcome == Some(HoldOutcome::Done)).then_some(replies)
     }
 
     /// Whether a copy or an urgent search is in its first tries, which the end of a program waits for.

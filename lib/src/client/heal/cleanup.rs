@@ -1,7 +1,7 @@
 //! Sends undos and releases in the background, and repeats them until the nodes have executed them.
 //!
 //! Each command is sent at once, so that it arrives after the command that it cancels and before later
-//! commands of the client. If the node does not respond, or responds with an error, one task for each node
+//! commands of the client. If the node does not respond, or responds with an error, the healer's task
 //! sends the command again. While the node fails, it gets one command at a time, after back-offs that double.
 //! The process may end first, so the other nodes get a tombstone for each release that has failed.
 //!
@@ -14,7 +14,8 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::Healer;
+use super::agenda::Agenda;
+use super::{Chore, Healer};
 use crate::client::group::broadcast::Broadcast;
 use crate::client::group::gate::DetachedPass;
 use crate::clock::Moment;
@@ -47,12 +48,12 @@ const LONGEST_BACK_OFF_REFUSED: Duration = Duration::from_secs(2);
 
 /// The clean-up of one client.
 pub(crate) struct Cleanup {
-    queues: Vec<Arc<Queue>>,
+    queues: Vec<Arc<CleanupQueue>>,
     environment: Arc<Environment>,
 }
 
 /// The clean-up of one node.
-struct Queue {
+pub(super) struct CleanupQueue {
     node: Arc<dyn Node>,
     environment: Arc<Environment>,
     /// The end of the program waits for the commands, also after the client was dropped.
@@ -62,6 +63,7 @@ struct Queue {
     /// The clean-ups of the other nodes.
     others: OnceLock<Vec<Weak<Self>>>,
     client: Weak<Healer>,
+    agenda: Arc<Agenda>,
 }
 
 #[derive(Default)]
@@ -72,7 +74,7 @@ struct State {
     ending: usize,
     /// The number of the last command.
     last: u64,
-    /// Whether a task repeats the commands that have failed.
+    /// Whether a chore repeats the commands that have failed.
     repeats: bool,
     repeat_at: Moment,
     /// The present back-off; zero while the node responds.
@@ -121,19 +123,21 @@ impl State {
 }
 
 impl Cleanup {
-    pub(crate) fn new(
+    pub(super) fn new(
         nodes: &[Arc<dyn Node>],
         environment: &Arc<Environment>,
         client: &Weak<Healer>,
+        agenda: &Arc<Agenda>,
     ) -> Self {
         let queue = |node: &Arc<dyn Node>| {
-            Arc::new(Queue {
+            Arc::new(CleanupQueue {
                 node: Arc::clone(node),
                 environment: Arc::clone(environment),
                 state: Arc::default(),
                 changed: Notify::new(),
                 others: OnceLock::new(),
                 client: Weak::clone(client),
+                agenda: Arc::clone(agenda),
             })
         };
         let queues: Vec<_> = nodes.iter().map(queue).collect();
@@ -159,7 +163,7 @@ impl Cleanup {
         self.queues[node].send(op, retry_for, trace, Undone::default(), None);
     }
 
-    /// The same for the undo of a round. The `pass` counts the node's first reply.
+    /// Sends the undo of a round to a node, and repeats it for `retry_for` if it fails. The `pass` counts the node's first reply.
     pub(crate) fn undo(
         &self,
         (node, undone): (usize, Undone),
@@ -211,7 +215,7 @@ impl Cleanup {
 
     /// Waits until no command is pending, except on nodes that are unavailable.
     pub(crate) async fn done(&self) {
-        let is_busy = |queue: &Queue| !queue.state.lock().is_idle() && serves(&*queue.node);
+        let is_busy = |queue: &CleanupQueue| !queue.state.lock().is_idle() && serves(&*queue.node);
         // The reply of one node can cause commands for the others.
         while let Some(queue) = self.queues.iter().find(|queue| is_busy(queue)) {
             let changed = queue.changed.notified();
@@ -222,7 +226,7 @@ impl Cleanup {
     }
 }
 
-impl Queue {
+impl CleanupQueue {
     fn send(
         self: &Arc<Self>,
         op: Op,
@@ -313,6 +317,7 @@ impl Queue {
         let (_, given_up) = state.add(pending);
         state.back_off(fault, self.environment.clock.now(), roll(&*self.environment.entropy));
         let repeats = std::mem::replace(&mut state.repeats, true);
+        let back_off = state.repeat_at.saturating_since(self.environment.clock.now());
         drop(state);
         self.give_up(given_up);
         if let Some(tombstone) = tombstone {
@@ -320,38 +325,31 @@ impl Queue {
         }
         self.changed.notify_waiters();
         if !repeats {
-            let queue = Arc::clone(self);
-            self.environment.background.spawn(move || Arc::clone(&queue).repeat());
+            self.agenda.add(back_off, Chore::Repeat(Arc::clone(self)));
         }
     }
 
-    /// Repeats the commands that have failed until none is left. If the task is dropped, they are still there for
-    /// the next one.
-    async fn repeat(self: Arc<Self>) {
-        while let Some(next) = self.repeat_at() {
-            tokio::time::sleep(next.saturating_since(self.environment.clock.now())).await;
-            let due = self.due();
-            let clock = &*self.environment.clock;
-            let broadcast = Broadcast::new(clock.now() + REPLY_TIMEOUT);
-            for (index, (_, op)) in due.iter().enumerate() {
-                broadcast.send_to(&*self.node, index, op.clone());
-            }
-            let replies = broadcast.each(clock, due.len()).await;
-            for ((number, _), reply) in due.iter().zip(&replies) {
-                if !matches!(reply.vote, Vote::Failed(_)) {
-                    let mut state = self.state.lock();
-                    (state.back_off, state.repeat_at) = (Duration::ZERO, Moment::default());
-                }
-                self.replied(*number, reply);
-            }
+    /// Repeats commands that have failed. Returns the time until the next ones, unless none is left.
+    pub(super) async fn repeat(self: &Arc<Self>) -> Option<Duration> {
+        let (due, clock) = (self.due(), &*self.environment.clock);
+        let broadcast = Broadcast::new(clock.now() + REPLY_TIMEOUT);
+        for (index, (_, op)) in due.iter().enumerate() {
+            broadcast.send_to(&*self.node, index, op.clone());
         }
-    }
-
-    /// When to send the next command. `None` if none has failed, which ends the task.
-    fn repeat_at(&self) -> Option<Moment> {
+        let replies = broadcast.each(clock, due.len()).await;
+        for ((number, _), reply) in due.iter().zip(&replies) {
+            if !matches!(reply.vote, Vote::Failed(_)) {
+                let mut state = self.state.lock();
+                (state.back_off, state.repeat_at) = (Duration::ZERO, Moment::default());
+            }
+            self.replied(*number, reply);
+        }
         let mut state = self.state.lock();
         state.repeats = state.commands.values().any(|pending| pending.has_failed);
-        state.repeats.then_some(state.repeat_at)
+        // Even without a back-off, other work gets a turn first.
+        state
+            .repeats
+            .then(|| state.repeat_at.saturating_since(clock.now()).max(Duration::from_nanos(1)))
     }
 
     /// The commands to send now. Those whose time is over are given up.

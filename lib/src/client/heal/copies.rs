@@ -1,7 +1,7 @@
 //! Stores held locks on the nodes that did not grant or extend them.
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
-//! and one task copies them: it inspects the lock on all nodes (`protocol/heal/copies.rs`), and sends a copy to those
+//! and the healer's task copies them: it inspects the lock on all nodes (`protocol/heal/copies.rs`), and sends a copy to those
 //! that lack it. It tries again after back-offs that grow, and when a node is back or has another server. Another process may release
 //! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies. If another owner's
 //! value stays in the way, the task deletes it (`copies/stale.rs`).
@@ -24,8 +24,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::table::{CopyAction, Sent, Table};
-use super::Healer;
 use super::cleanup::RETRY_FOR;
+use super::{Chore, Healer};
 use crate::client::grant::validity::Validity;
 use crate::client::group::broadcast::Broadcast;
 use crate::clock::Moment;
@@ -153,12 +153,11 @@ impl Healer {
         }
         let displaced = table.displaced(&lock);
         let is_sooner = table.add(lock, gap, is_up, now) || displaced.is_some();
-        let has_task = std::mem::replace(&mut table.has_task, true);
+        let has_chore = std::mem::replace(&mut table.has_chore, true);
         self.copies.unchecked.lock().extend(displaced);
         drop(table);
-        if !has_task {
-            let client = Arc::downgrade(self);
-            self.group.background.spawn(move || run(Weak::clone(&client)));
+        if !has_chore {
+            self.agenda.add(Duration::ZERO, Chore::Copy);
         } else if is_sooner {
             self.copies.changed.notify_one();
         }
@@ -303,7 +302,7 @@ impl Healer {
 }
 
 /// Copies locks until the table is empty. If the task is dropped, the next one begins with all of them.
-async fn run(client: Weak<Healer>) {
+pub(super) async fn run(client: &Weak<Healer>) {
     let mut steps = FuturesUnordered::new();
     let mut were_up: Option<Vec<bool>> = None;
     let (mut swept, mut last_returns) = (Moment::default(), 0);
@@ -328,7 +327,7 @@ async fn run(client: Weak<Healer>) {
                 table.sweep(now);
                 let is_checked = unchecked.is_empty() && undecided.is_empty();
                 if were_up.is_some() && table.is_empty() && steps.is_empty() && is_checked {
-                    table.has_task = false;
+                    table.has_chore = false;
                     return;
                 }
                 swept = now;

@@ -9,14 +9,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::Healer;
 use super::cleanup::RETRY_FOR;
+use super::{Chore, Healer};
 use crate::node::serves;
 use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
 use crate::protocol::hold::release::{slow_after, wait_for_release};
 use crate::protocol::op::Hold;
-use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
-use crate::protocol::quorum::replies::Replies;
 use crate::protocol::stored::stale::{MOST_AHEAD, cutoff_at};
 use crate::protocol::vote::Vote;
 
@@ -28,7 +26,7 @@ const TRIES_AT_ONCE: usize = 16;
 const TRIES: u32 = 7;
 const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
 
-/// The leftovers that one client looks for. Each has a task.
+/// The leftovers that one client looks for. Each has a chore.
 pub(crate) struct Leftovers {
     searches: Mutex<BTreeMap<SuspectedLeftover, Search>>,
     turns: Arc<Semaphore>,
@@ -65,7 +63,7 @@ impl Leftovers {
 
 impl Healer {
     /// Looks for a leftover, and deletes it.
-    pub(crate) fn delete_leftover(self: &Arc<Self>, leftover: SuspectedLeftover, why: Suspicion) {
+    pub(crate) fn delete_leftover(&self, leftover: SuspectedLeftover, why: Suspicion) {
         let (newer, delay) = match why {
             Suspicion::Kept(number) => (number, Duration::ZERO),
             Suspicion::DeletedLate => (0, Duration::ZERO),
@@ -74,9 +72,9 @@ impl Healer {
         self.search(leftover, Search { newer, ..Search::default() }, delay);
     }
 
-    /// The same if a request may have raised the sequence number of a value. No tombstone covers that,
+    /// Looks for a leftover soon, since a request may have raised the sequence number of a value. No tombstone covers that,
     /// and the former holder is about to end.
-    pub(crate) fn delete_raised(self: &Arc<Self>, hold: Hold<'_>) {
+    pub(crate) fn delete_raised(&self, hold: Hold<'_>) {
         // After this time, a release that is under way does not answer that the lock was not held.
         let delay = slow_after(self.group.settings.node_timeout);
         self.search(
@@ -86,7 +84,7 @@ impl Healer {
         );
     }
 
-    fn search(self: &Arc<Self>, leftover: SuspectedLeftover, new: Search, delay: Duration) {
+    fn search(&self, leftover: SuspectedLeftover, new: Search, delay: Duration) {
         let Some(now) = self.group.tokens.lock().nodes_time(self.group.clock.now()) else { return };
         let newer = new.newer;
         // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a sequence number from a wrong clock.
@@ -100,8 +98,7 @@ impl Healer {
         } else if all.len() < MAX_LEFTOVERS {
             all.insert(leftover.clone(), new);
             drop(all);
-            let client = Arc::downgrade(self);
-            self.group.background.spawn(move || run(Weak::clone(&client), leftover.clone(), delay));
+            self.agenda.add(delay, Chore::Search(leftover, Vec::new()));
         }
     }
 
@@ -110,7 +107,7 @@ impl Healer {
     /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing is
     /// sent: an overload makes many undos late, and their searches would prolong it.
     async fn try_to_delete(
-        self: &Arc<Self>,
+        &self,
         leftover: &SuspectedLeftover,
         newer: u64,
         awaited: &mut Vec<usize>,
@@ -127,24 +124,16 @@ impl Healer {
         let exists = leftover.exists(&found);
         if exists != Some(true) {
             if let Some(time) = leftover.hidden_for(&found) {
-                let (client, leftover) = (Arc::downgrade(self), leftover.clone());
-                self.group
-                    .background
-                    .spawn(move || search_after(time, Weak::clone(&client), leftover.clone()));
+                self.agenda.add(time, Chore::Suspect(leftover.clone()));
             }
             return exists.is_some();
         }
         let started = self.group.clock.now();
         let Some(now) = self.group.tokens.lock().nodes_time(started) else { return false };
         let cutoff = cutoff_at(now, true).max(newer);
-        let (mut broadcast, mut replies) =
-            (self.group.broadcast(), Replies::new(self.group.nodes.len(), started));
-        broadcast.send(&self.group.nodes, &leftover.cut_off(cutoff));
-        let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
-        let outcome = broadcast.outcome(&*self.group.clock, &mut replies, verdict).await;
-        if outcome != Some(HoldOutcome::Done) {
+        let Some(replies) = self.confirm_cutoff(&leftover.cut_off(cutoff)).await else {
             return false;
-        }
+        };
         for (node, vote) in replies.counted().enumerate() {
             if !matches!(vote, Some(Vote::Extended { .. })) {
                 self.cleanup.send(node, leftover.release(cutoff), RETRY_FOR, None);
@@ -154,41 +143,32 @@ impl Healer {
     }
 }
 
-async fn search_after(time: Duration, client: Weak<Healer>, leftover: SuspectedLeftover) {
-    tokio::time::sleep(time).await;
-    if let Some(healer) = client.upgrade() {
-        healer.delete_leftover(leftover, Suspicion::Unexplained);
-    }
-}
-
-/// While this waits, it does not keep the client alive.
-async fn run(client: Weak<Healer>, leftover: SuspectedLeftover, mut back_off: Duration) {
-    let mut awaited = Vec::new();
-    loop {
-        tokio::time::sleep(back_off).await;
-        let turns = client.upgrade().and_then(|healer| healer.leftovers.turns_for(&leftover));
-        let _turn = if let Some(turns) = &turns { turns.acquire().await.ok() } else { None };
-        let Some(healer) = client.upgrade() else { return };
-        let begin = |search: &mut Search| {
-            if search.tries == 0 {
-                awaited.clear();
-            }
-            search.tries += 1;
-            search.newer
-        };
-        let Some(newer) = healer.leftovers.searches.lock().get_mut(&leftover).map(begin) else {
-            return;
-        };
-        let is_done = healer.try_to_delete(&leftover, newer, &mut awaited).await;
-        let mut all = healer.leftovers.searches.lock();
-        let Some(search) = all.get_mut(&leftover) else { return };
-        // After another doubt meanwhile, this is zero.
-        let tries = search.tries;
-        search.is_urgent &= tries == 0;
-        if tries >= if is_done { 1 } else { TRIES } {
-            all.remove(&leftover);
-            return;
+/// Makes the next try of a search when it is its turn. Returns the back-off before another one, if that is needed.
+pub(super) async fn search(
+    client: &Weak<Healer>,
+    leftover: &SuspectedLeftover,
+    awaited: &mut Vec<usize>,
+) -> Option<Duration> {
+    let turns = client.upgrade()?.leftovers.turns_for(leftover);
+    let _turn = if let Some(turns) = &turns { turns.acquire().await.ok() } else { None };
+    let healer = client.upgrade()?;
+    let begin = |search: &mut Search| {
+        if search.tries == 0 {
+            awaited.clear();
         }
-        back_off = FIRST_BACK_OFF * 2_u32.pow(tries);
+        search.tries += 1;
+        search.newer
+    };
+    let newer = healer.leftovers.searches.lock().get_mut(leftover).map(begin)?;
+    let is_done = healer.try_to_delete(leftover, newer, awaited).await;
+    let mut all = healer.leftovers.searches.lock();
+    let search = all.get_mut(leftover)?;
+    // After another doubt meanwhile, this is zero.
+    let tries = search.tries;
+    search.is_urgent &= tries == 0;
+    if tries >= if is_done { 1 } else { TRIES } {
+        all.remove(leftover);
+        return None;
     }
+    Some(FIRST_BACK_OFF * 2_u32.pow(tries))
 }

@@ -3,14 +3,14 @@
 //! Invariant: a node gets only a release that a tombstone covers. To the node, that release is only late.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use super::Healer;
 use super::cleanup::RETRY_FOR;
+use super::{Chore, Healer};
 use crate::clock::Moment;
 use crate::cluster::Peers;
 use crate::names::Resource;
@@ -78,16 +78,8 @@ impl Healer {
         }
     }
 
-    pub(crate) fn pass_on_releases_later(self: &Arc<Self>, lock: Resource, missed: Missed) {
-        let client = Arc::downgrade(self);
-        self.group
-            .background
-            .spawn(move || run(Weak::clone(&client), lock.clone(), missed.clone()));
-    }
-}
-
-async fn run(client: Weak<Healer>, lock: Resource, missed: Missed) {
-    if let Some(healer) = client.upgrade() {
-        healer.pass_on_releases(&lock, &missed).await;
+    /// Passes the releases on in the background.
+    pub(crate) fn pass_on_releases_later(&self, lock: Resource, missed: Missed) {
+        self.agenda.add(Duration::ZERO, Chore::PassOn(lock, missed));
     }
 }

@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Healer;
+use super::{Chore, Healer};
 use crate::clock::Moment;
 
 /// A release that exists for as long as a node has not answered it.
@@ -22,7 +23,7 @@ pub(crate) struct Overdue(Mutex<State>);
 struct State {
     /// Each with the end of its time.
     releases: VecDeque<(Moment, Weak<dyn Unanswered>)>,
-    has_task: bool,
+    has_chore: bool,
     /// The last one that was not answered by its time. While it exists, a node is silent.
     last: Option<Weak<dyn Unanswered>>,
 }
@@ -30,7 +31,7 @@ struct State {
 impl Healer {
     /// Tells a release that it is overdue, unless all nodes have answered it at the time `due`. Beside a node that
     /// is silent already, it does so at once: the process may end before that time.
-    pub(crate) fn check_at(self: &Arc<Self>, due: Moment, release: Weak<dyn Unanswered>) {
+    pub(crate) fn check_at(&self, due: Moment, release: Weak<dyn Unanswered>) {
         let mut state = self.overdue.0.lock();
         if state.last.as_ref().is_some_and(|last| last.strong_count() > 0) {
             drop(state);
@@ -40,10 +41,27 @@ impl Healer {
             state.releases.pop_front();
         }
         state.releases.push_back((due, release));
-        if !std::mem::replace(&mut state.has_task, true) {
+        if !std::mem::replace(&mut state.has_chore, true) {
             drop(state);
-            let client = Arc::downgrade(self);
-            self.group.background.spawn(move || run(Weak::clone(&client)));
+            self.agenda.add(self.group.remaining(due), Chore::CheckOverdue);
+        }
+    }
+
+    /// Tells the releases whose time is over. Returns the time until the next one, if any is left.
+    pub(super) fn check_overdue(&self) -> Option<Duration> {
+        loop {
+            let mut state = self.overdue.0.lock();
+            let next = state.releases.front().map(|(due, _)| self.group.remaining(*due));
+            state.has_chore = next.is_some();
+            if next != Some(Duration::ZERO) {
+                return next;
+            }
+            let (_, release) = state.releases.pop_front()?;
+            drop(state);
+            report(&release);
+            if release.strong_count() > 0 {
+                self.overdue.0.lock().last = Some(release);
+            }
         }
     }
 }
@@ -51,32 +69,5 @@ impl Healer {
 fn report(release: &Weak<dyn Unanswered>) {
     if let Some(unanswered) = release.upgrade() {
         unanswered.overdue();
-    }
-}
-
-/// Ends when no release is left. While it sleeps, it does not keep the client alive.
-async fn run(client: Weak<Healer>) {
-    while let Some(healer) = client.upgrade() {
-        let now = healer.group.clock.now();
-        let (first, next) = {
-            let mut state = healer.overdue.0.lock();
-            let is_due = state.releases.front().is_some_and(|(due, ..)| *due <= now);
-            let first = is_due.then(|| state.releases.pop_front()).flatten();
-            let next = state.releases.front().map(|(due, ..)| due.saturating_since(now));
-            state.has_task = next.is_some();
-            (first, next)
-        };
-        if let Some((_, release)) = first {
-            report(&release);
-            if release.strong_count() > 0 {
-                healer.overdue.0.lock().last = Some(release);
-            }
-        }
-        drop(healer);
-        match next {
-            Some(time) if time.is_zero() => {}
-            Some(time) => tokio::time::sleep(time).await,
-            None => return,
-        }
     }
 }

@@ -1,26 +1,17 @@
 //! Ends the copies of a lock that another process has released, although some nodes still have it.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::HeldLock;
-use crate::client::heal::Healer;
-use crate::node::RecoveryClient;
+use crate::client::heal::{Chore, Healer};
 use crate::protocol::hold::release::wait_for_release;
-use crate::protocol::op::Op;
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
 use crate::protocol::stored::entry::Entry;
 
 /// The release itself should come first, or it would answer that the lock was not held. Its tombstone keeps rebuilds from
 /// copying the lock meanwhile.
 const FORWARD_AFTER: Duration = Duration::from_secs(2);
-
-async fn forward(client: Weak<Healer>, release: Op, delay: Duration) {
-    tokio::time::sleep(delay).await;
-    if let Some(healer) = client.upgrade() {
-        healer.cleanup.send_to_all(&release);
-    }
-}
 
 impl Healer {
     /// Looks for the lock's tombstone on a node that has refused a copy. If it is there, all nodes get the release
@@ -31,7 +22,7 @@ impl Healer {
         }
         let holder = HolderId::of(lock.owner.as_str(), lock.share.as_deref());
         let timeout = self.group.settings.node_timeout;
-        let client = RecoveryClient { node: &*self.group.nodes[node], timeout, run_id: None };
+        let client = self.group.reader(node, timeout);
         let found = client.read(&Arc::from([holder.key(&lock.key)])).await.unwrap_or_default();
         let mut tombstones = found.iter().flatten().filter_map(|it| Tombstone::read(&it.value));
         if !tombstones
@@ -45,9 +36,8 @@ impl Healer {
             Duration::ZERO,
             self.group.clock.now(),
         );
-        let (client, release) = (Arc::downgrade(self), holder.release(&lock.key, lock.number));
         let delay = wait_for_release(timeout).max(FORWARD_AFTER);
-        self.group.background.spawn(move || forward(Weak::clone(&client), release.clone(), delay));
+        self.agenda.add(delay, Chore::Forward(holder.release(&lock.key, lock.number)));
         true
     }
 }

@@ -9,13 +9,10 @@ use futures_util::stream::FuturesUnordered;
 
 use super::HeldLock;
 use crate::client::heal::Healer;
-use crate::node::RecoveryClient;
 use crate::protocol::heal::copies::FIRST_BACK_OFF;
 use crate::protocol::heal::stale_writer::Blocked;
 use crate::protocol::hold::release::slow_after;
 use crate::protocol::op::Op;
-use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
-use crate::protocol::quorum::replies::Replies;
 use crate::protocol::stored::stale::cutoff_at;
 use crate::protocol::vote::Vote;
 
@@ -73,13 +70,9 @@ impl Healer {
             permits: permits.clone(),
             cutoff: number,
         };
-        let (mut broadcast, mut replies) =
-            (self.group.broadcast(), Replies::new(self.group.nodes.len(), started));
-        broadcast.send(&self.group.nodes, &cut_off);
-        let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
-        let outcome = broadcast.outcome(&*self.group.clock, &mut replies, verdict).await;
-        let lease = lock.remaining(self.group.clock.now());
-        if outcome != Some(HoldOutcome::Done) || lease.is_zero() {
+        if self.confirm_cutoff(&cut_off).await.is_none()
+            || lock.remaining(self.group.now()).is_zero()
+        {
             return;
         }
         let delete = Op::DeleteStale {
@@ -123,7 +116,7 @@ impl Healer {
     async fn replace_writers(self: &Arc<Self>, lock: &HeldLock, node: usize, cutoff: u64) {
         let (names, timeout) = (&Arc::from([lock.key.clone()]), self.group.settings.node_timeout);
         let read = async |index: usize| {
-            let client = RecoveryClient { node: &*self.group.nodes[index], timeout, run_id: None };
+            let client = self.group.reader(index, timeout);
             (index, client.read(names).await.ok().and_then(|mut locks| locks.pop()?))
         };
         let mut reads: FuturesUnordered<_> = (0..self.group.nodes.len()).map(read).collect();

@@ -26,7 +26,7 @@ const SECOND_CHECK: Duration = Duration::from_secs(1);
 pub(super) struct Table {
     locks: BTreeMap<Resource, Entry>,
     due: BTreeSet<(Moment, Resource)>,
-    pub(super) has_task: bool,
+    pub(super) has_chore: bool,
 }
 
 struct Entry {
