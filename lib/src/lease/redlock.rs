@@ -28,6 +28,7 @@ use crate::protocol::members::settings::LONGEST_MAX_LEASE;
 use crate::protocol::op::NewLease;
 use crate::protocol::validity::LossReason;
 use crate::protocol::vote::Vote;
+use crate::protocol::wait::schedule::collision_back_off;
 use crate::protocol::want::Want;
 
 /// A lease over a quorum of nodes.
@@ -38,8 +39,6 @@ const MAX_LEASE_OWNER_BYTES: usize = MAX_OWNER_BYTES - 37;
 /// How often an attempt is repeated at once, if contenders split the votes or the owner's earlier
 /// term held the lock.
 const MAX_ROUNDS: u32 = 12;
-/// After a split vote, contenders wait for a random time up to this, multiplied by the round.
-const SPLIT_VOTE_DELAY: Duration = Duration::from_millis(8);
 
 /// A lease on the nodes of this client, which runs where the client's tasks do.
 pub(crate) fn lease_on(
@@ -86,7 +85,7 @@ impl RedlockBackend {
         let id = OwnerId::random(random, self.client.group().clock.wall());
         let id = id.with_note(self.options.owner())?;
         let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
-        for round in 1..=MAX_ROUNDS {
+        for round in 0..MAX_ROUNDS {
             let (owner, wait) = (Some(id.clone()), Wait::up_to(Duration::ZERO));
             let spec = Spec { owner, wait, caller: Caller::Repeater, ..Spec::new(Want::Whole) };
             let spec =
@@ -109,6 +108,7 @@ impl RedlockBackend {
                 Err(Error::Contended { .. }) => {}
                 Err(error) => return Err(error),
             }
+            let asked = self.client.group().now();
             let votes = self.client.inspector.votes_on(&resource).await?;
             let state = LockState::of(votes.iter().map(|(_, vote)| vote));
             if matches!(state, LockState::Held { owner, .. } if !is_ours(&owner)) {
@@ -124,8 +124,8 @@ impl RedlockBackend {
                 let _ =
                     self.client.holds.release_with_age((&resource, &earlier).into(), None).await;
             } else {
-                let delay = SPLIT_VOTE_DELAY * round;
-                tokio::time::sleep(delay.mul_f64(entropy::roll(random))).await;
+                let took = self.client.group().now().saturating_since(asked);
+                tokio::time::sleep(collision_back_off(round, took, entropy::roll(random))).await;
             }
         }
         Ok(AcquireResult::Raced)

@@ -139,14 +139,7 @@ impl Renewal {
         loop {
             *self.due.lock() = Some(time);
             sleep_until(clock, time).await;
-            let began = clock.now();
-            let next = match self.turn(began) {
-                RenewalAction::Renew => {
-                    self.after(self.renew(clock, renew()).await, began, clock.now())
-                }
-                RenewalAction::Rest(next) => next,
-            };
-            match next {
+            match self.take_turn(clock, async { renew().await }).await {
                 Ok(next) => time = next,
                 Err(reason) => return reason,
             }
@@ -169,17 +162,22 @@ impl Renewal {
         }
     }
 
-    /// The time of the turn after a renewal that has ended `now`, unless the lock is gone.
-    pub(crate) fn after(
+    /// Takes one turn of a guard or a lease: it polls `renew` if a renewal is due. Returns the time of the next turn,
+    /// unless the lock is lost.
+    pub(crate) async fn take_turn(
         &self,
-        renewed: Renewed,
-        began: Moment,
-        now: Moment,
+        clock: &dyn Clock,
+        renew: impl Future<Output = Renewed>,
     ) -> Result<Moment, LossReason> {
-        match renewed {
-            Renewed::Gone => Err(LossReason::Gone),
-            renewed => Ok(self.next_turn(now, renewed, now.saturating_since(began))),
+        let began = clock.now();
+        if let RenewalAction::Rest(next) = self.turn(began) {
+            return next;
         }
+        let (renewed, now) = (self.renew(clock, renew).await, clock.now());
+        if renewed == Renewed::Gone {
+            return Err(LossReason::Gone);
+        }
+        Ok(self.next_turn(now, renewed, now.saturating_since(began)))
     }
 
     /// Whether the renewals have stopped at this moment.

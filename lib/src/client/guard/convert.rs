@@ -178,7 +178,7 @@ impl Guard {
         let renewer = &self.hold.renewer;
         let spec = Spec { owner: Some(self.owner().clone()), wait: limits, ..Spec::new(want) };
         // The maximum lease may have been lowered since the acquisition.
-        let spec = spec.with_lease(Some(self.hold.lease())).checked(renewer.group.max_lease())?;
+        let spec = spec.with_lease(Some(self.lease())).checked(renewer.group.max_lease())?;
         let state = CallState { cut: self.hold.limit.cut(valid_until), ..CallState::default() };
         renewer.acquirer.enter(Locks::One(self.resource().clone()), spec, state).await
     }

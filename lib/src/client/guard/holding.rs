@@ -109,7 +109,7 @@ impl Holding {
         let (since, state) = (renewer.group.now(), Mutex::new(State::Ended));
         let hold = Self {
             renewer: Arc::clone(renewer),
-            limit: SharedLimit::of_grant(renewer, &grant, &tenure),
+            limit: SharedLimit::of_grant(renewer.group.settings.drift, &grant, &tenure, since),
             tenure,
             since,
             signal: Arc::default(),
@@ -131,17 +131,12 @@ impl Holding {
         !self.tenure.min_hold.is_zero() && self.age(self.since) < self.tenure.min_hold
     }
 
-    /// The lease of a request that begins now, unless a time limit shortens it.
-    pub(super) fn lease(&self) -> Duration {
-        self.tenure.lease_at(self.age(self.since))
-    }
-
     /// Tells an expiry at the time limit from one in an outage.
     fn explain(&self, term: &Term, loss: Loss) -> Loss {
         let (leases, end) =
             (self.renewer.group.leases(self.tenure.lease), term.grant.valid_until());
         let is_at_limit = loss.reason == LossReason::Expired
-            && self.limit.get().is_some_and(|limit| limit.is_reached(leases, end));
+            && self.limit.time().is_some_and(|limit| limit.is_reached(leases, end));
         if is_at_limit { Loss { reason: LossReason::HeldTooLong, ..loss } } else { loss }
     }
 
@@ -201,7 +196,7 @@ impl Holding {
         let (leases, now) =
             (self.renewer.group.leases(self.tenure.lease), self.renewer.group.now());
         let promised = term.promised.get().copied().unwrap_or(now);
-        if let Some(time) = self.limit.get().and_then(|it| it.release_at(leases, promised, now)) {
+        if let Some(time) = self.limit.time().and_then(|it| it.release_at(leases, promised, now)) {
             self.renewer.release_at(time.max(self.since + self.tenure.min_hold), &term.grant);
         }
     }
@@ -333,8 +328,13 @@ impl Holding {
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let signal = Arc::clone(&self.signal);
         let held = Held { grant: grant.clone(), signal, hold: Arc::<Self>::downgrade(self) };
-        let (renewals, first) =
-            Renewals::begin(&self.renewer, &grant, &self.tenure, self.since, now);
+        let (renewals, first) = Renewals::begin(
+            &self.renewer,
+            &grant,
+            &self.tenure,
+            self.limit.get(),
+            (self.since, now),
+        );
         let term = Arc::new(Term {
             grant,
             since: now,
@@ -367,7 +367,7 @@ impl Holding {
         let turn = tokio::select! {
             biased;
             () = term.over.notified() => return,
-            turn = term.renewals.take_turn(&self.renewer, &term.grant, self.lease(), &self.limit) => turn,
+            turn = term.renewals.take_turn(&self.renewer, &term.grant, &self.limit) => turn,
         };
         match turn {
             Ok(next) => self.renew_at(&term, self.renewer.group.now(), next),

@@ -14,10 +14,9 @@ use super::time_limit::SharedLimit;
 use crate::client::grant::Grant;
 use crate::client::hold::Extension;
 use crate::clock::Moment;
-use crate::config::MIN_LEASE;
 use crate::error::Error;
 use crate::protocol::hold::schedule::Pace;
-use crate::protocol::hold::time_limit::TimeLimit;
+use crate::protocol::hold::time_limit::{Limit, TimeLimit};
 use crate::protocol::op::NewLease;
 use crate::protocol::validity::LossReason;
 use crate::runtime::renewal::{Renewal, RenewalAction, Renewed};
@@ -43,10 +42,10 @@ impl Renewals {
         renewer: &Renewer,
         grant: &Grant,
         tenure: &Tenure,
-        since: Moment,
-        now: Moment,
+        limit: Option<Limit>,
+        (since, now): (Moment, Moment),
     ) -> (Self, Moment) {
-        let (lease, not_after) = (tenure.lease, tenure.max_hold.map(|most| since + most));
+        let (lease, not_after) = (tenure.lease, limit.and_then(Limit::last_renewal));
         let covers_minimum = tenure.min_hold > lease && !grant.has_minimum();
         let renewal = Renewal::new(now).for_lease(lease).not_after(not_after).on_grid(GRID);
         let left = grant.valid_until().saturating_since(now);
@@ -64,18 +63,20 @@ impl Renewals {
         (renewals, first)
     }
 
-    /// Renews the grant for this lease if that is due. Returns the time of the next turn, unless the lock is lost.
+    /// Renews the grant if that is due. Returns the time of the next turn, unless the lock is lost.
     pub(super) async fn take_turn(
         &self,
         renewer: &Renewer,
         grant: &Grant,
-        lease: Duration,
         limit: &SharedLimit,
     ) -> Result<Moment, Loss> {
         let (clock, is_revoked) = (&*renewer.group.clock, AtomicBool::new(false));
         let renew = async {
             let (started, limit) = (clock.now(), limit.get());
-            if let Some(due) = limit.and_then(|it| self.rests_until(renewer, grant, it, started)) {
+            if let Some(due) = limit
+                .and_then(Limit::time)
+                .and_then(|it| self.rests_until(renewer, grant, it, started))
+            {
                 self.renewal.again_by(Some(due));
                 return Renewed::Until(grant.valid_until());
             }
@@ -84,7 +85,7 @@ impl Renewals {
             let renewed = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
                 Renewed::Unknown
             } else {
-                outcome(self.extend(renewer, grant, lease, limit).await, grant, &is_revoked)
+                outcome(self.extend(renewer, grant, limit).await, grant, &is_revoked)
             };
             let within = renewer.group.renew_within(grant.valid_until().saturating_since(started));
             self.renewal.again_by(within.map(|within| started + within));
@@ -93,14 +94,7 @@ impl Renewals {
                 failed => failed,
             }
         };
-        let began = clock.now();
-        let next = match self.renewal.turn(began) {
-            RenewalAction::Renew => {
-                self.renewal.after(self.renewal.renew(clock, renew).await, began, clock.now())
-            }
-            RenewalAction::Rest(next) => next,
-        };
-        match next {
+        match self.renewal.take_turn(clock, renew).await {
             Ok(time) => Ok(time),
             // The caller may have extended the lock, too.
             Err(LossReason::Expired) if grant.is_valid() => {
@@ -115,12 +109,11 @@ impl Renewals {
         &self,
         renewer: &Renewer,
         grant: &Grant,
-        lease: Duration,
-        limit: Option<TimeLimit>,
+        limit: Option<Limit>,
     ) -> Result<Extension, Error> {
-        let (leases, started) = (renewer.group.leases(lease), renewer.group.now());
-        let cut = limit.map(|it| it.lease(leases, grant.valid_until(), started).max(MIN_LEASE));
-        let extension = renewer.renew(grant, cut.unwrap_or(lease)).await?;
+        let (leases, started) = (renewer.group.leases(self.lease), renewer.group.now());
+        let cut = limit.map(|it| it.lease(leases, grant.valid_until(), started));
+        let extension = renewer.renew(grant, cut.unwrap_or(self.lease)).await?;
         *self.confirmed.lock() = Some(started);
         Ok(extension)
     }

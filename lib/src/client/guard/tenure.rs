@@ -15,7 +15,7 @@ pub(super) struct Tenure {
     /// The lease of each renewal. The first one may be longer, to cover the minimum hold.
     pub(super) lease: Duration,
     /// Whether that is the default of the set-up.
-    has_default_lease: bool,
+    pub(super) has_default_lease: bool,
     pub(super) min_hold: Duration,
     pub(super) max_hold: Option<Duration>,
     /// The time limit of the request, and the lease that it asks for.
@@ -31,15 +31,9 @@ impl Tenure {
     /// that default only after its grant.
     pub(super) fn follow_default(&mut self, renewer: &Renewer) {
         if self.has_default_lease {
-            self.lease = renewer.group.default_lease();
-            self.lease = self.lease_at(Duration::ZERO);
+            let lease = renewer.group.default_lease();
+            self.lease = self.max_hold.map_or(lease, |most| within_max_hold(lease, most));
         }
-    }
-
-    /// The lease of a request when the lock has been held for this time.
-    pub(super) fn lease_at(&self, age: Duration) -> Duration {
-        let max_hold = self.max_hold.filter(|_| self.has_default_lease);
-        max_hold.map_or(self.lease, |most| within_max_hold(self.lease, most.saturating_sub(age)))
     }
 }
 

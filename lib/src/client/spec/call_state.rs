@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Moment;
 use crate::config::{AttemptCounter, MIN_LEASE, QueuePlace};
-use crate::protocol::hold::time_limit::{Leases, TimeLimit};
+use crate::protocol::hold::time_limit::{Leases, Limit};
 use crate::protocol::validity::Drift;
 
 /// The state of one call of an acquire, which may need several requests. Clones share it.
@@ -24,10 +24,10 @@ pub struct CallState {
     pub(crate) cut: Option<Arc<LeaseCut>>,
 }
 
-/// For the conversion of a lock that has a time limit. It may wait, so each of its rounds asks for a shorter lease.
+/// For the conversion of a lock that has a limit. It may wait, so each of its rounds asks for a shorter lease.
 #[derive(Debug)]
 pub(crate) struct LeaseCut {
-    pub(crate) limit: Arc<Mutex<TimeLimit>>,
+    pub(crate) limit: Arc<Mutex<Limit>>,
     /// The validity that the holder had when it asked.
     pub(crate) valid_until: Moment,
 }
@@ -42,6 +42,6 @@ impl CallState {
     pub(crate) fn lease_at(&self, full: Duration, now: Moment, drift: Drift) -> Duration {
         let Some(cut) = &self.cut else { return full };
         let leases = Leases { full, shortest: MIN_LEASE, drift };
-        cut.limit.lock().lease(leases, cut.valid_until, now).max(MIN_LEASE)
+        cut.limit.lock().lease(leases, cut.valid_until, now)
     }
 }

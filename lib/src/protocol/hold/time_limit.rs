@@ -1,4 +1,7 @@
-//! The time at which a lock ends unless its holder moves it, and the leases that lead up to that time.
+//! The limit of a guard's lock, and the leases that lead up to it.
+//!
+//! A maximum hold ends the renewals, and the last lease then runs out. A time limit ends the lock itself, unless its holder
+//! moves it.
 //!
 //! With a lease of 10 s and a limit of 14 s, the acquire and the first renewal ask for 10 s, and the second renewal, after
 //! 6.6 s, asks for 7.4 s. So the lock expires on the nodes at the limit, also if its holder has died by then. Nodes
@@ -10,6 +13,7 @@
 
 use std::time::Duration;
 
+use super::default_lease::within_max_hold;
 use crate::protocol::validity::Drift;
 use crate::time::Moment;
 
@@ -21,6 +25,39 @@ pub(crate) struct Leases {
     /// The shortest lease that a client may ask for.
     pub(crate) shortest: Duration,
     pub(crate) drift: Drift,
+}
+
+/// What ends a lock that is renewed. A lock has one of the two at most.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Limit {
+    /// No renewal begins after this `end`. Only a default lease is shortened before it.
+    MaxHold {
+        end: Moment,
+        has_default_lease: bool,
+    },
+    Time(TimeLimit),
+}
+
+impl Limit {
+    /// The lease for a request that begins `now`, for a lock that is valid until then.
+    pub(crate) fn lease(self, leases: Leases, valid_until: Moment, now: Moment) -> Duration {
+        match self {
+            Self::MaxHold { end, has_default_lease: true } => {
+                within_max_hold(leases.full, end.saturating_since(now))
+            }
+            Self::MaxHold { .. } => leases.full,
+            Self::Time(limit) => limit.lease(leases, valid_until, now).max(leases.shortest),
+        }
+    }
+
+    pub(crate) const fn time(self) -> Option<TimeLimit> {
+        if let Self::Time(limit) = self { Some(limit) } else { None }
+    }
+
+    /// The time after which no renewal begins.
+    pub(crate) const fn last_renewal(self) -> Option<Moment> {
+        if let Self::MaxHold { end, .. } = self { Some(end) } else { None }
+    }
 }
 
 /// The end of a lock.

@@ -14,7 +14,7 @@ use crate::client::guard::renewal::loss_of;
 use crate::client::guard::tenure::check_time_limit;
 use crate::error::Error;
 use crate::protocol::hold::schedule::SHORTEST_INTERVAL;
-use crate::protocol::hold::time_limit::TimeLimit;
+use crate::protocol::hold::time_limit::{Limit, TimeLimit};
 
 impl Limited for Holding {
     fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>> {
@@ -25,13 +25,13 @@ impl Limited for Holding {
             if let Some(term) = self.term().filter(|term| !term.grant.is_valid()) {
                 self.lose(&term, Loss::EXPIRED);
             }
-            self.limit.set(TimeLimit(self.renewer.group.now() + time));
+            self.limit.set(Limit::Time(TimeLimit(self.renewer.group.now() + time)));
             self.renew_now().await
         })
     }
 
     fn rest(&self) -> Option<Duration> {
-        Some(self.limit.get()?.0.saturating_since(self.renewer.group.now()))
+        Some(self.limit.time()?.0.saturating_since(self.renewer.group.now()))
     }
 }
 
@@ -47,8 +47,7 @@ impl Holding {
                 continue;
             };
             self.limit.apply_to(&term.grant);
-            let (lease, limit) = (self.lease(), self.limit.get());
-            let extended = term.renewals.extend(&self.renewer, &term.grant, lease, limit).await;
+            let extended = term.renewals.extend(&self.renewer, &term.grant, self.limit.get()).await;
             if self.term().is_none_or(|present| !Arc::ptr_eq(&present, &term)) {
                 continue;
             }
