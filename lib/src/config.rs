@@ -241,7 +241,7 @@ pub(crate) struct Settings {
     pub(crate) drift: Drift,
     /// How long an acquire goes on without a quorum of nodes before it fails.
     pub(crate) patience: Duration,
-    /// The same if the user has set it.
+    /// The patience, if the user has set it.
     pub(crate) given_patience: Option<Duration>,
     /// A maximum lease below that of the cluster; `None` for the cluster's.
     pub(crate) max_lease: Option<Duration>,

@@ -182,7 +182,8 @@ impl Background {
         }
     }
 
-    /// The same after a waiter was dropped. The library's thread may be making an attempt for it, which must be undone.
+    /// At the [end](Self::is_at_end) of the runtime, blocks until the process may end after a waiter was dropped. The
+    /// library's thread may be making an attempt for that waiter, which must be undone.
     pub(crate) fn wait_at_end_for_attempts(&self) {
         if self.runner.application().is_none() || !self.is_at_end() {
             return;

@@ -21,8 +21,8 @@
 //! # In async code
 //!
 //! Blocking would stop the other tasks of the thread, and one of them may hold the lock. So in a task or in `block_on`
-//! of tokio, the methods fail with [`ConfigError::CannotBlock`], and a guard releases its lock in the background. Use
-//! [`Redlock::as_async`] there. They do work in `spawn_blocking` and `block_in_place`.
+//! of tokio, the methods fail with [`ConfigError::CannotBlock`](crate::ConfigError::CannotBlock), and a guard releases its
+//! lock in the background. Use [`Redlock::as_async`] there. They do work in `spawn_blocking` and `block_in_place`.
 
 mod guard;
 mod handles;
@@ -82,7 +82,7 @@ impl Redlock {
         Ok(block_on(self.0.drained(within))?)
     }
 
-    /// The same client, with its async methods. They can be used in any tokio runtime.
+    /// This client with its async methods. They can be used in any tokio runtime.
     pub const fn as_async(&self) -> &super::Redlock {
         &self.0
     }

@@ -56,7 +56,8 @@ impl Deref for Group {
 }
 
 impl Group {
-    /// Takes a first look at the nodes, and begins to look after them. Fails if the client's maximum lease is above theirs.
+    /// Takes a first look at the nodes, and begins to look after them. Fails if the client's maximum lease is above
+    /// theirs.
     pub(crate) async fn start(
         environment: Arc<Environment>,
         nodes: Vec<Arc<dyn Node>>,

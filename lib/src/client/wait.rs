@@ -1,4 +1,4 @@
-//! The queues of this client's waiters, one for each contended lock.
+//! The retries of this client's requests, and the queues of its waiters, one for each contended lock.
 //!
 //! Here, a *process* is one client: two clients in one process share a lock like two processes.
 //!

@@ -62,7 +62,7 @@ impl KubernetesLeases {
         Ok(Self::new(client, &namespace)?)
     }
 
-    /// The same leases with another clock; for tests.
+    /// Gives the leases another clock, for tests.
     #[must_use]
     pub fn with_clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = clock;

@@ -88,7 +88,7 @@ pub struct MemoryBackend {
 }
 
 impl MemoryBackend {
-    /// The same backend for an owner with a clock of its own; for tests. The set keeps its clock.
+    /// Gives the owner a clock of its own, for tests. The set keeps its clock.
     #[must_use]
     pub fn with_clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = clock;

@@ -161,7 +161,7 @@ pub struct Take {
     pub(crate) is_downgrade: bool,
     /// Whether it [adopts](super::quorum::adoption) an entry of another request of the owner. Otherwise the vote is `Newer`.
     pub(crate) adopts: bool,
-    /// The [step](super::holding::step) that an upgrade or a downgrade follows. The node converts no later lock of the owner.
+    /// The [step](super::step) that an upgrade or a downgrade follows. The node converts no later lock of the owner.
     pub(crate) follows: Option<u64>,
 }
 

@@ -159,8 +159,9 @@ impl TokenClock {
         self.align_after(Duration::ZERO, now, median);
     }
 
-    /// The same if it was `median` at some time of a round that `took` this long until `now`. The client may have
-    /// been paused meanwhile. If that set the sequence numbers back, a late release could delete a later lock.
+    /// Sets the clock to the median of the nodes' clocks, which was `median` at some time of a round that `took` this long
+    /// until `now`. The client may have been paused meanwhile. If that set the sequence numbers back, a late release could
+    /// delete a later lock.
     pub(crate) fn align_after(&mut self, took: Duration, now: Moment, median: WallTime) {
         let (earliest, latest) = (median.as_micros(), median.plus(took).as_micros());
         let time =

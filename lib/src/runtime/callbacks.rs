@@ -24,7 +24,8 @@ pub(crate) fn call_handlers(runtime: Handle, handlers: impl FnOnce() + Send + 's
     call_at_once(in_context(runtime, handlers));
 }
 
-/// The same for the observer of a loss that the watchdog has found. Many of these calls share one thread.
+/// Tells the observer of a loss that the watchdog has found. The call runs on another thread, which many of these calls
+/// share, and has the context of this runtime.
 pub(crate) fn call_observer(runtime: Handle, report: impl FnOnce() + Send + 'static) {
     call_in_turn(in_context(runtime, report));
 }

@@ -36,7 +36,7 @@ impl Scope {
         Self::with_span_if(false)
     }
 
-    /// The same with the present span, which the scope then keeps open.
+    /// The subscriber of this thread, and the present span if `has_span` is set. The scope then keeps that span open.
     #[cfg_attr(not(feature = "tracing"), allow(unused_variables, reason = "there are no spans"))]
     pub(crate) fn with_span_if(has_span: bool) -> Self {
         Self {
@@ -59,7 +59,8 @@ impl Scope {
         call()
     }
 
-    /// The same, unless the caller is in a scope already. That of a guard comes before that of its client.
+    /// Calls a function in this scope, unless the caller is in one already. The scope of a guard comes before that of its
+    /// client.
     pub(crate) fn run_by_default<T>(&self, call: impl FnOnce() -> T) -> T {
         #[cfg(feature = "tracing")]
         if IS_SUBSCRIBED.get() {

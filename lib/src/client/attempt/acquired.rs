@@ -30,7 +30,7 @@ enum Source {
     Round(Arc<Operation<AttemptHost, Acquire>>, Call),
     /// Another section of this client. The function releases the lock.
     Section(Box<dyn FnOnce() + Send + Sync>),
-    /// Nowhere yet: the request has [deferred](Adoption::Deferred) its adoption.
+    /// Nowhere yet: the request has [deferred](crate::protocol::quorum::adoption::Adoption::Deferred) its adoption.
     Adoptable,
 }
 

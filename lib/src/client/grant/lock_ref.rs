@@ -1,6 +1,6 @@
 //! The lock that an extension or a release is for.
 //!
-//! A [`LockRef`] begins as the caller's description. `holding/resolve.rs` turns a name or a number of permits into the
+//! A [`LockRef`] begins as the caller's description. `client/hold/resolve.rs` turns a name or a number of permits into the
 //! keys and entries on the nodes. The code after that only asks for the [`Scope`], and whether there is a grant.
 
 mod acquisition;
@@ -133,7 +133,7 @@ impl LockRef {
         }
     }
 
-    /// The same owner's entry of this lock, if it is shared.
+    /// The entry that its owner has of this lock, if it is shared.
     pub(crate) fn entry(&self, access: Access) -> Self {
         Self {
             share: Some(Arc::new(PermitNumbers::any(access))),

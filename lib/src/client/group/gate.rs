@@ -213,7 +213,7 @@ impl Gate {
         self.turn_as(Rank::Ordinary).await
     }
 
-    /// The same in this part of the line.
+    /// Waits for a pass in the part of the line that has this `rank`.
     pub(crate) async fn turn_as(self: &Arc<Self>, rank: Rank) -> Option<Pass> {
         match self.enter(rank, None) {
             Ok(pass) => Some(pass),

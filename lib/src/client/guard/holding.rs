@@ -149,7 +149,7 @@ impl Holding {
         }
     }
 
-    /// The same for the watchdog, which leaves all that may block to other threads.
+    /// Ends the acquisition after a loss that the watchdog has found. It leaves all that may block to other threads.
     fn expire(self: Arc<Self>, term: &Arc<Term>, loss: Loss) {
         let loss = self.explain(term, loss);
         let report = if self.signal_loss(term, loss) {

@@ -1,4 +1,5 @@
-//! The maximum hold or the time limit of an acquisition. `protocol/hold/time_limit.rs` computes the leases, and `holding/moving.rs` moves a time limit.
+//! The maximum hold or the time limit of an acquisition. `protocol/hold/time_limit.rs` computes the leases, and
+//! `holding/moving.rs` moves a time limit.
 
 use std::sync::{Arc, OnceLock};
 

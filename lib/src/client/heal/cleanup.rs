@@ -1,7 +1,7 @@
 //! Sends undos and releases in the background, and repeats them until the nodes have executed them.
 //!
 //! Each command is sent at once, so that it arrives after the command that it cancels and before later
-//! commands of the client. If the node does not respond, or responds with an error, the healer's task
+//! commands of the client. If the node does not respond, or responds with an error, a chore of the healer
 //! sends the command again. While the node fails, it gets one command at a time, after back-offs that double.
 //! The process may end first, so the other nodes get a tombstone for each release that has failed.
 //!
@@ -252,7 +252,7 @@ impl CleanupQueue {
                 pass.count(&reply.vote);
             }
         };
-        // The driver is dropped here, so the reply goes to the closure.
+        // The broadcast is dropped here, so the reply goes to the closure.
         let broadcast = Broadcast::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
         broadcast.send_to(&*self.node, 0, op);
         drop(broadcast);

@@ -1,10 +1,10 @@
 //! Stores held locks on the nodes that did not grant or extend them.
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
-//! and the healer's task copies them: it inspects the lock on all nodes (`protocol/heal/copies.rs`), and sends a copy to those
-//! that lack it. It tries again after back-offs that grow, and when a node is back or has another server. Another process may release
-//! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies. If another owner's
-//! value stays in the way, the task deletes it (`copies/stale.rs`).
+//! and one chore of the healer copies them: it inspects the lock on all nodes (`protocol/heal/copies.rs`), and sends a copy
+//! to those that lack it. It tries again after back-offs that grow, and when a node is back or has another server. Another
+//! process may release the lock while a copy is under way, so the chore looks once more afterwards, and deletes such
+//! copies. If another owner's value stays in the way, the chore deletes it (`copies/stale.rs`).
 //!
 //! Invariant: a copy is sent only within the validity of the lock, and its lease is the rest of that validity.
 
@@ -42,7 +42,7 @@ use crate::protocol::vote::{Fault, FaultKind, Vote};
 
 /// The most inspections at once.
 const MAX_INSPECTIONS: usize = 256;
-/// The task looks this often for nodes that are back.
+/// The chore looks this often for nodes that are back.
 const TICK: Duration = Duration::from_millis(50);
 /// Locks whose validity has ended are removed this often.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -301,7 +301,7 @@ impl Healer {
     }
 }
 
-/// Copies locks until the table is empty. If the task is dropped, the next one begins with all of them.
+/// Copies locks until the table is empty. If the chore is dropped with its task, it begins again with all of them.
 pub(super) async fn run(client: &Weak<Healer>) {
     let mut steps = FuturesUnordered::new();
     let mut were_up: Option<Vec<bool>> = None;
@@ -348,7 +348,7 @@ pub(super) async fn run(client: &Weak<Healer>) {
             next.map_or(TICK, |at| at.saturating_since(now).min(TICK))
         };
         (were_up, last_returns) = (Some(are_up), returns);
-        // While the task sleeps, it must not keep the client alive.
+        // While the chore sleeps, it must not keep the client alive.
         let changed = Arc::clone(&healer.copies.changed);
         drop(healer);
         tokio::select! {

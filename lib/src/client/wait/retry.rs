@@ -3,8 +3,8 @@
 //!
 //! The first attempt is made in the caller's future, unless other requests or processes are known to wait for the
 //! lock. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
-//! `waiting.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
-//! Each attempt needs a pass of the client's gate (`gate.rs`).
+//! `client/wait.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
+//! Each attempt needs a pass of the client's gate (`client/group/gate.rs`).
 
 use std::sync::Arc;
 

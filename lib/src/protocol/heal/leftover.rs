@@ -10,9 +10,9 @@
 //! The leftover on N3 blocks nobody yet. But if N1 now loses its data, the rebuild must assume that A held the lock on
 //! N1 and N3, and copies the value. A released lock is then on a quorum, and blocks all owners until its lease ends.
 //!
-//! So the client searches for leftovers. In this example, `release.rs` starts the search itself. [`is_doubtful`] decides
-//! that for the releases and undos of `client/heal/cleanup.rs`, and [`may_be_raised`] for refused extensions and
-//! releases of jobs.
+//! So the client searches for leftovers. In this example, `protocol/hold/release.rs` starts the search itself.
+//! [`is_doubtful`] decides that for the releases and undos of `client/heal/cleanup.rs`, and [`may_be_raised`] for refused
+//! extensions and releases of jobs.
 //!
 //! For a search, `client/heal/leftovers.rs` sends
 //! the three operations of a [`SuspectedLeftover`]: `inspect`, `cut_off` and `release`. A needless search is safe, since
@@ -133,7 +133,7 @@ impl SuspectedLeftover {
         Self { lock: hold.lock.clone(), owner: hold.owner.clone(), entry }
     }
 
-    /// The same owner's entry of an upgrade.
+    /// Suspects the entry of an upgrade that its owner may have.
     pub(crate) fn upgrade(self) -> Self {
         Self { entry: Some(true), ..self }
     }

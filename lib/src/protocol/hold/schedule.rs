@@ -44,7 +44,7 @@ impl Pace {
         self.after(self.took.saturating_add(time))
     }
 
-    /// The same for a time from the start of the last request.
+    /// The rest of an `interval` that counts from the start of the last request, as far as `within` allows it.
     fn after(self, interval: Duration) -> Duration {
         let interval = self.within.map_or(interval, |within| within.min(interval));
         interval.saturating_sub(self.took).max(SHORTEST_INTERVAL)

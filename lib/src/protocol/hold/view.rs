@@ -40,7 +40,7 @@ pub(crate) trait HolderView {
 pub(crate) enum Effect {
     /// Sends a release to a node, until that has executed it.
     Send { node: usize, op: Op },
-    /// The same after a failure: after a pause, and with a tombstone on the other nodes.
+    /// Sends a release that has failed to its node again after a pause, and stores a tombstone on the other nodes.
     Repeat { node: usize, op: Op },
     /// Sends a release to all nodes, until they have executed it.
     SendToAll(Op),
@@ -66,7 +66,8 @@ pub(crate) enum Effect {
 
     /// Looks for a leftover because of this vote, and deletes it.
     FindLeftover(SuspectedLeftover, Suspicion),
-    /// The same for a value whose sequence number the operation [may have raised](super::leftover::may_be_raised).
+    /// Looks for a value whose sequence number the operation
+    /// [may have raised](crate::protocol::heal::leftover::may_be_raised), and deletes it.
     FindRaised,
     /// Sends nodes the releases that they have missed.
     PassOnReleases(Missed),

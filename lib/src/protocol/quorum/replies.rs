@@ -44,11 +44,11 @@ pub struct Replies {
     pending: usize,
     /// The generations of the replies that have them, with their nodes.
     generations: SmallVec<[(usize, Arc<Generations>); 3]>,
-    /// The same for permits.
+    /// The permits of the replies that have them, with their nodes.
     permits: Vec<(usize, Arc<PermitNumbers>)>,
-    /// The same for the permits of entries that another request of the owner has stored. No vote counts for these.
+    /// The permits of entries that another request of the owner has stored, with their nodes. No vote counts for these.
     earlier_permits: Vec<(usize, Arc<PermitNumbers>)>,
-    /// The same for the sequence numbers of values.
+    /// The sequence numbers of the values that the replies show, with their nodes.
     numbers: Vec<(usize, u64)>,
     wanted: Wanted,
     /// The permits that the votes count for.

@@ -1,4 +1,4 @@
-//! The long owners, which stand for something else than a client's lock. [`Blocker`] has the small `acquired_at` numbers
+//! The long owners, which stand for something else than a client's lock. [`Blocker`](crate::protocol::vote::blocker::Blocker) has the small `acquired_at` numbers
 //! that do so.
 //!
 //! Nodes store and return these bytes, so they can't change. Only this file knows them. The scripts get them from
