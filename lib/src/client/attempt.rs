@@ -17,7 +17,7 @@ use self::first_quorum::FirstQuorum;
 use self::freed_permits::FreedPermits;
 use self::host::AttemptHost;
 pub(crate) use self::host::next_event_index;
-use self::pace::Pace;
+use self::pace::PermitPace;
 use self::request::Request;
 use self::ticket::Ticket;
 use super::group::Group;
@@ -34,7 +34,7 @@ pub(crate) struct Proposer {
     pub(crate) healer: Arc<Healer>,
     first_quorum: FirstQuorum,
     pub(crate) freed_permits: Arc<FreedPermits>,
-    pub(crate) pace: Pace,
+    pub(crate) pace: PermitPace,
 }
 
 impl Proposer {
@@ -44,7 +44,7 @@ impl Proposer {
             healer,
             first_quorum: FirstQuorum::default(),
             freed_permits: Arc::default(),
-            pace: Pace::default(),
+            pace: PermitPace::default(),
         })
     }
 }

@@ -6,7 +6,7 @@ pub(crate) mod validity;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::lock_ref::{LockRef, Part, Scope, Source, Stated};
+use self::lock_ref::{Keys, LockRef, Part, Source, Stated};
 use self::validity::Validity;
 use super::spec::Spec;
 use crate::clock::{Clock, Moment};
@@ -203,10 +203,10 @@ impl From<&Grant> for LockRef {
             resource: grant.key.clone(),
             owner: grant.owner.clone(),
             source: Source::Grant(grant.validity.clone()),
-            scope: if grant.parts.is_empty() {
-                Scope::One
+            keys: if grant.parts.is_empty() {
+                Keys::One
             } else {
-                Scope::All(Arc::clone(&grant.parts))
+                Keys::All(Arc::clone(&grant.parts))
             },
             share: grant.share.clone(),
             min_hold: Duration::ZERO,

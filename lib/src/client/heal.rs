@@ -64,25 +64,25 @@ enum Chore {
 }
 
 impl Chore {
-    /// Does it once. Returns what follows, and after how long. Without a `client`, only repetitions go on.
-    async fn perform(self, client: &Weak<Healer>) -> Option<(Duration, Self)> {
+    /// Does it once. Returns what follows, and after how long. Without a `healer`, only repetitions go on.
+    async fn perform(self, healer: &Weak<Healer>) -> Option<(Duration, Self)> {
         match self {
             Self::Repeat(queue) => return Some((queue.repeat().await?, Self::Repeat(queue))),
-            Self::Copy => copies::run(client).await,
+            Self::Copy => copies::run(healer).await,
             Self::CheckOverdue => {
-                return Some((client.upgrade()?.check_overdue()?, Self::CheckOverdue));
+                return Some((healer.upgrade()?.check_overdue()?, Self::CheckOverdue));
             }
             Self::Search(leftover, mut awaited) => {
-                let back_off = leftovers::search(client, &leftover, &mut awaited).await?;
+                let back_off = leftovers::search(healer, &leftover, &mut awaited).await?;
                 return Some((back_off, Self::Search(leftover, awaited)));
             }
             Self::Suspect(leftover) => {
-                client.upgrade()?.delete_leftover(leftover, Suspicion::Unexplained)
+                healer.upgrade()?.delete_leftover(leftover, Suspicion::Unexplained)
             }
-            Self::Forward(release) => client.upgrade()?.cleanup.send_to_all(&release),
-            Self::PassOn(lock, missed) => client.upgrade()?.pass_on_releases(&lock, &missed).await,
+            Self::Forward(release) => healer.upgrade()?.cleanup.send_to_all(&release),
+            Self::PassOn(lock, missed) => healer.upgrade()?.pass_on_releases(&lock, &missed).await,
             Self::Sweep(mut sweep) => {
-                return Some((client.upgrade()?.sweep_on(&mut sweep).await?, Self::Sweep(sweep)));
+                return Some((healer.upgrade()?.sweep_on(&mut sweep).await?, Self::Sweep(sweep)));
             }
         }
         None

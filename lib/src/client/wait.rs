@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 
 use self::list::Way;
 pub(super) use self::queue::AfterRelease;
-use self::queue::{Action, Event, WaitQueue};
+use self::queue::{Action, Event, LockQueue};
 use self::reservation::Reservation;
 use super::attempt::request::Request;
 use super::attempt::ticket::Ticket;
@@ -45,7 +45,7 @@ use crate::protocol::wait::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position,
 /// The requests for locks on one group of nodes, from their first attempt to their last.
 pub(crate) struct Waiters {
     pub(crate) proposer: Arc<Proposer>,
-    queues: Mutex<HashMap<Resource, Arc<WaitQueue>>>,
+    queues: Mutex<HashMap<Resource, Arc<LockQueue>>>,
     ways: OnceLock<Vec<Arc<Way>>>,
     /// When the client has last been without requests for long.
     rests: Mutex<Rests>,
@@ -78,7 +78,7 @@ impl Waiters {
     }
 
     /// The queue of a lock, if it has one.
-    pub(super) fn queue(&self, key: &Resource) -> Option<Arc<WaitQueue>> {
+    pub(super) fn queue(&self, key: &Resource) -> Option<Arc<LockQueue>> {
         self.queues.lock().get(key).cloned()
     }
 
@@ -116,7 +116,7 @@ impl Waiters {
 
 /// A request's place in a queue. When it is dropped, the request leaves the queue.
 struct Place {
-    queue: Arc<WaitQueue>,
+    queue: Arc<LockQueue>,
     position: Position,
 }
 
@@ -124,13 +124,13 @@ struct Place {
 fn with_queue<T>(
     waiters: &Arc<Waiters>,
     key: &Resource,
-    use_queue: impl FnOnce(&Arc<WaitQueue>) -> T,
+    use_queue: impl FnOnce(&Arc<LockQueue>) -> T,
 ) -> T {
     let mut is_new = false;
     let mut queues = waiters.queues.lock();
     let queue = queues.entry(key.clone()).or_insert_with(|| {
         is_new = true;
-        Arc::new(WaitQueue::new(waiters, key))
+        Arc::new(LockQueue::new(waiters, key))
     });
     let queue = Arc::clone(queue);
     let result = use_queue(&queue);

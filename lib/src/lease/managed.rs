@@ -44,7 +44,7 @@ const MAX_CALL: Duration = Duration::from_secs(30);
 pub struct ManagedLease<B: Backend> {
     shared: Arc<Shared<B>>,
     /// The task ends when this is dropped.
-    requests: mpsc::UnboundedSender<Request>,
+    requests: mpsc::UnboundedSender<LeaseCall>,
     /// That of its client, if it has one.
     origin: Option<Origin>,
 }
@@ -100,7 +100,7 @@ struct Term {
 }
 
 /// A request to the task.
-struct Request {
+struct LeaseCall {
     /// Ends the acquire when it is cancelled. `None` if the request is a release.
     acquire: Option<CancellationToken>,
     /// Whether this owner holds the lease after the request.
@@ -167,7 +167,7 @@ impl<B: Backend> ManagedLease<B> {
             return Err(LeaseError::refused(advice));
         }
         let (reply, response) = oneshot::channel();
-        let _ = self.requests.send(Request { acquire, reply });
+        let _ = self.requests.send(LeaseCall { acquire, reply });
         let stopped = |_| LeaseError::unavailable("the runtime of the lease has shut down");
         response.await.map_err(stopped)?
     }

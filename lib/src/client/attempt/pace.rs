@@ -29,7 +29,7 @@ const LONGEST_BACK_OFF: Duration = Duration::from_secs(1);
 const VERY_MANY: u16 = 1_000;
 const LONGEST_REST: Duration = Duration::from_secs(5);
 
-pub(crate) struct Pace {
+pub(crate) struct PermitPace {
     permits: Semaphore,
     /// How long the last attempt took.
     took: Mutex<Duration>,
@@ -37,7 +37,7 @@ pub(crate) struct Pace {
     rest: Mutex<Option<CancellationToken>>,
 }
 
-impl Default for Pace {
+impl Default for PermitPace {
     fn default() -> Self {
         Self {
             permits: Semaphore::new(MOST_PERMITS.into()),
@@ -47,7 +47,7 @@ impl Default for Pace {
     }
 }
 
-impl Pace {
+impl PermitPace {
     /// Waits until an attempt may be sent. It counts until the result is dropped.
     pub(crate) async fn turn(&self, access: Option<Access>) -> Option<SemaphorePermit<'_>> {
         let count = u32::from(access.map(Access::count).filter(|count| *count > FEW)?);
@@ -89,7 +89,7 @@ fn takes_very_many(access: Option<Access>) -> bool {
     access.is_some_and(|access| access.count() >= VERY_MANY)
 }
 
-impl Pace {
+impl PermitPace {
     /// Begins a rest if this round was slow, and has asked for very many permits.
     ///
     /// On a tenth of a core, Redis needs about 0.3 s for 10,000 permits, and as long for their undo. The caller times out

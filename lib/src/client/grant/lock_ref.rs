@@ -1,7 +1,7 @@
 //! The lock that an extension or a release is for.
 //!
 //! A [`LockRef`] begins as the caller's description. `client/hold/resolve.rs` turns a name or a number of permits into the
-//! keys and entries on the nodes. The code after that only asks for the [`Scope`], and whether there is a grant.
+//! keys and entries on the nodes. The code after that only asks for the [`Keys`], and whether there is a grant.
 
 mod acquisition;
 
@@ -28,7 +28,7 @@ pub struct LockRef {
     pub(crate) resource: Resource,
     pub(crate) owner: OwnerId,
     pub(crate) source: Source,
-    pub(crate) scope: Scope,
+    pub(crate) keys: Keys,
     /// The owner's entry, if it shares the lock.
     pub(crate) share: Option<Arc<PermitNumbers>>,
     /// The minimum hold that an extension and a release respect.
@@ -57,7 +57,7 @@ pub(crate) enum Source {
 
 /// The keys that an extension or a release goes to.
 #[derive(Clone)]
-pub(crate) enum Scope {
+pub(crate) enum Keys {
     /// The reference's own key.
     One,
     /// Locks that are held together. The request must succeed for each.
@@ -98,7 +98,7 @@ impl LockRef {
             resource: key,
             owner,
             source: Source::Key,
-            scope: Scope::One,
+            keys: Keys::One,
             share: None,
             min_hold: Duration::ZERO,
             stated: Stated::default(),
@@ -114,7 +114,7 @@ impl LockRef {
     }
 
     pub(crate) const fn is_one(&self) -> bool {
-        matches!(self.scope, Scope::One)
+        matches!(self.keys, Keys::One)
     }
 
     /// The validity of the grant, if this process has it.
@@ -127,9 +127,9 @@ impl LockRef {
 
     /// The locks that this stands for; empty for one lock.
     pub(crate) fn parts(&self) -> &[Part] {
-        match &self.scope {
-            Scope::One => &[],
-            Scope::All(parts) => parts,
+        match &self.keys {
+            Keys::One => &[],
+            Keys::All(parts) => parts,
         }
     }
 
@@ -165,7 +165,7 @@ impl LockRef {
         }
         let others = names[1..].iter().map(|name| Self::from((name, &self.owner)));
         let parts = std::iter::once(self.clone()).chain(others).map(Part::new);
-        Self { scope: Scope::All(parts.collect()), ..self }
+        Self { keys: Keys::All(parts.collect()), ..self }
     }
 
     /// The owner's permit of a lock that was acquired with this number of
@@ -197,7 +197,7 @@ impl LockRef {
 
     /// Changes each of several locks.
     pub(crate) fn map_parts(mut self, change: impl Fn(Self) -> Self) -> Self {
-        if let Scope::All(parts) = &mut self.scope {
+        if let Keys::All(parts) = &mut self.keys {
             let changed = |part: &Part| Part { held: change(part.held.clone()), ..*part };
             *parts = parts.iter().map(changed).collect();
         }
@@ -207,7 +207,7 @@ impl LockRef {
     /// Changes the one lock, or each of several. `change` also gets the lock's index in the order of the names, which
     /// is the order in a step and in a receipt.
     pub(crate) fn map_in_order(self, change: impl Fn(Self, usize) -> Self) -> Self {
-        let Scope::All(parts) = self.scope.clone() else {
+        let Keys::All(parts) = self.keys.clone() else {
             return change(self, 0);
         };
         self.map_parts(|lock| {

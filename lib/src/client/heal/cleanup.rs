@@ -62,7 +62,7 @@ pub(super) struct CleanupQueue {
     changed: Notify,
     /// The clean-ups of the other nodes.
     others: OnceLock<Vec<Weak<Self>>>,
-    client: Weak<Healer>,
+    healer: Weak<Healer>,
     agenda: Arc<Agenda>,
 }
 
@@ -126,7 +126,7 @@ impl Cleanup {
     pub(super) fn new(
         nodes: &[Arc<dyn Node>],
         environment: &Arc<Environment>,
-        client: &Weak<Healer>,
+        healer: &Weak<Healer>,
         agenda: &Arc<Agenda>,
     ) -> Self {
         let queue = |node: &Arc<dyn Node>| {
@@ -136,7 +136,7 @@ impl Cleanup {
                 state: Arc::default(),
                 changed: Notify::new(),
                 others: OnceLock::new(),
-                client: Weak::clone(client),
+                healer: Weak::clone(healer),
                 agenda: Arc::clone(agenda),
             })
         };
@@ -293,9 +293,9 @@ impl CleanupQueue {
             && let Op::Release { lock, .. }
             | Op::Finish { lock, .. }
             | Op::ReleaseShare { lock, .. } = op
-            && let Some(client) = self.client.upgrade()
-            && let Some(node) = client.group.nodes.iter().position(|it| Arc::ptr_eq(it, &self.node))
-            && let Some(listener) = client.listener.upgrade()
+            && let Some(healer) = self.healer.upgrade()
+            && let Some(node) = healer.group.nodes.iter().position(|it| Arc::ptr_eq(it, &self.node))
+            && let Some(listener) = healer.listener.upgrade()
         {
             listener.published_to(lock, node, count);
         }
@@ -395,7 +395,7 @@ impl CleanupQueue {
         // After a failure, the node may have lost the value that another one has got from it.
         let may_be_lost = pending.has_failed && matches!(vote, Vote::Undone { .. });
         if (is_doubtful || may_be_lost)
-            && let Some(client) = self.client.upgrade()
+            && let Some(healer) = self.healer.upgrade()
         {
             // A repetition is repeated only if it has deleted something, so that this ends.
             let again = for_all_nodes(&pending.op, pending.undone);
@@ -404,10 +404,10 @@ impl CleanupQueue {
             if let Some(again) = again.filter(|it| {
                 has_deleted || matches!(vote, Vote::Undone { .. }) && *it != pending.op
             }) {
-                client.cleanup.send_to_all(&again);
+                healer.cleanup.send_to_all(&again);
             }
             if let Some(leftover) = SuspectedLeftover::of_end(&pending.op).filter(|_| is_doubtful) {
-                client.delete_leftover(leftover, Suspicion::after(vote));
+                healer.delete_leftover(leftover, Suspicion::after(vote));
             }
         }
         self.environment.event(&Event::CleanedUp {

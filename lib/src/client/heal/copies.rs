@@ -168,11 +168,11 @@ impl Healer {
         let now = self.group.clock.now();
         let Some(op) = lock.copy(number, now) else { return };
         self.copies.table.lock().sending(lock, node, number, now);
-        let (client, copied) = (Arc::downgrade(self), lock.clone());
+        let (healer, copied) = (Arc::downgrade(self), lock.clone());
         let not_after = now + self.group.settings.node_timeout.min(lock.remaining(now));
         let broadcast = Broadcast::with_late(not_after, move |node, reply| {
-            if let Some(client) = client.upgrade() {
-                client.copies.table.lock().replied(copied.hold(), node, &reply.vote);
+            if let Some(healer) = healer.upgrade() {
+                healer.copies.table.lock().replied(copied.hold(), node, &reply.vote);
             }
         });
         broadcast.send_to(&*self.group.nodes[node], node, op);
@@ -302,11 +302,11 @@ impl Healer {
 }
 
 /// Copies locks until the table is empty. If the chore is dropped with its task, it begins again with all of them.
-pub(super) async fn run(client: &Weak<Healer>) {
+pub(super) async fn run(weak: &Weak<Healer>) {
     let mut steps = FuturesUnordered::new();
     let mut were_up: Option<Vec<bool>> = None;
     let (mut swept, mut last_returns) = (Moment::default(), 0);
-    while let Some(healer) = client.upgrade() {
+    while let Some(healer) = weak.upgrade() {
         let are_up: Vec<_> =
             (0..healer.group.nodes.len()).map(|node| healer.takes_copies(node)).collect();
         let (now, returns) =

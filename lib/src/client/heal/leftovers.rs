@@ -145,13 +145,13 @@ impl Healer {
 
 /// Makes the next try of a search when it is its turn. Returns the back-off before another one, if that is needed.
 pub(super) async fn search(
-    client: &Weak<Healer>,
+    healer: &Weak<Healer>,
     leftover: &SuspectedLeftover,
     awaited: &mut Vec<usize>,
 ) -> Option<Duration> {
-    let turns = client.upgrade()?.leftovers.turns_for(leftover);
+    let turns = healer.upgrade()?.leftovers.turns_for(leftover);
     let _turn = if let Some(turns) = &turns { turns.acquire().await.ok() } else { None };
-    let healer = client.upgrade()?;
+    let healer = healer.upgrade()?;
     let begin = |search: &mut Search| {
         if search.tries == 0 {
             awaited.clear();

@@ -11,7 +11,7 @@ use super::{Chore, Healer};
 use crate::clock::Moment;
 
 /// A release that exists for as long as a node has not answered it.
-pub(crate) trait Unanswered: Send + Sync {
+pub(crate) trait PendingRelease: Send + Sync {
     fn overdue(self: Arc<Self>);
 }
 
@@ -22,16 +22,16 @@ pub(crate) struct Overdue(Mutex<State>);
 #[derive(Default)]
 struct State {
     /// Each with the end of its time.
-    releases: VecDeque<(Moment, Weak<dyn Unanswered>)>,
+    releases: VecDeque<(Moment, Weak<dyn PendingRelease>)>,
     has_chore: bool,
     /// The last one that was not answered by its time. While it exists, a node is silent.
-    last: Option<Weak<dyn Unanswered>>,
+    last: Option<Weak<dyn PendingRelease>>,
 }
 
 impl Healer {
     /// Tells a release that it is overdue, unless all nodes have answered it at the time `due`. Beside a node that
     /// is silent already, it does so at once: the process may end before that time.
-    pub(crate) fn check_at(&self, due: Moment, release: Weak<dyn Unanswered>) {
+    pub(crate) fn check_at(&self, due: Moment, release: Weak<dyn PendingRelease>) {
         let mut state = self.overdue.0.lock();
         if state.last.as_ref().is_some_and(|last| last.strong_count() > 0) {
             drop(state);
@@ -66,8 +66,8 @@ impl Healer {
     }
 }
 
-fn report(release: &Weak<dyn Unanswered>) {
-    if let Some(unanswered) = release.upgrade() {
-        unanswered.overdue();
+fn report(release: &Weak<dyn PendingRelease>) {
+    if let Some(pending) = release.upgrade() {
+        pending.overdue();
     }
 }

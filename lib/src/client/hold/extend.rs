@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 
 use super::host::HoldHost;
-use super::resolve::Purpose;
+use super::resolve::HoldPurpose;
 use super::{Holds, Keeper};
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
@@ -70,13 +70,13 @@ impl Holds {
         let max_lease = group.max_lease();
         ConfigError::check_lease(field, time, shortest..=max_lease)?;
         let named = held.is_named().then(|| held.clone());
-        let found = self.resolve(held, Purpose::Extend).await?;
+        let found = self.resolve(held, HoldPurpose::Extend).await?;
         let (error, named) = match (self.extend_found(&found, lease).await, named) {
             (Err(error), Some(named)) => (error, named),
             (extended, _) => return extended,
         };
         let extend = |other: LockRef| async move { self.extend_found(&other, lease).await };
-        Box::pin(self.retry_elsewhere(named, &found, error, Purpose::Extend, extend)).await
+        Box::pin(self.retry_elsewhere(named, &found, error, HoldPurpose::Extend, extend)).await
     }
 
     async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {

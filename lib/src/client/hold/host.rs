@@ -12,7 +12,7 @@ use crate::client::group::driver::{Host, Operation};
 use crate::client::heal::ReleaseListener as _;
 use crate::client::heal::cleanup::RETRY_FOR;
 use crate::client::heal::copies::{Gap, HeldLock};
-use crate::client::heal::overdue::Unanswered;
+use crate::client::heal::overdue::PendingRelease;
 use crate::clock::Moment;
 use crate::observer::Trace;
 use crate::protocol::hold::receipt::ReceiptPart;
@@ -101,7 +101,7 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
     }
 }
 
-impl<M> Unanswered for Operation<HoldHost, M>
+impl<M> PendingRelease for Operation<HoldHost, M>
 where
     M: Machine<HoldHost, Count = Replies, Effect = Effect> + Send + 'static,
 {

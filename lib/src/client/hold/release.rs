@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::host::HoldHost;
-use super::resolve::{Purpose, second_if_held};
+use super::resolve::{HoldPurpose, second_if_held};
 use super::{Holds, Keeper};
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
@@ -63,7 +63,7 @@ impl Holds {
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         let named = held.is_named().then(|| held.clone());
-        let found = self.resolve(held, Purpose::Release).await?;
+        let found = self.resolve(held, HoldPurpose::Release).await?;
         let release = |lock: LockRef| self.release_found(lock, age);
         let Some(named) = named else { return release(found).await };
         let released = release(found.clone()).await;
@@ -75,7 +75,7 @@ impl Holds {
             }
             Ok(_) => released,
             Err(error) => {
-                Box::pin(self.retry_elsewhere(named, &found, error, Purpose::Release, release))
+                Box::pin(self.retry_elsewhere(named, &found, error, HoldPurpose::Release, release))
                     .await
             }
         }

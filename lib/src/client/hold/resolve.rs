@@ -21,12 +21,12 @@ use crate::protocol::want::Want;
 
 /// The request that a lock is resolved for.
 #[derive(Clone, Copy)]
-pub(super) enum Purpose {
+pub(super) enum HoldPurpose {
     Extend,
     Release,
 }
 
-impl Purpose {
+impl HoldPurpose {
     pub(super) const fn is_release(self) -> bool {
         matches!(self, Self::Release)
     }
@@ -46,7 +46,11 @@ pub(super) fn second_if_held<T>(
 impl Holds {
     /// Replaces a name by the key, and a number of permits by the owner's permit. Each of several locks is resolved by
     /// its own request.
-    pub(super) async fn resolve(&self, held: LockRef, purpose: Purpose) -> Result<LockRef, Error> {
+    pub(super) async fn resolve(
+        &self,
+        held: LockRef,
+        purpose: HoldPurpose,
+    ) -> Result<LockRef, Error> {
         let (token, follows) = (held.token.filter(|_| held.is_named()), held.follows);
         let mut held = held.with_key(&self.first().namespace)?;
         let group = self.group(&held.resource);
@@ -57,7 +61,7 @@ impl Holds {
             held = held.entry(Access::Read);
             held.stated = stated;
         }
-        if let (Some(token), Purpose::Extend) = (token, purpose) {
+        if let (Some(token), HoldPurpose::Extend) = (token, purpose) {
             Box::pin(self.check_token(&held, token, purpose)).await?;
         }
         Ok(held.following(follows))
@@ -73,7 +77,7 @@ impl Holds {
         named: LockRef,
         tried: &LockRef,
         error: Error,
-        purpose: Purpose,
+        purpose: HoldPurpose,
         request: impl FnOnce(LockRef) -> F,
     ) -> Result<T, Error> {
         let Some(other) = self.find_elsewhere(named.clone(), tried, &error, purpose).await? else {
@@ -90,7 +94,7 @@ impl Holds {
         named: LockRef,
         tried: &LockRef,
         error: &Error,
-        purpose: Purpose,
+        purpose: HoldPurpose,
     ) -> Result<Option<LockRef>, Error> {
         let (token, follows) = (named.token, named.follows);
         let held = named.with_key(&self.first().namespace)?;

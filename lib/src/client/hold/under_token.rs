@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Holds;
 use super::release::Ended;
-use super::resolve::Purpose;
+use super::resolve::HoldPurpose;
 use crate::client::grant::lock_ref::LockRef;
 use crate::error::Error;
 use crate::protocol::inspect::lock_state::LockState;
@@ -61,11 +61,12 @@ impl Holds {
         number: u64,
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
-        let found = self.resolve(named.clone(), Purpose::Release).await?;
-        self.check_token(&found, named.token.unwrap_or_default(), Purpose::Release).await?;
+        let found = self.resolve(named.clone(), HoldPurpose::Release).await?;
+        self.check_token(&found, named.token.unwrap_or_default(), HoldPurpose::Release).await?;
         let released = self.release_found(found.clone().up_to(number), age).await;
         if let Err(error) = &released
-            && let Some(other) = self.find_elsewhere(named, &found, error, Purpose::Release).await?
+            && let Some(other) =
+                self.find_elsewhere(named, &found, error, HoldPurpose::Release).await?
             && let ended @ Ok(_) = self.release_found(other.up_to(number), age).await
         {
             return ended;
@@ -78,7 +79,7 @@ impl Holds {
         &self,
         held: &LockRef,
         token: FencingToken,
-        purpose: Purpose,
+        purpose: HoldPurpose,
     ) -> Result<(), Error> {
         // Several locks have a token each.
         if !held.is_one() {

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::Waiters;
-use super::queue::{Event, WaitQueue};
+use super::queue::{Event, LockQueue};
 use crate::clock::{Clock, Moment};
 use crate::names::Resource;
 use crate::node::{Node, Subscription, serves};
@@ -84,7 +84,7 @@ struct OnNode {
 
 impl List {
     /// Sends what the nodes lack. Returns when to call it again, at the latest.
-    pub(super) fn sync(&mut self, waiters: &Waiters, queue: &Arc<WaitQueue>) -> Option<Moment> {
+    pub(super) fn sync(&mut self, waiters: &Waiters, queue: &Arc<LockQueue>) -> Option<Moment> {
         let update = queue.update.lock().take();
         if update.is_none() && self.nodes.is_empty() {
             return None;
@@ -153,7 +153,7 @@ impl OnNode {
     fn subscribe(
         &mut self,
         (index, node): (usize, &dyn Node),
-        queue: &Arc<WaitQueue>,
+        queue: &Arc<LockQueue>,
         process: u64,
     ) {
         let (weak, has_subscribed) = (Arc::downgrade(queue), Arc::clone(&self.has_subscribed));

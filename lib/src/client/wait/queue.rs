@@ -36,7 +36,7 @@ type Actions = wait_queue::Actions<Waiter, Acquired>;
 pub(crate) type AfterRelease = Box<dyn FnOnce() + Send>;
 
 /// The queue of one lock.
-pub(crate) struct WaitQueue {
+pub(crate) struct LockQueue {
     pub(super) key: Resource,
     clock: Arc<dyn Clock>,
     gate: Arc<Gate>,
@@ -74,7 +74,7 @@ impl Waiter {
     }
 }
 
-impl WaitQueue {
+impl LockQueue {
     pub(super) fn new(waiters: &Waiters, key: &Resource) -> Self {
         let (group, nodes) = (waiters.group(), waiters.ways().len());
         let standing = Standing::new(nodes, if nodes > 0 { roll(&*group.entropy) } else { 0.0 });
@@ -298,7 +298,7 @@ enum Start {
 /// Reports the end of an attempt to its queue, also if the attempt is dropped.
 struct AttemptReporter {
     /// Empty once the end was reported.
-    queue: Weak<WaitQueue>,
+    queue: Weak<LockQueue>,
     position: Position,
     waiter: Waiter,
 }
@@ -397,6 +397,6 @@ impl Drop for AttemptReporter {
     }
 }
 
-fn has_waiter(queue: &Weak<WaitQueue>, position: Position) -> bool {
+fn has_waiter(queue: &Weak<LockQueue>, position: Position) -> bool {
     queue.upgrade().is_some_and(|queue| queue.state.lock().has_waiter(position))
 }

@@ -9,31 +9,31 @@ use futures_util::stream::FuturesUnordered;
 
 use super::Waiters;
 use super::list::List;
-use super::queue::{Action, Event, QueuedAttempt, WaitQueue};
+use super::queue::{Action, Event, LockQueue, QueuedAttempt};
 use crate::protocol::wait::wait_queue::RENEW_EVERY;
 
-pub(super) fn start(waiters: &Arc<Waiters>, queue: &Arc<WaitQueue>) {
+pub(super) fn start(waiters: &Arc<Waiters>, queue: &Arc<LockQueue>) {
     let (weak, queue) = (Arc::downgrade(waiters), Arc::downgrade(queue));
     let run = move || run(Weak::clone(&weak), Weak::clone(&queue));
     waiters.group().background.spawn(run);
 }
 
-async fn run(waiters: Weak<Waiters>, queue: Weak<WaitQueue>) {
-    if let (Some(client), Some(own)) = (waiters.upgrade(), queue.upgrade()) {
-        own.subscribe(&client.group().nodes);
+async fn run(weak: Weak<Waiters>, queue: Weak<LockQueue>) {
+    if let (Some(waiters), Some(own)) = (weak.upgrade(), queue.upgrade()) {
+        own.subscribe(&waiters.group().nodes);
     }
     let (mut attempts, mut list) = (FuturesUnordered::new(), List::default());
-    while let (Some(client), Some(own)) = (waiters.upgrade(), queue.upgrade()) {
-        if let Some(application) = client.group().background.application() {
+    while let (Some(waiters), Some(own)) = (weak.upgrade(), queue.upgrade()) {
+        if let Some(application) = waiters.group().background.application() {
             own.state
                 .lock()
-                .allow_for_backlog(client.group().clock.now(), || application.served_until());
+                .allow_for_backlog(waiters.group().clock.now(), || application.served_until());
         }
         let until = match own.handle(Event::Tick) {
             Some(Action::Sleep(until)) => until,
-            _ if own.has_holder_with_rivals() => client.group().clock.now() + RENEW_EVERY,
+            _ if own.has_holder_with_rivals() => waiters.group().clock.now() + RENEW_EVERY,
             _ => {
-                let mut queues = client.queues.lock();
+                let mut queues = waiters.queues.lock();
                 // A request may have joined since.
                 if own.state.lock().is_idle() {
                     queues.remove(&own.key);
@@ -42,12 +42,12 @@ async fn run(waiters: Weak<Waiters>, queue: Weak<WaitQueue>) {
                 continue;
             }
         };
-        let sooner = [own.listen(&client.group().nodes), list.sync(&client, &own)];
+        let sooner = [own.listen(&waiters.group().nodes), list.sync(&waiters, &own)];
         let until = sooner.into_iter().flatten().fold(until, Ord::min);
         attempts.extend(own.sent.lock().drain(..).map(QueuedAttempt::run));
-        let (time, changed) = (client.group().remaining(until), Arc::clone(&own.changed));
+        let (time, changed) = (waiters.group().remaining(until), Arc::clone(&own.changed));
         // While the task sleeps, it must not keep the client or the queue alive.
-        drop((client, own));
+        drop((waiters, own));
         tokio::select! {
             biased;
             Some(()) = attempts.next() => {}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{MAX_CALL, Request, Shared, Term};
+use super::{LeaseCall, MAX_CALL, Shared, Term};
 use crate::lease::LeaseError;
 use crate::lease::backend::{AcquireResult, Backend};
 use crate::protocol::validity::LossReason;
@@ -47,14 +47,14 @@ impl<B: Backend> Task<B> {
     }
 
     /// Runs until the lease is dropped.
-    pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
+    pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<LeaseCall>) {
         loop {
             let request = tokio::select! {
                 biased;
                 request = requests.recv() => request,
                 () = self.keep() => requests.recv().await,
             };
-            let Some(Request { acquire, reply }) = request else {
+            let Some(LeaseCall { acquire, reply }) = request else {
                 break;
             };
             let result = match acquire {

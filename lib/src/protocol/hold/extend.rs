@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use self::round::{Round, verdict};
+use self::round::{EndedRound, verdict};
 use super::copy_retry::{CopyRetry, to_fill};
 use super::receipt::ReceiptPart;
 use super::release::Bounds;
@@ -139,7 +139,7 @@ impl Extend {
     }
 
     /// Step 2, if the round has failed, and a node has refused it for a later value.
-    fn after_refusal(&mut self, round: &Round) -> Option<State> {
+    fn after_refusal(&mut self, round: &EndedRound) -> Option<State> {
         let is_open = round.outcome != HoldOutcome::Done && self.refusals < MAX_REFUSALS;
         let number = newer(&round.replies).filter(|_| is_open)?;
         self.refusals += 1;
@@ -168,7 +168,12 @@ impl Extend {
     }
 
     /// Step 3, if the round has found that the node waits.
-    fn reclaim(&mut self, client: &impl HolderView, round: &Round, now: Moment) -> Option<State> {
+    fn reclaim(
+        &mut self,
+        client: &impl HolderView,
+        round: &EndedRound,
+        now: Moment,
+    ) -> Option<State> {
         let waits = |vote| matches!(vote, Some(&Vote::Guarded { remaining: Some(_), .. }));
         if !round.replies.votes().all(waits) || has_expired(client, now) {
             return None;
@@ -184,7 +189,7 @@ impl Extend {
     /// another round, unless that can't succeed.
     ///
     /// Only the holder knows that the lock was held without a gap. The nodes don't show whether it has expired.
-    fn fill(&mut self, client: &impl HolderView, round: &Round) -> Option<NewLease> {
+    fn fill(&mut self, client: &impl HolderView, round: &EndedRound) -> Option<NewLease> {
         let end = (round.outcome == HoldOutcome::Unavailable).then(|| client.valid_until())??;
         let lacking = to_fill(&round.replies)?;
         // Without a grant, the permits come from the nodes.
@@ -202,7 +207,7 @@ impl Extend {
     }
 
     /// Step 5: the lease for another round, after a cutoff or a value with a higher sequence number.
-    fn catch_up(&mut self, round: &Round) -> Option<NewLease> {
+    fn catch_up(&mut self, round: &EndedRound) -> Option<NewLease> {
         if round.was_cut_off() {
             self.cutoffs += 1;
             round.after_cutoff(self.lease).filter(|_| self.cutoffs <= MAX_CUTOFFS)
@@ -218,7 +223,7 @@ impl Extend {
         &mut self,
         client: &impl HolderView,
         last: State,
-        round: &Round,
+        round: &EndedRound,
         now: Moment,
     ) -> Option<State> {
         if let Some(next) = self.after_refusal(round) {
@@ -254,7 +259,7 @@ impl Extend {
         Some(next)
     }
 
-    fn end(&mut self, client: &impl HolderView, round: Round, now: Moment) -> Outcome {
+    fn end(&mut self, client: &impl HolderView, round: EndedRound, now: Moment) -> Outcome {
         let is_replaced = |step| round.began_after(step) >= majority(client.nodes());
         let why = if client.step().is_some_and(is_replaced) {
             HoldOutcome::NotHeld
@@ -285,7 +290,7 @@ impl Extend {
     fn begin_copying(
         &mut self,
         client: &impl HolderView,
-        round: &Round,
+        round: &EndedRound,
         valid_until: Moment,
         now: Moment,
     ) {
@@ -409,7 +414,7 @@ impl<C: HolderView> Machine<C> for Extend {
         let outcome = verdict(&replies).unwrap_or(HoldOutcome::Unavailable);
         let has_ended_early = outcome == HoldOutcome::Unavailable
             && matches!(last, State::CopyAndRetry { ends_early: true, .. });
-        let round = Round { number: self.number, outcome, replies };
+        let round = EndedRound { number: self.number, outcome, replies };
         match self.next_state(client, last, &round, now) {
             Some(next) => self.go_to(next),
             None if has_ended_early => Some(Outcome::Expired),

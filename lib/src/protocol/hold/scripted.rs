@@ -12,7 +12,7 @@ use crate::time::Moment;
 
 /// A caller that has only the name of its lock, with a token clock that stands still.
 #[derive(Clone)]
-pub(crate) struct Holder {
+pub(crate) struct ScriptedHolder {
     pub(crate) nodes: usize,
     pub(crate) lock: Resource,
     pub(crate) owner: OwnerId,
@@ -22,7 +22,7 @@ pub(crate) struct Holder {
     pub(crate) number: u64,
 }
 
-impl HolderView for Holder {
+impl HolderView for ScriptedHolder {
     fn number(&self, _: Moment) -> u64 {
         self.number
     }

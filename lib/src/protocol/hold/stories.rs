@@ -8,7 +8,7 @@ use super::extend::Extend;
 use super::release::{Bounds, Release};
 use super::{extend, release};
 use crate::names::{OwnerId, Resource};
-use crate::protocol::hold::scripted::Holder;
+use crate::protocol::hold::scripted::ScriptedHolder;
 use crate::protocol::hold::view::Effect;
 use crate::protocol::machine::scripted::Scripted;
 use crate::protocol::machine::{Late, Machine};
@@ -24,17 +24,17 @@ use crate::time::Moment;
 
 const LEASE: Duration = Duration::from_secs(9);
 
-fn caller(nodes: usize, step: Option<u64>) -> Holder {
+fn caller(nodes: usize, step: Option<u64>) -> ScriptedHolder {
     let (lock, owner) = (Resource::new("lock").unwrap(), OwnerId::new("me").unwrap());
-    Holder { nodes, lock, owner, share: None, step, valid_until: None, number: 10 }
+    ScriptedHolder { nodes, lock, owner, share: None, step, valid_until: None, number: 10 }
 }
 
-fn release(step: Option<u64>) -> Scripted<Release, Holder> {
+fn release(step: Option<u64>) -> Scripted<Release, ScriptedHolder> {
     let bounds = step.map_or(Bounds::by_owner(10), |step| Bounds::of_step(step, 10));
     Scripted::new(Release::new(3, bounds, Moment::default(), 10), caller(3, step))
 }
 
-fn renewal(caller: Holder) -> Scripted<Extend, Holder> {
+fn renewal(caller: ScriptedHolder) -> Scripted<Extend, ScriptedHolder> {
     Scripted::new(Extend::new(caller.step, NewLease::AtLeast(LEASE), 0, Drift::default()), caller)
 }
 
@@ -73,8 +73,8 @@ fn answer((node, text): (usize, &str)) -> Option<(usize, Vote, Details)> {
 
 /// Returns the outcome, which must come with the last line.
 #[track_caller]
-fn tell<M: Machine<Holder, Count: Clone>>(
-    run: &mut Scripted<M, Holder>,
+fn tell<M: Machine<ScriptedHolder, Count: Clone>>(
+    run: &mut Scripted<M, ScriptedHolder>,
     story: &str,
 ) -> M::Outcome {
     let mut outcome = None;
@@ -89,7 +89,10 @@ fn tell<M: Machine<Holder, Count: Clone>>(
 
 /// The step of the rest, or why it has failed.
 #[track_caller]
-fn released(run: &mut Scripted<Release, Holder>, story: &str) -> Result<Option<u64>, HoldOutcome> {
+fn released(
+    run: &mut Scripted<Release, ScriptedHolder>,
+    story: &str,
+) -> Result<Option<u64>, HoldOutcome> {
     match tell(run, story) {
         release::Outcome::Released { rest, .. } => Ok(rest),
         release::Outcome::Failed { why, .. } => Err(why),
@@ -99,7 +102,7 @@ fn released(run: &mut Scripted<Release, Holder>, story: &str) -> Result<Option<u
 
 /// The new step, or why it has failed.
 #[track_caller]
-fn extended(run: &mut Scripted<Extend, Holder>, story: &str) -> Result<u64, HoldOutcome> {
+fn extended(run: &mut Scripted<Extend, ScriptedHolder>, story: &str) -> Result<u64, HoldOutcome> {
     match tell(run, story) {
         extend::Outcome::Extended { step, .. } => Ok(step),
         extend::Outcome::Failed { why, .. } => Err(why),
@@ -227,7 +230,7 @@ fn only_a_holder_that_states_its_validity_fills_a_free_node() {
     let first = "extend at 10 if begun by 10: waits, extended, free";
     assert_eq!(extended(&mut renewal(caller(3, None)), first), Err(Unavailable));
     let mut run =
-        renewal(Holder { valid_until: Some(Moment::default() + LEASE), ..caller(3, None) });
+        renewal(ScriptedHolder { valid_until: Some(Moment::default() + LEASE), ..caller(3, None) });
     let story = format!("{first}\nextend at 10 if begun by 10: waits, extended, extended");
     assert_eq!(extended(&mut run, &story), Ok(10));
     let effects = run.effects();

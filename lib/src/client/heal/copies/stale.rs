@@ -116,8 +116,8 @@ impl Healer {
     async fn replace_writers(self: &Arc<Self>, lock: &HeldLock, node: usize, cutoff: u64) {
         let (names, timeout) = (&Arc::from([lock.key.clone()]), self.group.settings.node_timeout);
         let read = async |index: usize| {
-            let client = self.group.reader(index, timeout);
-            (index, client.read(names).await.ok().and_then(|mut locks| locks.pop()?))
+            let reader = self.group.reader(index, timeout);
+            (index, reader.read(names).await.ok().and_then(|mut locks| locks.pop()?))
         };
         let mut reads: FuturesUnordered<_> = (0..self.group.nodes.len()).map(read).collect();
         let mut values = vec![None; self.group.nodes.len()];

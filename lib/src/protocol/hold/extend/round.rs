@@ -21,13 +21,13 @@ pub(super) fn verdict(replies: &Replies) -> Option<HoldOutcome> {
 }
 
 /// A round that has ended.
-pub(super) struct Round {
+pub(super) struct EndedRound {
     pub(super) number: u64,
     pub(super) outcome: HoldOutcome,
     pub(super) replies: Replies,
 }
 
-impl Round {
+impl EndedRound {
     /// The remaining lease and the `acquired_at` of the extensions that count. If none does, those with other permits.
     pub(super) fn extensions(&self) -> impl Iterator<Item = (Duration, Option<u64>)> {
         let has_none = Counts::of(self.replies.counted()).done == 0;

@@ -4,7 +4,7 @@ use super::{Kind, LEASE, OWNERS, Order, Verb, micros, name, small};
 use crate::names::OwnerId;
 use crate::protocol::hold::extend::Extend;
 use crate::protocol::hold::release::{Bounds, Release};
-use crate::protocol::hold::scripted::Holder;
+use crate::protocol::hold::scripted::ScriptedHolder;
 use crate::protocol::hold::view::Effect;
 use crate::protocol::hold::{extend, release};
 use crate::protocol::machine::Machine as _;
@@ -71,8 +71,8 @@ pub struct Aside {
 
 #[derive(Clone)]
 enum Run {
-    Release(Box<Scripted<Release, Holder>>),
-    Extend(Box<Scripted<Extend, Holder>>),
+    Release(Box<Scripted<Release, ScriptedHolder>>),
+    Extend(Box<Scripted<Extend, ScriptedHolder>>),
 }
 
 /// One request in a proxy.
@@ -92,7 +92,7 @@ impl Proxy {
             micros(clock),
             OwnerId::unchecked(OWNERS[0]),
         );
-        let caller = Holder {
+        let caller = ScriptedHolder {
             nodes: 3,
             lock: name(),
             owner,
@@ -163,7 +163,7 @@ impl Proxy {
 }
 
 /// The model has steps of its own for copies and leftovers, which it may take at any time.
-fn aside(run: &mut Scripted<Release, Holder>) -> Aside {
+fn aside(run: &mut Scripted<Release, ScriptedHolder>) -> Aside {
     let (mut aside, mut effects) = (Aside::default(), run.effects());
     if effects.iter().any(|effect| matches!(effect, Effect::CheckAt(_))) {
         run.machine.overdue(&run.caller);
