@@ -98,7 +98,7 @@ pub(crate) trait ReleaseListener: Send + Sync {
 impl Healer {
     pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
         Arc::new_cyclic(|healer| {
-            let agenda = Agenda::new(&group.background, healer);
+            let agenda = Agenda::new(group.environment(), healer);
             Self {
                 group: Arc::clone(group),
                 cleanup: Cleanup::new(&group.nodes, group.environment(), healer, &agenda),

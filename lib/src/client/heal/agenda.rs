@@ -3,68 +3,95 @@
 //! Invariant: a chore stays in the table until it is done. So a task that is dropped with its runtime can begin again.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Chore, Healer};
-use crate::runtime::Background;
+use crate::clock::{Clock, Moment};
+use crate::environment::Environment;
 
 pub(super) struct Agenda {
-    background: Arc<Background>,
+    environment: Arc<Environment>,
     healer: Weak<Healer>,
     /// The task owns the table, and ends when that is empty.
     table: Mutex<Weak<Table>>,
 }
 
-#[derive(Default)]
 struct Table {
-    /// Each chore with its delay, by a number that rises.
-    chores: Mutex<BTreeMap<u64, (Duration, Chore)>>,
-    last_number: AtomicU64,
+    clock: Arc<dyn Clock>,
+    chores: Mutex<Chores>,
     added: Notify,
 }
 
+#[derive(Default)]
+struct Chores {
+    /// Each chore with its time, by a number that rises. One without a time begins at once.
+    all: BTreeMap<u64, (Option<Moment>, Chore)>,
+    last_number: u64,
+}
+
 impl Agenda {
-    pub(super) fn new(background: &Arc<Background>, healer: &Weak<Healer>) -> Arc<Self> {
-        let (background, healer) = (Arc::clone(background), Weak::clone(healer));
-        Arc::new(Self { background, healer, table: Mutex::default() })
+    pub(super) fn new(environment: &Arc<Environment>, healer: &Weak<Healer>) -> Arc<Self> {
+        let (environment, healer) = (Arc::clone(environment), Weak::clone(healer));
+        Arc::new(Self { environment, healer, table: Mutex::default() })
     }
 
     /// Has a chore done after this `delay`.
     pub(super) fn add(&self, delay: Duration, chore: Chore) {
-        let mut present = self.table.lock();
+        let (clock, mut present) = (&self.environment.clock, self.table.lock());
         if let Some(table) = present.upgrade() {
             let mut chores = table.chores.lock();
             // The task of an empty table is about to end.
-            if !chores.is_empty() {
-                chores.insert(table.next_number(), (delay, chore));
+            if !chores.all.is_empty() {
+                chores.add(&**clock, delay, chore);
                 return table.added.notify_one();
             }
         }
-        let (table, healer) = (Arc::new(Table::default()), Weak::clone(&self.healer));
-        table.chores.lock().insert(table.next_number(), (delay, chore));
+        let mut chores = Chores::default();
+        chores.add(&**clock, delay, chore);
+        let table = Arc::new(Table {
+            clock: Arc::clone(clock),
+            chores: chores.into(),
+            added: Notify::new(),
+        });
         *present = Arc::downgrade(&table);
         drop(present);
-        self.background.spawn(move || run(Arc::clone(&table), Weak::clone(&healer)));
+        let healer = Weak::clone(&self.healer);
+        self.environment.background.spawn(move || run(Arc::clone(&table), Weak::clone(&healer)));
+    }
+}
+
+impl Chores {
+    fn add(&mut self, clock: &dyn Clock, delay: Duration, chore: Chore) {
+        self.last_number += 1;
+        self.all.insert(self.last_number, ((!delay.is_zero()).then(|| clock.now() + delay), chore));
     }
 }
 
 impl Table {
-    fn next_number(&self) -> u64 {
-        self.last_number.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
-    /// Replaces a chore that is done by the one that follows it.
-    fn finish(&self, number: u64, next: Option<(Duration, Chore)>) {
+    /// Does a chore at its time, and replaces it by the one that follows it.
+    async fn work(
+        &self,
+        number: u64,
+        (due, chore): (Option<Moment>, Chore),
+        healer: &Weak<Healer>,
+    ) {
+        if let Some(due) = due {
+            tokio::time::sleep(due.saturating_since(self.clock.now())).await;
+        }
+        // A chore that waits does not need the memory of its work. One that panics must not end the others.
+        let next = AssertUnwindSafe(Box::pin(chore.perform(healer))).catch_unwind().await;
         let mut chores = self.chores.lock();
-        chores.extend(next.map(|next| (self.next_number(), next)));
-        let done = chores.remove(&number);
+        if let Ok(Some((delay, next))) = next {
+            chores.add(&*self.clock, delay, next);
+        }
+        let done = chores.all.remove(&number);
         drop(chores);
         drop(done);
     }
@@ -72,25 +99,15 @@ impl Table {
 
 /// While the chores wait, they don't keep the client alive.
 async fn run(table: Arc<Table>, healer: Weak<Healer>) {
-    let (mut running, mut last_begun, healer) = (FuturesUnordered::new(), 0, &healer);
+    let (mut running, mut last_begun) = (FuturesUnordered::new(), 0);
     loop {
-        for (&number, (delay, chore)) in table.chores.lock().range(last_begun + 1..) {
-            let (delay, chore) = (*delay, chore.clone());
-            running.push(async move {
-                if !delay.is_zero() {
-                    tokio::time::sleep(delay).await;
-                }
-                // A chore that waits does not need the memory of its work.
-                (number, Box::pin(chore.perform(healer)).await)
-            });
+        for (&number, chore) in table.chores.lock().all.range(last_begun + 1..) {
+            running.push(table.work(number, chore.clone(), &healer));
             last_begun = number;
         }
         tokio::select! {
             biased;
-            done = running.next() => match done {
-                Some((number, next)) => table.finish(number, next),
-                None => return,
-            },
+            done = running.next() => if done.is_none() { return },
             () = table.added.notified() => {}
         }
     }

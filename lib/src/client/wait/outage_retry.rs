@@ -4,38 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Waiters;
-use super::reservation::EarlierReservation;
 use crate::client::attempt::Acquired;
-use crate::client::attempt::request::{Names, Request};
-use crate::client::spec::{CallState, Spec};
+use crate::client::attempt::request::Request;
 use crate::clock::Moment;
 use crate::entropy::roll;
 use crate::error::Error;
 use crate::protocol::wait::outage_retry::{Obstacle, OutageRetry, Outlasts};
 
 impl Waiters {
-    /// Acquires one key, or an entry of it. It follows the retry plan, and goes on if that ends without a decision.
-    pub(crate) fn acquire(
-        self: &Arc<Self>,
-        names: Names,
-        spec: Spec,
-        state: CallState,
-    ) -> impl Future<Output = Result<Acquired, Error>> {
-        let request = Request::new(&self.proposer, names, spec, state);
-        self.rests.lock().note_request(request.began);
-        async move {
-            self.group().require_thread()?;
-            let _reservation = EarlierReservation::of(&request);
-            let retrying = match self.retry(&request).await {
-                Err(error) if obstacle(&request, &error).is_some() => {
-                    Box::pin(self.retry_through_outage(&request, error))
-                }
-                decided => return decided,
-            };
-            retrying.await
-        }
-    }
-
     fn outage_retry(&self, request: &Request) -> OutageRetry {
         let settings = &self.group().settings;
         if request.spec.wait.is_single_try() {
@@ -55,7 +31,8 @@ impl Waiters {
         }
     }
 
-    async fn retry_through_outage(
+    /// Goes on after this `error` of the retry plan.
+    pub(super) async fn retry_through_outage(
         self: &Arc<Self>,
         request: &Arc<Request>,
         mut error: Error,
@@ -81,7 +58,7 @@ impl Waiters {
 }
 
 /// What has caused this error, if the request may go on after it.
-fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
+pub(super) fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
     match error {
         // A conversion must end within the validity of its lock.
         _ if request.spec.caller.outlasts() == Outlasts::Nothing

@@ -38,6 +38,7 @@ pub(crate) type AfterRelease = Box<dyn FnOnce() + Send>;
 /// The queue of one lock.
 pub(crate) struct LockQueue {
     pub(super) key: Resource,
+    waiters: Weak<Waiters>,
     clock: Arc<dyn Clock>,
     gate: Arc<Gate>,
     pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
@@ -75,11 +76,12 @@ impl Waiter {
 }
 
 impl LockQueue {
-    pub(super) fn new(waiters: &Waiters, key: &Resource) -> Self {
+    pub(super) fn new(waiters: &Arc<Waiters>, key: &Resource) -> Self {
         let (group, nodes) = (waiters.group(), waiters.ways().len());
         let standing = Standing::new(nodes, if nodes > 0 { roll(&*group.entropy) } else { 0.0 });
         Self {
             key: key.clone(),
+            waiters: Arc::downgrade(waiters),
             clock: Arc::clone(&group.clock),
             gate: Arc::clone(&group.gates.attempts),
             state: Mutex::new(wait_queue::WaitQueue::new(
@@ -114,7 +116,12 @@ impl LockQueue {
             match action {
                 Action::Attempt { position, waiter, progress } => {
                     *waiter.request.progress.lock() = progress;
-                    let report = AttemptReporter { queue: Arc::downgrade(self), position, waiter };
+                    let report = AttemptReporter {
+                        queue: Arc::downgrade(self),
+                        position,
+                        waiter,
+                        _waiters: self.waiters.upgrade(),
+                    };
                     let Request { proposer, spec, .. } = &*report.waiter.request;
                     let start = if let Some(rest) = proposer.pace.rest_before(spec.want.access()) {
                         Start::AfterRest(rest)
@@ -301,6 +308,8 @@ struct AttemptReporter {
     queue: Weak<LockQueue>,
     position: Position,
     waiter: Waiter,
+    /// The end of the program finds the attempt through these and waits for its undo, also after the client was dropped.
+    _waiters: Option<Arc<Waiters>>,
 }
 
 impl QueuedAttempt {

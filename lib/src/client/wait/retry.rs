@@ -10,13 +10,38 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 
+use super::outage_retry::obstacle;
+use super::reservation::EarlierReservation;
 use super::{Waiters, wait};
-use crate::client::attempt::request::Request;
+use crate::client::attempt::request::{Names, Request};
 use crate::client::attempt::ticket::Ticket;
 use crate::client::attempt::{Acquired, Attempt};
+use crate::client::spec::{CallState, Spec};
 use crate::error::Error;
 
 impl Waiters {
+    /// Acquires one key, or an entry of it. It follows the retry plan, and goes on if that ends without a decision.
+    pub(crate) fn acquire(
+        self: &Arc<Self>,
+        names: Names,
+        spec: Spec,
+        state: CallState,
+    ) -> impl Future<Output = Result<Acquired, Error>> {
+        let request = Request::new(&self.proposer, names, spec, state);
+        self.rests.lock().note_request(request.began);
+        async move {
+            self.group().require_thread()?;
+            let _reservation = EarlierReservation::of(&request);
+            let retrying = match self.retry(&request).await {
+                Err(error) if obstacle(&request, &error).is_some() => {
+                    Box::pin(self.retry_through_outage(&request, error))
+                }
+                decided => return decided,
+            };
+            retrying.await
+        }
+    }
+
     /// Makes attempts until one acquires the lock, or the retry plan is over.
     pub(super) async fn retry(self: &Arc<Self>, request: &Arc<Request>) -> Result<Acquired, Error> {
         let (group, spec, pace) = (self.group(), &request.spec, &self.proposer.pace);

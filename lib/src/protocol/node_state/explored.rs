@@ -79,6 +79,10 @@ pub enum Verb {
         follows: Option<u8>,
         adopts: bool,
     },
+    /// An acquire with plain commands, whose token is its sequence number.
+    Set {
+        request: u8,
+    },
     Extend {
         began_by: Option<u8>,
     },
@@ -173,6 +177,20 @@ impl Order {
                     follows: follows.map(micros),
                 });
                 Op::AcquireShare { lock, owner, take, lease, round_id, token, turn }
+            }
+            Verb::Set { request } => {
+                let (round_id, token, mode) =
+                    (round_id(request), FencingToken::new(number), AcquireMode::Plain);
+                Op::Acquire {
+                    lock,
+                    owner,
+                    lease: LEASE,
+                    min_hold,
+                    round_id,
+                    token,
+                    mode,
+                    turn: None,
+                }
             }
             Verb::Inspect => hold.inspect(),
             Verb::Ping => Op::Ping,

@@ -89,7 +89,7 @@ pub struct State {
 }
 
 const fn token_of(order: Order) -> u8 {
-    if let Verb::Acquire { token, .. } = order.verb { token } else { 0 }
+    if let Verb::Acquire { token, .. } = order.verb { token } else { order.number }
 }
 
 const fn first_acquire(owner: u8, kind: Kind, request: u8, token: u8) -> Order {
@@ -179,9 +179,9 @@ impl Model for Config {
     type State = State;
     type Action = Action;
 
-    /// The proxy's clock is behind all numbers, or ahead of them.
+    /// The proxy's clock is behind all numbers, or ahead of them. The attempt is the first of its request, or a later one.
     fn init_states(&self) -> Vec<State> {
-        let begin = |clock| {
+        let begin = |(clock, is_fresh)| {
             let ask = Ask {
                 kind: self.kind(),
                 request: 1,
@@ -189,6 +189,7 @@ impl Model for Config {
                 clock,
                 least: 1,
                 adopts: false,
+                is_fresh,
             };
             let run = self.attempts.start(ask);
             let (nodes, links) =
@@ -212,7 +213,8 @@ impl Model for Config {
             };
             state
         };
-        vec![begin(EARLIER - 1), begin(EARLIER + 1)]
+        let clocks = [EARLIER - 1, EARLIER + 1].into_iter();
+        clocks.flat_map(|clock| [(clock, false), (clock, true)]).map(begin).collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {

@@ -147,6 +147,7 @@ impl Config {
             clock: reading,
             least,
             adopts: self.adopts(state, kind, on),
+            is_fresh: false,
         };
         let LastRound { acquire, has_won, granted, undone } = self.attempt(state, on, ask);
         let number = acquire.number;

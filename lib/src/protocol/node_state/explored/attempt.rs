@@ -27,6 +27,8 @@ pub struct Ask {
     pub least: u8,
     /// Whether its first round adopts the owner's values.
     pub adopts: bool,
+    /// Whether it is the first attempt of its request, which may begin with plain commands.
+    pub is_fresh: bool,
 }
 
 /// What happens to an attempt. `A` stands for an [`Answer`].
@@ -84,8 +86,10 @@ impl Attempt {
         let mut asker = Asker::new(name(), OwnerId::unchecked(OWNERS[0]), want, micros(ask.clock));
         asker.goal.adoption = if ask.adopts { Adoption::AtOnce } else { Adoption::IfNeeded };
         let above = Some(FencingToken::new(micros(ask.least) - 1));
-        let run =
-            Scripted::new(Acquire::new(Start { above, is_fresh: false, ..Asker::FRESH }), asker);
+        let run = Scripted::new(
+            Acquire::new(Start { above, is_fresh: ask.is_fresh, ..Asker::FRESH }),
+            asker,
+        );
         Self { ask, round: order_of(ask, &run), run, stage: Stage::Voting }
     }
 
@@ -149,6 +153,14 @@ impl Attempt {
 /// The order of the round that has just begun.
 fn order_of(Ask { kind, request, follows, .. }: Ask, run: &Scripted<Acquire, Asker>) -> Order {
     let (round_id, token, adopts) = match run.op() {
+        Op::Acquire { token, mode: AcquireMode::Plain, .. } => {
+            return Order {
+                owner: 0,
+                kind,
+                number: small(token.as_u64()),
+                verb: Verb::Set { request },
+            };
+        }
         Op::Acquire { round_id, token, mode, .. } => (round_id, token, mode == AcquireMode::Adopt),
         Op::AcquireShare { round_id, token, take, .. } => (round_id, token, take.adopts),
         other => unreachable!("{other:?} is no round of an attempt"),
