@@ -24,6 +24,7 @@ use super::group::Group;
 use super::group::driver::Driver;
 use super::group::gate::Pass;
 use super::heal::Healer;
+use crate::clock::Moment;
 use crate::protocol::acquire::{Acquire, Outcome, Start};
 use crate::protocol::quorum::stragglers::Keep;
 use crate::protocol::token::FencingToken;
@@ -77,15 +78,16 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Makes a whole attempt in the caller's future. Returns `None` if it failed.
+    /// Makes a whole attempt in the caller's future. It has `started` when it got its `pass`.
     pub(crate) async fn make(
         request: &Arc<Request>,
         ticket: Option<&Arc<Ticket>>,
         pass: Pass,
-    ) -> Option<Acquired> {
-        let mut attempt = Self::begin(request, ticket, Opening::default());
-        let Tried::Acquired(acquired) = attempt.finish(pass).await else { return None };
-        Some(acquired)
+        started: Moment,
+    ) -> Tried {
+        let mut attempt = Self::new(request, ticket, Opening::default());
+        attempt.driver.begin_round(started);
+        attempt.finish(pass, started).await
     }
 
     /// Sends the first round at once, so that it can share a write with the last holder's release.
@@ -93,7 +95,14 @@ impl Attempt {
         request: &Arc<Request>,
         ticket: Option<&Arc<Ticket>>,
         opening: Opening,
-    ) -> Self {
+    ) -> Box<Self> {
+        let mut attempt = Box::new(Self::new(request, ticket, opening));
+        attempt.driver.begin_round(request.group().now());
+        attempt
+    }
+
+    #[inline]
+    fn new(request: &Arc<Request>, ticket: Option<&Arc<Ticket>>, opening: Opening) -> Self {
         let Opening { above, has_no_rival, is_wanted } = opening;
         let keep = Keep::first(request.progress.lock().last_failure.votes.as_deref());
         let machine = Acquire::new(Start {
@@ -104,17 +113,14 @@ impl Attempt {
             ticket: ticket.map(|ticket| ticket.state()),
         });
         let host = AttemptHost::new(request, ticket, is_wanted);
-        Self {
-            driver: Driver::start(host, machine, request.group().now()),
-            _ticket: ticket.cloned(),
-        }
+        Self { driver: Driver::new(host, machine), _ticket: ticket.cloned() }
     }
 
-    /// Waits for the outcome. The `pass` is that of the gate for attempts.
-    pub(crate) async fn finish(&mut self, pass: Pass) -> Tried {
+    /// Counts the attempt `now`, and waits for its outcome. The `pass` is that of the gate for attempts.
+    pub(crate) async fn finish(&mut self, pass: Pass, now: Moment) -> Tried {
         let host = &self.driver.operation.host;
         *host.pass.lock() = Some(pass);
-        host.request.count_attempt();
+        host.request.count_attempt(now);
         let (outcome, now) = self.driver.finish().await;
         let operation = &self.driver.operation;
         let request = &operation.host.request;

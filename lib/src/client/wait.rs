@@ -33,7 +33,7 @@ use self::queue::{Action, Event, LockQueue};
 use self::reservation::Reservation;
 use super::attempt::request::Request;
 use super::attempt::ticket::Ticket;
-use super::attempt::{Acquired, Proposer};
+use super::attempt::{Acquired, Proposer, Tried};
 use super::group::Group;
 use super::heal::ReleaseListener;
 use crate::error::Error;
@@ -98,8 +98,9 @@ impl Waiters {
     }
 
     /// Records an attempt that was made without the queue's task.
-    fn tried(&self, request: &Request, acquired: Option<&Acquired>) {
+    fn tried(&self, request: &Request, tried: &Tried) {
         if let Some(queue) = self.queue(&request.goal.key) {
+            let acquired = if let Tried::Acquired(lock) = tried { Some(lock) } else { None };
             acquired.inspect(|lock| queue.note_holder(lock));
             queue.handle(Event::TriedAlone {
                 want: request.spec.want,

@@ -11,7 +11,7 @@
 //! has the lock already. Further attempts are the task of `wait/schedule.rs`.
 //!
 //! ```text
-//! Proposing ─▶ Voting ─┬─▶ Ended, with a winner
+//! Proposing ─▶ Voting ─┬─▶ Won
 //!     ▲                ▼
 //!     └──── (ReadingTombstones) ─▶ Ended
 //! ```
@@ -33,6 +33,7 @@ pub(crate) mod scripted;
 #[cfg(test)]
 mod stories;
 
+use std::collections::VecDeque;
 use std::mem::{replace, take};
 use std::sync::Arc;
 
@@ -63,6 +64,8 @@ enum State {
     Voting(Round),
     /// The next round would adopt values of the owner. Nodes that have missed their release must get that first.
     ReadingTombstones(Box<Lost>),
+    /// A quorum has granted the lock in time.
+    Won(Winner),
     Ended,
 }
 
@@ -126,12 +129,12 @@ pub(crate) struct Acquire {
     kept: Vec<Lost>,
     wanted: Wanted,
     /// Late replies to a round that has won, until it has ended.
-    unread: Vec<(usize, Vote, Details)>,
-    winner: Option<Winner>,
+    unread: VecDeque<(usize, Vote, Details)>,
     effects: Vec<Effect>,
 }
 
 impl Acquire {
+    #[inline]
     pub(crate) fn new(Start { above, is_fresh, is_contended, keep, ticket }: Start) -> Self {
         Self {
             state: State::Proposing(Proposal {
@@ -145,22 +148,23 @@ impl Acquire {
             rounds: 1,
             kept: Vec::new(),
             wanted: Wanted::Any,
-            unread: Vec::new(),
-            winner: None,
+            unread: VecDeque::new(),
             effects: Vec::new(),
         }
     }
 
     /// The caller takes the lock that the attempt has won, so its copies begin. No undo would delete them.
     pub(crate) fn take(&mut self) {
-        if let Some(winner) = &mut self.winner {
+        if let State::Won(winner) = &mut self.state {
             winner.take(&mut self.effects);
         }
     }
 
     /// The caller does not take the lock. A release would also end the lock of other requests with the same owner id.
     pub(crate) fn give_back(&mut self, client: &impl ProposerView, now: Moment) {
-        self.effects.extend(self.winner.as_ref().map(|winner| winner.undo(client, true, now)));
+        if let State::Won(winner) = &self.state {
+            self.effects.push(winner.undo(client, true, now));
+        }
     }
 
     /// Step 4, for a round that a quorum has granted.
@@ -178,20 +182,17 @@ impl Acquire {
         // Permits that were kept count only if they have been taken without a gap.
         let is_unbroken = self.kept.first().is_none_or(|first| first.votes.valid_until() > now);
         let is_in_time = is_unbroken && won.valid_until > now + client.goal().min_validity;
-        if is_in_time {
-            self.undo_kept(client);
-        } else {
+        if !is_in_time {
             // If nodes published this undo, it would wake the request itself.
             self.effects.extend([Effect::Counted(summary), winner.undo(client, false, now)]);
+            return self.after_loss(client, round, votes, Failure::Late, now);
         }
-        for (node, vote, details) in take(&mut self.unread) {
+        self.undo_kept(client);
+        while let Some((node, vote, details)) = self.unread.pop_front() {
             winner.late_reply(client, (node, &vote, &details), &mut self.effects);
         }
-        self.winner = Some(winner);
-        if is_in_time {
-            return Some(Outcome::Won(granted, summary));
-        }
-        self.after_loss(client, round, votes, Failure::Late, now)
+        self.state = State::Won(winner);
+        Some(Outcome::Won(granted, summary))
     }
 
     /// Learns from a round that has not acquired the lock.
@@ -327,7 +328,7 @@ impl<C: ProposerView> Machine<C> for Acquire {
         let proposal = match &mut self.state {
             State::ReadingTombstones(lost) => return (Work::Read, lost.votes.clone()),
             State::Proposing(proposal) => take(proposal),
-            State::Voting(_) | State::Ended => {
+            State::Voting(_) | State::Won(_) | State::Ended => {
                 unreachable!("a round begins only after `end_round` has asked for it")
             }
         };
@@ -368,19 +369,19 @@ impl<C: ProposerView> Machine<C> for Acquire {
                 }
             }
             State::ReadingTombstones(lost) => self.go_on(client, *lost, now),
-            State::Proposing(_) | State::Ended => Some(Outcome::Abandoned),
+            State::Proposing(_) | State::Won(_) | State::Ended => Some(Outcome::Abandoned),
         }
     }
 
     /// The late replies to a round that was undone don't matter.
     fn late_reply(&mut self, client: &C, late: Late<'_>, _: impl FnOnce() -> Moment) {
         let Late { round: number, node, vote, details } = late;
-        match (&mut self.winner, &self.state) {
-            (Some(winner), _) if winner.number() == number => {
+        match &mut self.state {
+            State::Won(winner) if winner.number() == number => {
                 winner.late_reply(client, (node, vote, details), &mut self.effects);
             }
-            (_, State::Voting(round)) if round.id.number() == number && round.has_won() => {
-                self.unread.push((node, vote.clone(), details.clone()));
+            State::Voting(round) if round.id.number() == number && round.has_won() => {
+                self.unread.push_back((node, vote.clone(), details.clone()));
             }
             _ => {}
         }
@@ -396,11 +397,11 @@ impl<C: ProposerView> Machine<C> for Acquire {
             State::ReadingTombstones(lost) => {
                 self.effects.extend(lost.round.undo(client, &lost.votes, Undoing::Lost));
             }
-            State::Proposing(_) | State::Ended => {}
+            State::Proposing(_) | State::Won(_) | State::Ended => {}
         }
     }
 
-    fn take_effects(&mut self) -> Vec<Effect> {
-        take(&mut self.effects)
+    fn effects(&mut self) -> &mut Vec<Effect> {
+        &mut self.effects
     }
 }

@@ -49,7 +49,8 @@ pub(crate) trait Machine<C> {
     /// The caller has gone away during a round. Its missing replies will be late.
     fn abandon(&mut self, client: &C, count: &Self::Count, now: Moment);
 
-    fn take_effects(&mut self) -> Vec<Self::Effect>;
+    /// The effects that were not performed yet. The caller takes them out.
+    fn effects(&mut self) -> &mut Vec<Self::Effect>;
 }
 
 /// Keeps the replies to one command.

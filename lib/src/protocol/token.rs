@@ -149,6 +149,11 @@ impl TokenClock {
         FencingToken::new(floor.map_or(own, |floor| own.max(above(floor))))
     }
 
+    /// Whether it follows the nodes' clocks.
+    pub(crate) const fn is_aligned(&self) -> bool {
+        self.is_aligned
+    }
+
     /// The nodes' median time, if it is known.
     pub(crate) fn nodes_time(&self, now: Moment) -> Option<WallTime> {
         self.is_aligned.then(|| WallTime::from_micros(self.time(now)))

@@ -174,7 +174,7 @@ impl Request {
     /// Waits until the client knows the nodes' time. Each try that no node answers counts as an attempt.
     pub(crate) async fn await_time(&self) -> Result<(), Error> {
         while let Err(Error::Unavailable { report, .. }) = self.group().learn_time().await {
-            self.count_attempt();
+            self.count_attempt(self.group().now());
             self.record_failure(Failure::Unavailable, None, 0);
             let Some(next) = self.next_attempt() else {
                 return Err(Error::Unavailable { attempts: self.attempts(), report });
@@ -185,8 +185,8 @@ impl Request {
         Ok(())
     }
 
-    pub(super) fn count_attempt(&self) {
-        self.progress.lock().schedule.begin(self.group().clock.now());
+    pub(super) fn count_attempt(&self, now: Moment) {
+        self.progress.lock().schedule.begin(now);
         if let Some(counter) = &self.state.counter {
             counter.raise(self.attempts());
         }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Group;
 use super::broadcast::Broadcast;
@@ -42,23 +42,28 @@ pub(crate) struct Operation<H, M> {
 
 impl<H: Host<M>, M: Machine<H> + Send + 'static> Operation<H, M> {
     /// Calls the machine, and performs its effects.
+    #[inline]
     pub(crate) fn step<T>(self: &Arc<Self>, call: impl FnOnce(&mut M, &H) -> T) -> T {
         let mut machine = self.machine.lock();
-        let (result, effects) = (call(&mut machine, &self.host), machine.take_effects());
-        drop(machine);
-        if !effects.is_empty() {
+        let result = call(&mut machine, &self.host);
+        self.perform_effects(machine);
+        result
+    }
+
+    fn perform_effects(self: &Arc<Self>, mut machine: MutexGuard<'_, M>) {
+        if !machine.effects().is_empty() {
+            let effects = std::mem::take(machine.effects());
+            drop(machine);
             for effect in effects {
                 H::perform(self, effect);
             }
         }
-        result
     }
 
-    fn begin_round(self: &Arc<Self>, now: Moment) -> Sent<M::Count> {
-        let (work, count) = self.step(|machine, host| machine.begin_round(host, now));
-        let Group { nodes, .. } = self.host.group();
-        let timeout = self.host.group().settings.node_timeout;
-        let broadcast = match &work {
+    /// Sends the command of a round that begins `now`, unless the round has none.
+    fn send(self: &Arc<Self>, work: &Work, now: Moment) -> Option<Broadcast> {
+        let (nodes, timeout) = (&self.host.group().nodes, self.host.group().settings.node_timeout);
+        match work {
             Work::Change { op, round, route } => {
                 let (this, round) = (Arc::clone(self), *round);
                 let on_late = move |node, vote: &Vote, details: &Details| {
@@ -77,81 +82,84 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Operation<H, M> {
                 Some(Broadcast::new(now + timeout)).inspect(|it| it.send(nodes, op))
             }
             Work::Read => None,
-        };
-        Sent { broadcast, count }
-    }
-
-    /// Passes replies and timeouts to the machine until its round is over.
-    async fn collect(self: &Arc<Self>, broadcast: &mut Broadcast, count: &mut M::Count) {
-        let clock = &*self.host.group().clock;
-        let change = |count: &mut M::Count, node, now| {
-            let wait = self.step(|machine, host| machine.reply(host, count, node, now));
-            (wait != Wait::On).then_some(wait)
-        };
-        loop {
-            let later = match broadcast.decide(clock, count, change).await {
-                Some(Wait::Until(time)) => Some(time),
-                Some(_) => None,
-                None => self.step(|machine, host| machine.time_out(host, count, clock.now())),
-            };
-            let Some(time) = later else { return };
-            broadcast.wait_until(time);
         }
     }
-}
 
-/// A round that is under way. When its broadcast is dropped, the missing replies are late.
-struct Sent<C> {
-    broadcast: Option<Broadcast>,
-    count: C,
+    /// Passes replies and timeouts to the machine until its round is over. Returns the time of that.
+    async fn collect(self: &Arc<Self>, broadcast: &mut Broadcast, count: &mut M::Count) -> Moment {
+        let clock = &*self.host.group().clock;
+        let change = |count: &mut M::Count, node, now| match self
+            .step(|machine, host| machine.reply(host, count, node, now))
+        {
+            Wait::On => None,
+            Wait::Until(later) => Some((now, Some(later))),
+            Wait::Over => Some((now, None)),
+        };
+        loop {
+            let (now, later) = broadcast.decide(clock, count, change).await.unwrap_or_else(|| {
+                let now = clock.now();
+                (now, self.step(|machine, host| machine.time_out(host, count, now)))
+            });
+            let Some(later) = later else { return now };
+            broadcast.wait_until(later);
+        }
+    }
 }
 
 /// Runs one machine to its outcome. If it is dropped before that, it tells the machine.
 pub(crate) struct Driver<H: Host<M>, M: Machine<H> + Send + 'static> {
     pub(crate) operation: Arc<Operation<H, M>>,
-    /// `None` after the outcome.
-    round: Option<Sent<M::Count>>,
+    /// The replies to the round that is under way, if one is.
+    count: Option<M::Count>,
+    /// The command of that round. When it is dropped, the missing replies are late.
+    broadcast: Option<Broadcast>,
     /// The number of rounds so far.
     pub(crate) rounds: u32,
 }
 
 impl<H: Host<M>, M: Machine<H> + Send + 'static> Driver<H, M> {
-    /// Sends the first round, which begins `now`.
-    pub(crate) fn start(host: H, machine: M, now: Moment) -> Self {
+    /// It sends nothing until [`Self::begin_round`]. Without the inlining, the machine would be copied several times.
+    #[inline]
+    pub(crate) fn new(host: H, machine: M) -> Self {
         let operation = Arc::new(Operation { host, machine: Mutex::new(machine) });
-        Self { round: Some(operation.begin_round(now)), operation, rounds: 1 }
+        Self { operation, count: None, broadcast: None, rounds: 0 }
     }
 
-    /// Waits for the outcome, and returns it with its time. It can be called once.
+    /// Sends a round that begins `now`. The caller does that for the first one.
+    pub(crate) fn begin_round(&mut self, now: Moment) {
+        let mut machine = self.operation.machine.lock();
+        let (work, count) = machine.begin_round(&self.operation.host, now);
+        self.count = Some(count);
+        self.operation.perform_effects(machine);
+        self.broadcast = self.operation.send(&work, now);
+        self.rounds += 1;
+    }
+
+    /// Waits for the outcome, and returns it with its time. It can be called once, after the first round has begun.
     pub(crate) async fn finish(&mut self) -> (M::Outcome, Moment) {
-        loop {
-            match &mut self.round {
-                Some(Sent { broadcast: Some(broadcast), count }) => {
-                    self.operation.collect(broadcast, count).await
-                }
-                Some(Sent { count, .. }) => self.operation.host.read(count).await,
-                None => {}
-            }
-            let Sent { broadcast, count } =
-                self.round.take().expect("the machine has no outcome yet");
-            drop(broadcast);
-            let (operation, group) = (&self.operation, self.operation.host.group());
-            let now = group.now();
-            if let Some(outcome) =
-                operation.step(|machine, host| machine.end_round(host, count, now))
-            {
+        while let Some(count) = &mut self.count {
+            let operation = &self.operation;
+            let now = if let Some(broadcast) = &mut self.broadcast {
+                operation.collect(broadcast, count).await
+            } else {
+                operation.host.read(count).await;
+                operation.host.group().now()
+            };
+            self.broadcast = None;
+            let end = |machine: &mut M, host: &H| machine.end_round(host, self.count.take()?, now);
+            if let Some(outcome) = operation.step(end) {
                 return (outcome, now);
             }
-            self.round = Some(operation.begin_round(group.now()));
-            self.rounds += 1;
+            self.begin_round(self.operation.host.group().now());
         }
+        unreachable!("no round is under way")
     }
 
     /// Gives up a round that is under way.
     pub(crate) fn abandon(&mut self) {
-        if let Some(Sent { count, .. }) = &self.round {
+        if let Some(count) = &self.count {
             self.operation.step(|machine, host| machine.abandon(host, count, host.group().now()));
-            self.round = None;
+            (self.count, self.broadcast) = (None, None);
         }
     }
 }

@@ -65,7 +65,7 @@ impl Group {
 
     /// Whether the token clock follows the nodes. It does not if none has answered since the client began.
     pub(crate) fn knows_time(&self) -> bool {
-        self.tokens.lock().nodes_time(self.clock.now()).is_some()
+        self.tokens.lock().is_aligned()
     }
 
     /// Aligns the token clock after a first round without replies. Fails if there are none again.

@@ -124,7 +124,8 @@ impl Keeper {
         let (started, floor) =
             (self.group.clock.now(), held.validity().map_or(0, Validity::number));
         let machine = Extend::new(held.follows, lease, floor, self.group.settings.drift);
-        let mut driver = Driver::start(HoldHost::new(self, held.clone()), machine, started);
+        let mut driver = Driver::new(HoldHost::new(self, held.clone()), machine);
+        driver.begin_round(started);
         let (outcome, now) = driver.finish().await;
         if let Some(pass) = pass {
             // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.

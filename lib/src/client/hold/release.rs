@@ -225,15 +225,15 @@ impl Keeper {
         let started = self.group.clock.now();
         let present = self.group.tokens.lock().number(started);
         let bounds = held.bounds(started, present);
-        let mut driver = {
+        let (mut driver, after_release) = {
             let mut release = Release::new(self.group.nodes.len(), bounds, started, present);
             let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
                 return Err(Error::NotHeld { report: Report::default() });
             };
-            let driver = Driver::start(HoldHost::new(self, held), release, started);
-            after_release();
-            driver
+            (Driver::new(HoldHost::new(self, held), release), after_release)
         };
+        driver.begin_round(started);
+        after_release();
         let (outcome, now) = driver.finish().await;
         drop(bypass);
         if let Some(mut pass) = pass {
@@ -305,7 +305,9 @@ impl Keeper {
         if let Some(time) = self.group.tokens.lock().nodes_time(now) {
             release.nodes_time = time.as_micros();
         }
-        match Driver::start(HoldHost::new(self, held.clone()), release, now).finish().await.0 {
+        let mut driver = Driver::new(HoldHost::new(self, held.clone()), release);
+        driver.begin_round(now);
+        match driver.finish().await.0 {
             Outcome::Failed { why: HoldOutcome::Unavailable, replies, .. }
             | Outcome::Unanswered(replies) => Err(self.group.unavailable(replies.votes())),
             Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),

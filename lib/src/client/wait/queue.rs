@@ -339,7 +339,7 @@ impl QueuedAttempt {
             };
         };
         let was_oldest = pass.was_oldest();
-        let tried = attempt.finish(pass).await;
+        let tried = attempt.finish(pass, report.waiter.request.group().now()).await;
         drop(attempt);
         if was_oldest && !report.is_wanted() {
             report.waiter.request.group().gates.attempts.record_waste();
@@ -376,7 +376,7 @@ impl AttemptReporter {
         let is_wanted = Box::new(move || has_waiter(&queue, position));
         let opening = Opening { above, has_no_rival, is_wanted: Some(is_wanted) };
         let ticket = self.waiter.ticket.as_ref().filter(|_| !has_no_rival);
-        Box::new(Attempt::begin(&self.waiter.request, ticket, opening))
+        Attempt::begin(&self.waiter.request, ticket, opening)
     }
 
     /// Waits for the attempt's turn. `None` if the waiter has left, or must leave now.

@@ -15,7 +15,7 @@ use super::reservation::EarlierReservation;
 use super::{Waiters, wait};
 use crate::client::attempt::request::{Names, Request};
 use crate::client::attempt::ticket::Ticket;
-use crate::client::attempt::{Acquired, Attempt};
+use crate::client::attempt::{Acquired, Attempt, Tried};
 use crate::client::spec::{CallState, Spec};
 use crate::error::Error;
 
@@ -87,12 +87,12 @@ impl Waiters {
                 }
                 let started = group.now();
                 // A request that waits does not need the memory of an attempt.
-                let acquired = Box::pin(Attempt::make(request, ticket.as_ref(), pass)).await;
+                let tried = Box::pin(Attempt::make(request, ticket.as_ref(), pass, started)).await;
                 if let Some(turn) = turn {
                     pace.end(turn, group.clock.now().saturating_since(started));
                 }
-                self.tried(request, acquired.as_ref());
-                if let Some(acquired) = acquired {
+                self.tried(request, &tried);
+                if let Tried::Acquired(acquired) = tried {
                     return Ok(acquired);
                 }
                 if let Some(back_off) = request.back_off_after_collision(collisions, started) {

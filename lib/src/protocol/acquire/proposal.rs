@@ -44,6 +44,7 @@ pub(super) struct Proposal {
 
 impl Proposal {
     /// Steps 1 and 2: the round with this `turn` in the queue, whose lease counts from `now`.
+    #[inline]
     pub(super) fn into_round(
         mut self,
         client: &impl ProposerView,

@@ -438,7 +438,7 @@ impl<C: HolderView> Machine<C> for Extend {
         self.state = State::Ended;
     }
 
-    fn take_effects(&mut self) -> Vec<Effect> {
-        take(&mut self.effects)
+    fn effects(&mut self) -> &mut Vec<Effect> {
+        &mut self.effects
     }
 }

@@ -16,7 +16,7 @@ mod denial;
 mod found;
 mod later;
 
-use std::mem::{replace, take};
+use std::mem::replace;
 use std::time::Duration;
 
 pub(crate) use self::bounds::Bounds;
@@ -475,7 +475,7 @@ impl<C: HolderView> Machine<C> for Release {
         self.state = if is_deleting { State::Abandoned } else { State::Ended };
     }
 
-    fn take_effects(&mut self) -> Vec<Effect> {
-        take(&mut self.effects)
+    fn effects(&mut self) -> &mut Vec<Effect> {
+        &mut self.effects
     }
 }

@@ -85,6 +85,6 @@ impl<M: Machine<C, Count: Clone>, C> Scripted<M, C> {
     }
 
     pub(crate) fn effects(&mut self) -> Vec<M::Effect> {
-        self.machine.take_effects()
+        std::mem::take(self.machine.effects())
     }
 }

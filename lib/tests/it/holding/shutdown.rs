@@ -53,6 +53,28 @@ fn a_provider_that_waits_when_its_runtime_ends_is_called_again() {
     });
 }
 
+#[test]
+fn the_end_of_a_runtime_waits_for_the_attempt_of_a_waiter_whose_client_is_gone() {
+    let outside = Runtime::new().unwrap();
+    let (cluster, holder) = outside.block_on(real_for_a_crowd(1));
+    let link = outside.block_on(FaultProxy::in_front_of(&cluster[0]));
+    let main = runtime();
+    main.block_on(async {
+        let client =
+            bare().node_urls([link.url()]).node_timeout(SLOW_STEP).connect().await.unwrap();
+        let grant = holder.acquire("r", once().lease(MINUTE)).await.unwrap();
+        let mut waiting =
+            Box::pin(client.lock("r", once().retries(1_000).delay(ms(20)).lease(MINUTE)));
+        timeout(ms(300), &mut waiting).await.unwrap_err();
+        link.replies(Flow::Delay(ms(300)));
+        holder.release(&grant).await.unwrap();
+        // The queue's attempt has taken the key, and its reply is under way.
+        assert!(eventually(SLOW_STEP, async || cluster[0].get("r").is_some()).await);
+    });
+    drop(main);
+    assert_eq!(cluster[0].get("r"), None);
+}
+
 #[cfg(unix)]
 #[test]
 fn runtimes_that_have_ended_keep_no_files_open() {
