@@ -170,6 +170,8 @@ async fn invalid_files_are_logged_and_not_used() {
 async fn the_expiry_is_logged_and_an_expired_certificate_replaces_no_valid_one() {
     // A new certificate of these tests is valid for one day.
     let (files, expired) = (TlsFiles::make(), TlsFiles::expired());
+    // In its first second, a whole day is left. The proxy would warn again when that has changed.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     let mut proxy = Proxy::dev(&tls_flags(&files), &[]).await;
     proxy.process.wait_for_line(|line| line.contains("expires soon"), SOON).await;
     replace(&files, &expired);
