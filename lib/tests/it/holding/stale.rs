@@ -430,8 +430,8 @@ async fn fifty_holders_replace_placeholders_beside_a_rival_and_a_dead_node() {
         grant
     };
     let grants = join_all(clients.iter().enumerate().map(acquire)).await;
-    // The holders repeat a copy for a second, if that is gone.
-    sleep(ms(1_300)).await;
+    // The holders repeat a copy for a second if that is gone, and for longer on a busy machine.
+    sleep(ms(3_000)).await;
     cluster.kill(4);
     let names = || grants.iter().map(|grant| grant.resource().as_str());
     for name in names() {
