@@ -115,6 +115,8 @@ pub(crate) struct Granted {
     pub(crate) permits: Option<Arc<PermitNumbers>>,
     /// When its round was proposed, as an event index.
     pub(crate) proposed: u64,
+    /// Whether all nodes have granted it, so that [`Acquire::take`] has nothing to do.
+    pub(crate) is_everywhere: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -168,6 +170,7 @@ impl Acquire {
     }
 
     /// Step 4, for a round that a quorum has granted.
+    #[inline]
     fn after_win(
         &mut self,
         client: &impl ProposerView,
@@ -192,7 +195,8 @@ impl Acquire {
             winner.late_reply(client, (node, &vote, &details), &mut self.effects);
         }
         self.state = State::Won(winner);
-        Some(Outcome::Won(granted, summary))
+        let is_everywhere = summary.granted.count_ones() as usize == client.nodes();
+        Some(Outcome::Won(Granted { is_everywhere, ..granted }, summary))
     }
 
     /// Learns from a round that has not acquired the lock.
@@ -324,6 +328,7 @@ impl<C: ProposerView> Machine<C> for Acquire {
     type Effect = Effect;
     type Outcome = Outcome;
 
+    #[inline]
     fn begin_round(&mut self, client: &C, now: Moment) -> (Work, VoteCount) {
         let proposal = match &mut self.state {
             State::ReadingTombstones(lost) => return (Work::Read, lost.votes.clone()),
@@ -356,6 +361,7 @@ impl<C: ProposerView> Machine<C> for Acquire {
         Some(later)
     }
 
+    #[inline]
     fn end_round(&mut self, client: &C, votes: VoteCount, now: Moment) -> Option<Outcome> {
         match replace(&mut self.state, State::Ended) {
             State::Voting(round) => {

@@ -26,8 +26,8 @@ struct Untaken(Option<Source>);
 
 /// Where an acquired lock came from.
 enum Source {
-    /// The round with this id, which its attempt can still undo.
-    Round(Arc<Operation<AttemptHost, Acquire>>, Call),
+    /// The round with this id, which its attempt can still undo. Nodes may lack its lock unless it `is_everywhere`.
+    Round { attempt: Arc<Operation<AttemptHost, Acquire>>, id: Call, is_everywhere: bool },
     /// Another section of this client. The function releases the lock.
     Section(Box<dyn FnOnce() + Send + Sync>),
     /// Nowhere yet: the request has [deferred](crate::protocol::quorum::adoption::Adoption::Deferred) its adoption.
@@ -35,8 +35,10 @@ enum Source {
 }
 
 impl Acquired {
+    #[inline]
     pub(super) fn won(attempt: &Arc<Operation<AttemptHost, Acquire>>, granted: Granted) -> Self {
-        let source = Source::Round(Arc::clone(attempt), granted.round_id);
+        let Granted { round_id: id, is_everywhere, .. } = granted;
+        let source = Source::Round { attempt: Arc::clone(attempt), id, is_everywhere };
         Self::new(&attempt.host.request, granted, source)
     }
 
@@ -46,7 +48,7 @@ impl Acquired {
     }
 
     fn new(request: &Request, granted: Granted, source: Source) -> Self {
-        let Granted { round_id, token, valid_until, permits, proposed } = granted;
+        let Granted { round_id, token, valid_until, permits, proposed, .. } = granted;
         let grant = Grant {
             resource: request.name.clone(),
             key: request.goal.key.clone(),
@@ -88,8 +90,8 @@ impl Acquired {
 
     /// The id of the request that acquired the lock on the nodes.
     pub(crate) fn request(&self) -> Option<u64> {
-        let Some(Source::Round(_, round_id)) = &self.source.0 else { return None };
-        Some(round_id.request())
+        let Some(Source::Round { id, .. }) = &self.source.0 else { return None };
+        Some(id.request())
     }
 
     /// Whether another request must adopt the lock before it can be taken.
@@ -99,7 +101,7 @@ impl Acquired {
 
     /// Takes the lock, which the caller must release.
     pub(crate) fn take(mut self) -> Grant {
-        if let Some(Source::Round(attempt, _)) = self.source.0.take() {
+        if let Some(Source::Round { attempt, is_everywhere: false, .. }) = self.source.0.take() {
             attempt.host.validity.get_or_init(|| self.grant.validity.clone());
             attempt.step(|machine, _| machine.take());
         }
@@ -115,7 +117,7 @@ impl Acquired {
 impl Drop for Untaken {
     fn drop(&mut self) {
         match self.0.take() {
-            Some(Source::Round(attempt, _)) => {
+            Some(Source::Round { attempt, .. }) => {
                 attempt.step(|machine, host| machine.give_back(host, host.request.group().now()));
             }
             Some(Source::Section(release)) => release(),

@@ -8,6 +8,8 @@ mod acquisition;
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::validity::Validity;
 use crate::clock::Moment;
 use crate::config::Namespace;
@@ -217,9 +219,9 @@ impl LockRef {
     }
 
     /// Ends the validity of several locks, and returns each lock to release.
-    pub(crate) fn take_apart(&self) -> Vec<Self> {
+    pub(crate) fn take_apart(self) -> SmallVec<[Self; 1]> {
         if self.is_one() {
-            return vec![self.clone()];
+            return SmallVec::from_buf([self]);
         }
         self.end(0);
         self.parts().iter().map(|part| part.held.clone()).collect()

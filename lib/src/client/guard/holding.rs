@@ -456,12 +456,11 @@ impl Holding {
 
     /// Reports a release without the nodes' responses.
     fn report_released(&self, term: &Term, outcome: Option<HoldOutcome>) {
-        let held = Some(self.age(term.since));
-        self.event(&Event::Released { outcome, held, took: Duration::ZERO });
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        self.renewer.group.event(event);
+        let group = &self.renewer.group;
+        if group.observer.is_some() {
+            let held = Some(self.age(term.since));
+            group.event(&Event::Released { outcome, held, took: Duration::ZERO });
+        }
     }
 }
 

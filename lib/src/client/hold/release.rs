@@ -89,8 +89,8 @@ impl Holds {
         if held.is_one() {
             return self.keeper(&held.resource).release_key(held, age).await;
         }
-        let mut parts = held.take_apart();
-        if !held.min_hold.is_zero() {
+        let (has_minimum, mut parts) = (!held.min_hold.is_zero(), held.take_apart().into_vec());
+        if has_minimum {
             Box::pin(self.end_minimum_if_revoked(&mut parts)).await;
         }
         let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));

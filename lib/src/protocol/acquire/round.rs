@@ -334,7 +334,14 @@ impl Round {
     pub(super) fn granted(&self, votes: &VoteCount, token: FencingToken) -> Granted {
         let (valid_until, permits) =
             (votes.valid_until(), votes.replies().agreed_permits().cloned());
-        Granted { round_id: self.id, token, valid_until, permits, proposed: self.proposed }
+        Granted {
+            round_id: self.id,
+            token,
+            valid_until,
+            permits,
+            proposed: self.proposed,
+            is_everywhere: false,
+        }
     }
 
     /// `granted` has the nodes of its quorum.
