@@ -74,12 +74,16 @@ impl Enclosing {
 }
 
 impl Request {
-    pub(crate) async fn acquire(mut self, redlock: Redlock, wait: Duration) -> Result<Hold, Error> {
+    pub(crate) async fn acquire(
+        mut self,
+        redlock: Redlock,
+        wait: Duration,
+    ) -> Result<UncollectedHold, Error> {
         self.spec.wait = Wait::up_to(wait);
         let has_maximum = self.spec.max_hold.is_some();
         let guard = redlock.acquire_guard(self.locks, self.spec).await?;
         let lasts = guard.lease().as_secs_f64().max(self.min_hold);
-        Ok(Hold::new(guard, lasts, has_maximum))
+        Ok(UncollectedHold(Some(Hold::new(guard, lasts, has_maximum))))
     }
 
     /// Acquires its lock without a guard.
@@ -120,6 +124,27 @@ impl Request {
         (spec.fifo, spec.caller) = (fields.fifo, Caller::Handle);
         spec.check_note().map_err(|error| PyValueError::new_err(Error::from(error).to_string()))?;
         Ok(Self { locks: names.into(), spec, min_hold })
+    }
+}
+
+/// A lock that Python has not collected yet. No work runs under it, so dropping it releases it also during the exit.
+pub(crate) struct UncollectedHold(Option<Hold>);
+
+impl Drop for UncollectedHold {
+    fn drop(&mut self) {
+        if let Some(hold) = &self.0 {
+            hold.abandon();
+        }
+    }
+}
+
+impl<'py> IntoPyObject<'py> for UncollectedHold {
+    type Target = Hold;
+    type Output = Bound<'py, Hold>;
+    type Error = PyErr;
+
+    fn into_pyobject(mut self, py: Python<'py>) -> PyResult<Self::Output> {
+        self.0.take().expect("only the conversion takes the lock").into_pyobject(py)
     }
 }
 

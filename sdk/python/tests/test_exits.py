@@ -56,6 +56,31 @@ def test_the_last_exit_handler_can_wait_for_a_thread_that_locks(nodes, name):
     assert subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE) == "held\n"
 
 
+def test_a_cancelled_acquire_that_ends_during_the_exit_leaves_no_lock(nodes, name):
+    code = f"""if True:
+        import asyncio, atexit, time
+        # Handlers run in reverse order, so this one follows that of everlock.
+        atexit.register(lambda: asyncio.run(main()))
+        import everlock
+        locks = everlock.Client({[node.url for node in nodes]}, node_timeout=10)
+        locks.status({name!r})
+        async def work():
+            async with locks.lock({name!r}, lease=300):
+                print("entered")
+        async def main():
+            task = asyncio.create_task(work())
+            await asyncio.sleep(0)
+            # The lock is granted, but the task does not run to collect it.
+            while not locks.status({name!r}).holders:
+                time.sleep(0.01)
+            time.sleep(0.1)
+            task.cancel()
+            async with locks.lock({name!r}, wait=10):
+                print("free")
+    """
+    assert subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE) == "free\n"
+
+
 def test_a_finalizer_releases_a_lock_at_the_exit(nodes, rival, name):
     code = f"""
         class Owner:
