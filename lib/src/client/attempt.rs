@@ -62,6 +62,7 @@ pub(crate) struct Opening {
 }
 
 /// How an attempt has ended.
+#[allow(clippy::large_enum_variant, reason = "a box would cost each lock an allocation")]
 pub(crate) enum Tried {
     Acquired(Acquired),
     /// The request has recorded the reason.

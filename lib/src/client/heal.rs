@@ -77,7 +77,7 @@ impl Chore {
                 return Some((back_off, Self::Search(leftover, awaited)));
             }
             Self::Suspect(leftover) => {
-                healer.upgrade()?.delete_leftover(leftover, Suspicion::Unexplained)
+                healer.upgrade()?.delete_leftover(leftover, Suspicion::Unexplained);
             }
             Self::Forward(release) => healer.upgrade()?.cleanup.send_to_all(&release),
             Self::PassOn(lock, missed) => healer.upgrade()?.pass_on_releases(&lock, &missed).await,

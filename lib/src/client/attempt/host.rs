@@ -139,7 +139,7 @@ impl Host<Acquire> for AttemptHost {
             Effect::NoteGuard(vote) => group.maintenance.note(&vote),
             Effect::CheckNodes => group.maintenance_due.notify_one(),
             Effect::FindLeftover => {
-                healer.delete_leftover(SuspectedLeftover::of(goal.hold()), Suspicion::Unexplained)
+                healer.delete_leftover(SuspectedLeftover::of(goal.hold()), Suspicion::Unexplained);
             }
             Effect::Counted(round) => host.note_round(&round, group.now()),
             Effect::Fail { reason, votes, proposed, took } => {
@@ -147,7 +147,7 @@ impl Host<Acquire> for AttemptHost {
                 host.end_pass(reason, took);
             }
             Effect::NoteTicket(turn) => {
-                host.ticket.upgrade().iter().for_each(|ticket| ticket.note(turn))
+                host.ticket.upgrade().iter().for_each(|ticket| ticket.note(turn));
             }
             Effect::Reserve(limit) => _ = request.limit_for_others.set(limit),
             Effect::MayConvert => _ = request.conversions.fetch_add(1, Ordering::Relaxed),

@@ -69,7 +69,7 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Operation<H, M> {
                 let on_late = move |node, vote: &Vote, details: &Details| {
                     let late = Late { round, node, vote, details };
                     this.step(|machine, host| {
-                        machine.late_reply(host, late, || host.group().now())
+                        machine.late_reply(host, late, || host.group().now());
                     });
                 };
                 let mut broadcast = Broadcast::with_late_details(route.end(now, timeout), on_late)

@@ -82,14 +82,14 @@ impl Renewals {
             }
             let application = renewer.group.background.application();
             // The lock is not released: the work may still run, and rely on the validity that it has read.
-            let renewed = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
+            let result = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
                 Renewed::Unknown
             } else {
                 outcome(self.extend(renewer, grant, limit).await, grant, &is_revoked)
             };
             let within = renewer.group.renew_within(grant.valid_until().saturating_since(started));
             self.renewal.again_by(within.map(|within| started + within));
-            match renewed {
+            match result {
                 Renewed::Until(until) => Renewed::Until(self.limited(until, clock.now())),
                 failed => failed,
             }

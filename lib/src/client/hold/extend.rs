@@ -133,7 +133,7 @@ impl Keeper {
             pass.end_after(now.saturating_since(started) / rounds);
         }
         let report = |outcome| {
-            self.group.event(&Event::Extended { outcome, took: now.saturating_since(started) })
+            self.group.event(&Event::Extended { outcome, took: now.saturating_since(started) });
         };
         match outcome {
             Outcome::Extended { valid_until, step } => {

@@ -68,7 +68,7 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
                 healer.cleanup.store_tombstone(&op, &Arc::new(pass));
             }
             Effect::CheckAt(due) => {
-                healer.check_at(due, Arc::<Operation<Self, M>>::downgrade(operation))
+                healer.check_at(due, Arc::<Operation<Self, M>>::downgrade(operation));
             }
             Effect::ReleaseReader(up_to) => {
                 keeper.release_in_background(&held.entry(Access::Read).following(Some(up_to)));
@@ -83,14 +83,14 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
             }
             Effect::Copy { lock, node, number } => healer.send_copy(&held_lock(lock), node, number),
             Effect::CopyLater { lock, node, vote } => {
-                healer.copy_later(held_lock(lock), Gap::after(node, &vote))
+                healer.copy_later(held_lock(lock), Gap::after(node, &vote));
             }
             Effect::NoteGuard(vote) => group.maintenance.note(&vote),
             Effect::CheckNodes => group.maintenance_due.notify_one(),
             Effect::FindLeftover(leftover, why) => healer.delete_leftover(leftover, why),
             Effect::FindRaised => healer.delete_raised(held.hold()),
             Effect::PassOnReleases(missed) => {
-                healer.pass_on_releases_later(held.resource.clone(), missed)
+                healer.pass_on_releases_later(held.resource.clone(), missed);
             }
             Effect::PassNumber(number) => group.tokens.lock().pass(group.now(), number),
             Effect::PassCutoffs { median, started } => {

@@ -87,12 +87,12 @@ impl Waiters {
                 }
                 let started = group.now();
                 // A request that waits does not need the memory of an attempt.
-                let tried = Box::pin(Attempt::make(request, ticket.as_ref(), pass, started)).await;
+                let ended = Box::pin(Attempt::make(request, ticket.as_ref(), pass, started)).await;
                 if let Some(turn) = turn {
                     pace.end(turn, group.clock.now().saturating_since(started));
                 }
-                self.tried(request, &tried);
-                if let Tried::Acquired(acquired) = tried {
+                self.tried(request, &ended);
+                if let Tried::Acquired(acquired) = ended {
                     return Ok(acquired);
                 }
                 if let Some(back_off) = request.back_off_after_collision(collisions, started) {

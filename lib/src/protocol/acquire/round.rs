@@ -249,9 +249,9 @@ impl Round {
             );
             client.with_clock(|clock, _| {
                 if was_cut_off {
-                    clock.pass_cutoffs(took, now, median)
+                    clock.pass_cutoffs(took, now, median);
                 } else {
-                    clock.align_after(took, now, median)
+                    clock.align_after(took, now, median);
                 }
             });
         }

@@ -126,7 +126,7 @@ fn tell(asker: Asker, start: Start, story: &str) {
             ("caller", "takes the lock") => run.machine.take(),
             ("caller", "gives it back") => run.machine.give_back(&run.caller, run.now),
             (seconds, "seconds pass") => {
-                run.now = run.now + Duration::from_secs(seconds.parse().unwrap())
+                run.now = run.now + Duration::from_secs(seconds.parse().unwrap());
             }
             _ => {
                 for (node, text) in event.split(" and ").filter_map(|it| it.split_once(' ')) {
@@ -142,7 +142,7 @@ fn tell(asker: Asker, start: Start, story: &str) {
         has_ended |= matches!(outcome, Some(Some(_)));
         match outcome {
             Some(Some(Outcome::Won(granted, _))) => {
-                done.push(format!("win with {}", granted.token))
+                done.push(format!("win with {}", granted.token));
             }
             Some(Some(Outcome::Adoptable(_))) => done.push("could adopt".to_owned()),
             Some(Some(Outcome::Abandoned)) => done.push("give up".to_owned()),

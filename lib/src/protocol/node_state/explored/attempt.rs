@@ -99,14 +99,14 @@ impl Attempt {
         let mut is_over = false;
         match happening {
             Happening::Reply(node, answer) => {
-                is_over = run.reply(node, answer.vote, answer.details) && is_voting
+                is_over = run.reply(node, answer.vote, answer.details) && is_voting;
             }
             Happening::TimeOut => is_over = run.time_out() && is_voting,
             Happening::Leave => {
                 if is_voting {
-                    run.abandon()
+                    run.abandon();
                 } else {
-                    run.machine.give_back(&run.caller, run.now)
+                    run.machine.give_back(&run.caller, run.now);
                 }
                 self.stage = Stage::Lost;
             }
