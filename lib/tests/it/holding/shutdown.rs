@@ -70,6 +70,9 @@ fn the_end_of_a_runtime_waits_for_the_attempt_of_a_waiter_whose_client_is_gone()
         holder.release(&grant).await.unwrap();
         // The queue's attempt has taken the key, and its reply is under way.
         assert!(eventually(SLOW_STEP, async || cluster[0].get("r").is_some()).await);
+        drop(waiting);
+        // The queue's task sees that the waiter has left, and sleeps again before the client is dropped.
+        sleep(ms(50)).await;
     });
     drop(main);
     assert_eq!(cluster[0].get("r"), None);
