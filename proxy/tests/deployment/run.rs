@@ -135,5 +135,12 @@ async fn look_for_leftovers(world: &Arc<World>, plan: &Plan) {
     }
     // A rebuilt node accepts tokens a moment later.
     sleep(Duration::from_secs(2)).await;
+    // The pause of a promoted replica also outwaits the old primary, and no lock is granted in it.
+    let end_of_pause = |event: &Event| match event {
+        Event::DataLost { until, .. } => Some(*until),
+        _ => None,
+    };
+    let last = notes.events.lock().iter().filter_map(end_of_pause).max();
+    notes.wait_until(|| last.unwrap_or(0)).await;
     probe(&view, &keys, true).await;
 }
