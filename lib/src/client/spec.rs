@@ -29,7 +29,7 @@ pub struct Spec {
     /// The kind of lock.
     pub want: Want,
     /// Whether the caller has asked for the whole lock as a writer, so that the name may have readers or permits. Its rounds
-    /// use the script, which also finds [unconverted](crate::protocol::stored::unconverted) ones.
+    /// use the script, which also finds unconverted ones.
     pub is_writer: bool,
     /// The owner id that the caller has chosen. Without one, each request gets a new one.
     pub owner: Option<OwnerId>,

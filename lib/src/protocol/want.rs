@@ -3,7 +3,7 @@
 use super::shared::{Access, MOST_PERMITS};
 use super::step::Step;
 
-/// What a request asks for. [`Access`] is the entry that the nodes store for it.
+/// What a request asks for. `Access` is the entry that the nodes store for it.
 ///
 /// A conversion `follows` the step with this sequence number, if its caller has named one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

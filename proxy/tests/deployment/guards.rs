@@ -22,13 +22,13 @@ const CANCELS_WITHIN: u64 = 80;
 /// The request that a handle, such as a mutex, would make.
 pub(crate) fn spec(wish: &Wish) -> Spec {
     let [lease, wait] = [wish.lease, wish.wait].map(Duration::from_millis);
-    let want = match wish.kind {
+    let access = match wish.kind {
         Kind::Write => Want::Whole,
         Kind::Read => Want::Read,
         Kind::Upgradable => Want::UpgradableRead,
         Kind::Permits { of, take } => Want::permits(take, of),
     };
-    let mut spec = Spec::new(want).with_lease(Some(lease));
+    let mut spec = Spec::new(access).with_lease(Some(lease));
     (spec.wait, spec.fifo, spec.caller) = (Wait::up_to(wait), wish.fifo, Caller::Handle);
     spec
 }

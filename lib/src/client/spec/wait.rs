@@ -7,7 +7,7 @@ use crate::config::{DEFAULT_DELAY, DEFAULT_JITTER, DEFAULT_RETRIES, MAX_DELAY, M
 use crate::error::ConfigError;
 use crate::protocol::wait::schedule::{Plan, SHORTEST_DELAY};
 
-/// A request ends at the earlier of its two limits. If it has neither, it has [`DEFAULT_RETRIES`].
+/// A request ends at the earlier of its two limits. If it has neither, it has `DEFAULT_RETRIES`.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     time: Option<Duration>,

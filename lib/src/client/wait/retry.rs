@@ -67,7 +67,7 @@ impl Waiters {
                 let turn = pace.turn(spec.want.access()).await;
                 let mut pass = match request.enter() {
                     Ok(pass) => pass,
-                    Err(place) => match Box::pin(request.await_pass(place)).await {
+                    Err(in_line) => match Box::pin(request.await_pass(in_line)).await {
                         None => return Err(request.give_up()),
                         Some(_) if must_join() => {
                             must_try = false;
