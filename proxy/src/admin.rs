@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
+use everlock_api::Code;
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
@@ -34,7 +35,7 @@ use crate::http::body;
 use crate::http::connections::{ConnectionPermit, Service};
 use crate::http::middleware::{catch_panics, headers};
 use crate::http::server::Server;
-use crate::problem::{Answer, Code, Handled, Problem};
+use crate::problem::{Answer, Handled, Problem};
 use crate::routes::health;
 use crate::settings::{Settings, ShownSetting};
 use crate::telemetry::metrics;

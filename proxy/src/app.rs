@@ -12,13 +12,14 @@ use everlock::internal::prelude::*;
 use everlock::observer::{Event, Observer, Trace};
 use everlock::operator::Readiness;
 use everlock::{ConfigError, Redlock, Resource};
+use everlock_api::Code;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::identity::{Authenticator, Identity, IdentityLimits, Storage, StorageLimit};
 use crate::insights::Insights;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::settings::{AuthMode, Limits, Settings};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::{EventObserver, log_overload};

@@ -26,6 +26,7 @@ use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE};
+use everlock_api::{AcquireResponse, StatusResponse, millis, millis_up};
 use serde_json::{Value, json};
 
 pub(crate) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
@@ -35,9 +36,6 @@ use self::place::Place;
 use self::policy::{Failed, Next, Policy};
 use self::proxy::Proxy;
 use self::response::Granted;
-use crate::millis::{millis, millis_up};
-use crate::routes::acquire::AcquireResponse;
-use crate::routes::status::StatusResponse;
 use crate::settings::{duration, number};
 use crate::terminal::output::{Failure, Result, print_stderr};
 

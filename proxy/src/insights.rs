@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::AttemptCounter;
+use everlock_api::millis;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +38,6 @@ use self::long_waits::LongWaits;
 use self::occupancy::Occupancy;
 use self::samples::Window;
 use self::troubles::Troubles;
-use crate::millis::millis;
 
 /// The load is that of the last one or two of these periods.
 const LOAD_PERIOD: Duration = Duration::from_secs(30);

@@ -20,8 +20,10 @@
 //! 11. `insights`: samples of the load, and the advice from them.
 //! 12. `problem`: the responses and the errors of the API.
 //! 13. `http_client`: the HTTP client for Polar and for proxies.
-//! 14. `settings` and `millis`: flags, variables and the file, and durations in JSON.
+//! 14. `settings`: flags, variables and the file.
 //! 15. `printable`: the escaping of users' text.
+//!
+//! The requests and responses of the lock routes are in the crate `everlock-api`.
 //!
 //! Handlers use only the library's API. `identity` has its own connections to Redis, for data that is
 //! not a lock.
@@ -34,7 +36,6 @@ pub mod http;
 mod http_client;
 mod identity;
 mod insights;
-mod millis;
 mod printable;
 mod problem;
 mod remote;
@@ -55,18 +56,20 @@ pub use telemetry::metrics::Metrics;
 #[cfg(feature = "test-util")]
 pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, String> {
     use everlock::clock::{Clock as _, SystemClock};
+    use everlock_api::{AcquireRequest, ExtendRequest, Held, ReleaseRequest};
 
     let longest = std::time::Duration::from_mins(5);
-    let held =
-        |held: routes::common::held::Held| json!({"key": held.key, "uuid": held.owner.as_str()});
+    let held = |held: Held| json!({"key": held.key, "uuid": held.owner.as_str()});
     let checked = match operation {
-        "acquire" => http::body::parse::<routes::acquire::AcquireRequest>(body)
-            .and_then(|request| request.check(longest, longest, longest))
+        "acquire" => http::body::parse::<AcquireRequest>(body)
+            .and_then(|request| Ok(request.check(longest, longest, longest)?))
             .map(|(config, _)| json!(config)),
-        "extend" => http::body::parse::<routes::extend::ExtendRequest>(body)
-            .and_then(|request| request.check(longest, SystemClock.now()))
+        "extend" => http::body::parse::<ExtendRequest>(body)
+            .and_then(|request| Ok(request.check(longest, SystemClock.now())?))
             .map(|(lock, _)| held(lock)),
-        _ => http::body::parse(body).and_then(routes::release::ReleaseRequest::check).map(held),
+        _ => http::body::parse::<ReleaseRequest>(body)
+            .and_then(|request| Ok(request.check()?))
+            .map(held),
     };
     checked.map_err(|problem| problem.message.into_owned())
 }

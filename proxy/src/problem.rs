@@ -1,174 +1,69 @@
-//! The responses of handlers, and the errors of the HTTP API with their codes.
+//! The responses of handlers, and the errors of the HTTP API with the status of each code.
 //!
-//! Invariants:
-//! - The name of a code never changes, since clients depend on it. Messages are for people, and may change.
-//! - No response may be stored by caches. A grant that a cache returned again would create two holders.
+//! Invariant: no response may be stored by caches. A grant that a cache returned again would create two holders.
 
 use std::borrow::Cow;
 
 use everlock::clock::Moment;
+use everlock_api::{Code, Invalid};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Response, StatusCode};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
-use strum::{EnumMessage, IntoStaticStr, VariantArray};
-use utoipa::openapi::RefOr;
-use utoipa::openapi::extensions::Extensions;
-use utoipa::openapi::schema::{ObjectBuilder, Schema, Type};
-use utoipa::{PartialSchema, ToSchema};
+use utoipa::ToSchema;
 
 /// The message of a request that fails because of a node's certificate. It has no address and no path.
 pub(crate) const OF_UNKNOWN_AUTHORITY: &str = "Redis has a certificate of an authority that the proxy does not \
     know: an operator must add that authority to the file of the proxy's --node-ca or ssl_ca_certs, or without these to \
     its SSL_CERT_FILE or the authorities of its system";
 
-/// The reason of an error. The comments are also in the documentation.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    Deserialize,
-    Serialize,
-    EnumMessage,
-    IntoStaticStr,
-    VariantArray,
-)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub(crate) enum Code {
-    /// Another owner held the lock until the wait ended.
-    Contended,
-    /// The lock is held under another uuid.
-    HeldByAnother,
-    /// The lock does not exist: it was never acquired, has expired, or was released.
-    NotHeld,
-    /// An operator has revoked the lock. It is valid as before: end the work, and then release it.
-    Revoked,
-    /// The uuid has the lock with a later `step`, which the response has. Repeat the request with it, unless you have acquired the lock again.
-    StepOutdated,
-    /// Too many requests with `fifo` wait for the lock.
-    QueueFull,
-    /// The key on the nodes holds something other than a lock. Retries don't help.
-    NotALock,
-    /// No quorum of nodes can grant locks.
-    Unavailable,
-    /// The request is malformed, or a field is out of bounds. The message names the field and its bounds.
-    InvalidRequest,
-    /// The API key is missing, malformed, unknown or deleted.
-    Unauthenticated,
-    /// The licence is unknown, revoked or expired.
-    LicenceInvalid,
-    /// The deployment does not allow this request.
-    Forbidden,
-    /// There is no such path.
-    NotFound,
-    /// The licence has no such API key.
-    ApiKeyNotFound,
-    /// The path does not take this method. The header `Allow` lists those that it takes.
-    MethodNotAllowed,
-    /// The body did not arrive in time.
-    RequestTimeout,
-    /// The body is too large.
-    BodyTooLarge,
-    /// The content type is not `application/json`.
-    UnsupportedMediaType,
-    /// The request's headers are too large.
-    HeadersTooLarge,
-    /// A limit on requests, on waiting requests or on connections is reached.
-    TooManyRequests,
-    /// The licence's allowance of lock acquisition attempts is used up.
-    AllowanceUsed,
-    /// The proxy is shutting down. Another proxy can answer.
-    Draining,
-    /// API keys can't be checked or deleted at present.
-    AuthUnavailable,
-    /// The licence can't be checked at present.
-    LicenceUnavailable,
-    /// The proxy failed. Its log has the reason, under the request's id.
-    Internal,
-}
-
-impl Code {
-    /// The name in JSON.
-    pub(crate) fn name(self) -> &'static str {
-        self.into()
-    }
-
-    /// The meaning, for the documentation.
-    pub(crate) fn about(self) -> &'static str {
-        self.get_documentation().unwrap_or_default()
-    }
-
-    /// The HTTP status.
-    pub(crate) const fn status(self) -> StatusCode {
-        match self {
-            Self::Contended
-            | Self::HeldByAnother
-            | Self::Revoked
-            | Self::StepOutdated
-            | Self::QueueFull
-            | Self::NotALock => StatusCode::CONFLICT,
-            Self::NotHeld | Self::NotFound | Self::ApiKeyNotFound => StatusCode::NOT_FOUND,
-            Self::Unavailable
-            | Self::Draining
-            | Self::AuthUnavailable
-            | Self::LicenceUnavailable => StatusCode::SERVICE_UNAVAILABLE,
-            Self::InvalidRequest => StatusCode::BAD_REQUEST,
-            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
-            Self::LicenceInvalid | Self::Forbidden => StatusCode::FORBIDDEN,
-            Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
-            Self::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
-            Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Self::HeadersTooLarge => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-            Self::TooManyRequests | Self::AllowanceUsed => StatusCode::TOO_MANY_REQUESTS,
-            Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+/// The HTTP status of a code.
+pub(crate) const fn status(code: Code) -> StatusCode {
+    match code {
+        Code::Contended
+        | Code::HeldByAnother
+        | Code::Revoked
+        | Code::StepOutdated
+        | Code::QueueFull
+        | Code::NotALock => StatusCode::CONFLICT,
+        Code::NotHeld | Code::NotFound | Code::ApiKeyNotFound => StatusCode::NOT_FOUND,
+        Code::Unavailable | Code::Draining | Code::AuthUnavailable | Code::LicenceUnavailable => {
+            StatusCode::SERVICE_UNAVAILABLE
         }
+        Code::InvalidRequest => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::LicenceInvalid | Code::Forbidden => StatusCode::FORBIDDEN,
+        Code::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
+        Code::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
+        Code::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        Code::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        Code::HeadersTooLarge => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+        Code::TooManyRequests | Code::AllowanceUsed => StatusCode::TOO_MANY_REQUESTS,
+        Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
     }
+}
 
-    /// The seconds after which a retry may succeed, if there is such a time.
-    pub(crate) const fn retry_after(self) -> Option<u64> {
-        match self {
-            // Nodes that recover are used within a second.
-            Self::Unavailable | Self::AuthUnavailable | Self::Draining | Self::TooManyRequests => {
-                Some(1)
-            }
-            Self::LicenceUnavailable => Some(5),
-            _ => None,
+/// The seconds after which a retry may succeed, if there is such a time.
+pub(crate) const fn retry_after(code: Code) -> Option<u64> {
+    match code {
+        // Nodes that recover are used within a second.
+        Code::Unavailable | Code::AuthUnavailable | Code::Draining | Code::TooManyRequests => {
+            Some(1)
         }
-    }
-
-    /// Whether the connection can't be used again, since part of the request may be unread, or the proxy is
-    /// shutting down.
-    const fn closes_connection(self) -> bool {
-        matches!(
-            self,
-            Self::RequestTimeout | Self::BodyTooLarge | Self::HeadersTooLarge | Self::Draining
-        )
+        Code::LicenceUnavailable => Some(5),
+        _ => None,
     }
 }
 
-impl ToSchema for Code {
-    fn name() -> Cow<'static, str> {
-        "ErrorCode".into()
-    }
-}
-
-impl PartialSchema for Code {
-    /// A plain string, so that generated clients accept codes that are added later.
-    fn schema() -> RefOr<Schema> {
-        let about = "The reason, for programs. More codes may be added: treat one that you \
-                     don't know by its HTTP status.";
-        let schema =
-            ObjectBuilder::new().schema_type(Type::String).description(Some(about)).extensions(
-                Some(Extensions::from_iter([("x-extensible-enum", json!(Self::VARIANTS))])),
-            );
-        RefOr::T(schema.into())
-    }
+/// Whether the connection can't be used again, since part of the request may be unread, or the proxy is
+/// shutting down.
+const fn closes_connection(code: Code) -> bool {
+    matches!(
+        code,
+        Code::RequestTimeout | Code::BodyTooLarge | Code::HeadersTooLarge | Code::Draining
+    )
 }
 
 /// A request that was not served.
@@ -246,9 +141,9 @@ impl Problem {
 
     /// The response with another body.
     pub(crate) fn with_body(&self, body: &impl Serialize) -> Answer {
-        let mut answer = Answer::json(self.code.status(), body);
-        answer.close = self.code.closes_connection();
-        if let Some(seconds) = self.code.retry_after() {
+        let mut answer = Answer::json(status(self.code), body);
+        answer.close = closes_connection(self.code);
+        if let Some(seconds) = retry_after(self.code) {
             answer.headers.insert(header::RETRY_AFTER, seconds.into());
         }
         if self.code == Code::Unauthenticated {
@@ -262,6 +157,12 @@ impl Problem {
             answer.status = StatusCode::OK;
         }
         answer
+    }
+}
+
+impl From<Invalid> for Problem {
+    fn from(invalid: Invalid) -> Self {
+        Self { max_wait: invalid.max_wait, ..Self::invalid(invalid.message) }
     }
 }
 
@@ -334,9 +235,9 @@ mod tests {
             .take_while(|line| line.starts_with('|'))
             .collect();
         let row = |code: &Code| {
-            let status = code.status().as_u16();
+            let status = status(*code).as_u16();
             format!("| `{}` | {status} | {} |", code.name(), code.about())
         };
-        assert_eq!(documented, Code::VARIANTS.iter().map(row).collect::<Vec<_>>());
+        assert_eq!(documented, Code::ALL.iter().map(row).collect::<Vec<_>>());
     }
 }

@@ -23,22 +23,21 @@ pub(crate) mod usage;
 
 use std::borrow::Cow;
 
+use everlock_api::{
+    AcquireRequest, AcquireResponse, Code, ExtendRequest, ExtendResponse, ListRequest,
+    ListResponse, ReleaseRequest, ReleaseResponse, RevokeRequest, RevokeResponse, StatusRequest,
+    StatusResponse,
+};
 use hyper::Method;
 use strum::{EnumMessage, IntoStaticStr};
 use utoipa::ToSchema;
 use utoipa::openapi::{RefOr, Schema};
 
-use self::acquire::{AcquireRequest, AcquireResponse};
 use self::api_key::{ApiKeyResponse, CreateKeyRequest, DeleteKeyRequest};
-use self::extend::{ExtendRequest, ExtendResponse};
 use self::force_release::{ForceReleaseRequest, ForceReleaseResponse};
 use self::health::{Health, Readiness};
-use self::list::{ListRequest, ListResponse};
-use self::release::{ReleaseRequest, ReleaseResponse};
-use self::revoke::{RevokeRequest, RevokeResponse};
-use self::status::{StatusRequest, StatusResponse};
 use self::usage::UsageResponse;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// The operations of the API. The OpenAPI document contains these comments, and the names in camel case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, EnumMessage, IntoStaticStr)]

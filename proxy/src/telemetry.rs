@@ -23,6 +23,7 @@ use everlock::metrics::MetricsObserver;
 use everlock::observer::{Event, Observer, Trace};
 use everlock::operator::Cause;
 use everlock::protocol::{FaultKind, Report, Vote};
+use everlock_api::millis;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use parking_lot::Mutex;
@@ -34,7 +35,6 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt};
 
-use crate::millis::millis;
 use crate::printable;
 use crate::settings::LogFormat;
 

@@ -9,13 +9,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use everlock_api::Code;
 use hyper::HeaderMap;
 use hyper::header::{self, HeaderName};
 use hyper::http::uri::Authority;
 use subtle::ConstantTimeEq as _;
 
 use crate::http::middleware::headers::{FETCH_SITE, bearer};
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// Forms and links can't send this header, and scripts of other sites need a preflight request for it.
 const CONSOLE: HeaderName = HeaderName::from_static("x-everlock-console");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use everlock::internal::DEFAULT_DRIFT_MARGIN;
+use everlock_api::millis;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use crate::app::App;
 use crate::identity::Identity;
 use crate::insights::advisor::{Goals, Group, advise};
 use crate::insights::{BusyKey, Insights, InsightsReport};
-use crate::millis::millis;
 
 /// `everlock tune` of every release reads a response of this size. The least busy groups are left out of a
 /// larger one.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
+use everlock_api::{Code, millis};
 use futures_util::{StreamExt as _, stream};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -19,8 +20,7 @@ use tokio::sync::{Mutex, Semaphore};
 use super::MAX_CONNECTIONS;
 use crate::app::App;
 use crate::insights::advisor::shown;
-use crate::millis::millis;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::routes::health;
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@
 
 use everlock::internal::prelude::*;
 use everlock::{Error, FencingToken, LockRef, OwnerId};
+use everlock_api::{Code, check_acquisition};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
@@ -16,10 +17,9 @@ use super::inspect::{Inspection, NamedLock, TOKEN_STEP};
 use crate::app::App;
 use crate::identity::Identity;
 use crate::insights::TroubleKind;
-use crate::problem::{Answer, Code, Handled, Problem};
+use crate::problem::{Answer, Handled, Problem};
 use crate::routes::common::fingerprint::fingerprint;
 use crate::routes::force_release;
-use crate::routes::revoke::check_acquisition;
 
 #[derive(Deserialize)]
 pub(super) struct ConsoleReleaseRequest {

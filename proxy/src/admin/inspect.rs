@@ -10,14 +10,13 @@ use everlock::internal::majority;
 use everlock::internal::prelude::*;
 use everlock::protocol::Vote;
 use everlock::{NodeId, Resource};
+use everlock_api::{MAX_KEY_BYTES, check_length, millis_up};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::identity::Identity;
 use crate::insights::advisor::shown;
-use crate::millis::millis_up;
 use crate::problem::Problem;
-use crate::routes::common::fields::{MAX_KEY_BYTES, check_length};
 use crate::routes::common::fingerprint::fingerprint;
 
 /// Nodes report the time of an acquire, not its token. The library proposes that time, rounded down to a

@@ -5,6 +5,9 @@
 use std::cmp::Reverse;
 
 use everlock::operator::LockPage;
+use everlock_api::{
+    ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length, millis,
+};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -12,13 +15,11 @@ use tokio::sync::Mutex;
 
 use super::inspect::NamedLock;
 use crate::app::App;
-use crate::millis::millis;
 use crate::problem::{Answer, Handled, Problem};
 use crate::routes::common::failure::failure;
-use crate::routes::common::fields::{MAX_KEY_BYTES, check_length};
 use crate::routes::common::pause;
-use crate::routes::list::{ListResponse, ListedLock};
-use crate::routes::revoke::{check_acquisition, revoke_key};
+use crate::routes::list::by_age;
+use crate::routes::revoke::revoke_key;
 
 /// The locks in each table.
 const MAX_LOCKS: usize = 100;
@@ -158,10 +159,10 @@ impl Tables {
                 self.held.push(found);
             }
         }
-        self.held.sort_by_cached_key(|found| found.lock.by_age());
+        self.held.sort_by_cached_key(|found| by_age(&found.lock));
         self.held.truncate(MAX_LOCKS);
         self.awaited
-            .sort_by_cached_key(|FoundLock { lock, .. }| (Reverse(lock.waiters), lock.by_age()));
+            .sort_by_cached_key(|FoundLock { lock, .. }| (Reverse(lock.waiters), by_age(lock)));
         self.awaited.truncate(MAX_LOCKS);
     }
 

@@ -15,13 +15,13 @@ use everlock::internal::scope::{
 };
 use everlock::internal::{MAX_OWNER_BYTES, MAX_PERMITS};
 use everlock::{ConfigError, Redlock, RedlockBuilder};
+use everlock_api::MAX_KEY_BYTES;
 use tokio::time::Instant;
 
 use super::{Backend, Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result};
 use crate::identity::Identity;
 use crate::remote::endpoints::Endpoints;
 use crate::remote::{read_file, set_token};
-use crate::routes::common::fields::MAX_KEY_BYTES;
 use crate::settings::{self, ClientSettings, GLOBAL_PREFIX_ENV, NodeAccess, text};
 use crate::terminal::output::print_stderr;
 

@@ -2,6 +2,7 @@
 
 use everlock::Error;
 use everlock::operator::Acquisition;
+use everlock_api::{HAS_ENDED, ListResponse, NOT_HELD, RevokeResponse};
 use serde_json::json;
 
 use super::{Backend, Failure, LockClient, Result, nodes};
@@ -9,8 +10,6 @@ use crate::remote::warn_about_plain;
 use crate::routes::Operation;
 use crate::routes::common::pause::of_failed_list;
 use crate::routes::force_release::{ForceReleaseResponse, HAS_CHANGED, IS_FREE};
-use crate::routes::list::ListResponse;
-use crate::routes::revoke::{HAS_ENDED, NOT_HELD, RevokeResponse};
 
 /// The client for all locks whose keys have a prefix.
 pub(crate) struct ListClient {

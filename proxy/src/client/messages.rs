@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use everlock_api::StatusResponse;
+
 use super::Failure;
-use crate::routes::status::StatusResponse;
 use crate::settings::shown;
 
 /// The fields for times that the maximum lease bounds, as errors name them, and their flags.

@@ -10,14 +10,12 @@ use everlock::internal::{AttemptCounter, CallState, LONGEST_MAX_LEASE, Tentative
 use everlock::observer::{Event, Observer};
 use everlock::protocol::{Report, Step};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource};
+use everlock_api::{AcquireRequest, AcquireResponse, millis, receipt};
 use serde_json::Map;
 
 use super::releasing::follow_steps;
 use super::response::Granted;
 use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, MAX_WAIT, Options, Result};
-use crate::millis::millis;
-use crate::routes::acquire::{AcquireRequest, AcquireResponse};
-use crate::routes::common::held::receipt;
 use crate::settings::CertificateWarnings;
 use crate::terminal::output::print_stderr;
 

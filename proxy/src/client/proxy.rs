@@ -12,6 +12,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock_api::{ReleaseResponse, StatusResponse, millis};
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -23,12 +24,9 @@ use super::releasing::follow_steps;
 use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
-use crate::millis::millis;
 use crate::remote::endpoints::{Endpoints, PROBE_WITHIN};
 use crate::remote::refusal;
 use crate::routes::Operation;
-use crate::routes::release::ReleaseResponse;
-use crate::routes::status::StatusResponse;
 
 /// The timeout of an acquire, in addition to its wait.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock_api::{AcquireResponse, ExtendResponse};
 use hyper::HeaderMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{Extended, Failure, Result};
-use crate::routes::acquire::AcquireResponse;
-use crate::routes::extend::ExtendResponse;
 
 /// The response to an acquire that has succeeded.
 #[derive(Debug, Deserialize, Serialize)]

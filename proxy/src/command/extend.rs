@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args};
 use everlock::internal::{LONGEST_MAX_LEASE, MIN_LEASE};
+use everlock_api::millis;
 use serde_json::json;
 
 use super::held::{HeldArgs, left};
-use crate::millis::millis;
 use crate::settings::duration;
 use crate::terminal::output::{Result, show_result};
 

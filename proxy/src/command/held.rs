@@ -4,10 +4,10 @@
 use clap::{ArgMatches, Args};
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::{Error, OwnerId};
+use everlock_api::millis;
 
 use super::PATIENCE;
 use crate::client::{ClientArgs, KeyArgs, LockClient, Owner, note, step};
-use crate::millis::millis;
 use crate::terminal::output::{JsonArg, Result};
 
 #[derive(Args)]

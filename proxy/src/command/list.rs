@@ -5,10 +5,11 @@
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Args};
+use everlock_api::ListedLock;
 
 use super::PATIENCE;
 use crate::client::{ClientArgs, ListClient};
-use crate::routes::list::{ListedLock, keep_first};
+use crate::routes::list::{by_urgency, keep_first};
 use crate::settings::number;
 use crate::terminal::locks::{HEAD, rows, table};
 use crate::terminal::output::{JsonArg, Result, is_json, print, print_stderr};
@@ -99,7 +100,7 @@ async fn show_first(client: &ListClient, limit: usize) -> Result<usize> {
             Err(failure) => return Err(failure),
         }
         if cursor.is_none() || locks.len() > 2 * limit {
-            keep_first(&mut locks, limit, ListedLock::by_urgency);
+            keep_first(&mut locks, limit, by_urgency);
         }
         if cursor.is_none() {
             break;

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Args};
 use everlock::OwnerId;
 use everlock::operator::Acquisition;
+use everlock_api::ListedHolder;
 use serde_json::json;
 
 use super::PATIENCE;
 use crate::client::{ClientArgs, KeyArgs, Owner};
 use crate::printable;
-use crate::routes::common::holders::ListedHolder;
 use crate::terminal::locks::time;
 use crate::terminal::output::{JsonArg, Result, show_result};
 

@@ -9,13 +9,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use everlock_api::millis_up;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::insights::BusyKey;
 use crate::insights::advisor::{DEFAULT_FAILURE, Goals, Group, Samples, advise};
-use crate::millis::millis_up;
 use crate::remote::{client, set_token};
 use crate::settings::{self, ADMIN_TOKEN_ENV};
 use crate::terminal::output::{Failure, JsonArg, Result, is_json};

@@ -7,12 +7,13 @@
 use std::error::Error;
 use std::time::Duration;
 
+use everlock_api::Code;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::{HeaderMap, header};
 use serde::de::DeserializeOwned;
 
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::settings::Limits;
 
 /// Bytes of an unread body that are read and dropped after an error. Otherwise a client that is still

@@ -20,6 +20,7 @@ use std::sync::Once;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::AttemptCounter;
+use everlock_api::{Code, millis};
 use futures_util::FutureExt as _;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -32,8 +33,7 @@ use self::overload::in_turn;
 use super::body;
 use super::connections::{ConnectionPermit, Service};
 use crate::app::App;
-use crate::millis::millis;
-use crate::problem::{Code, Handled, Problem};
+use crate::problem::{Handled, Problem};
 use crate::routes::{self, Operation, Route, openapi};
 use crate::telemetry;
 use crate::telemetry::metrics::{Metrics, method_name};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use everlock::Redlock;
 use everlock::internal::AttemptCounter;
 use everlock::internal::prelude::*;
+use everlock_api::Code;
 
 use super::Identity;
 use super::api_key::{Secrets, Verified};
@@ -18,7 +19,7 @@ use super::links::{LinkedIdentities, Links};
 use super::revocations::Revocations;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, report};
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::settings::{AuthMode, MaxStored, Settings};
 
 /// Verifies API keys, if they are required.

@@ -12,11 +12,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock_api::millis;
+
 use super::Identity;
 use super::api_key::{Secrets, Verified, now_millis};
 use super::notice::Notice;
 use super::revocations::Revocations;
-use crate::millis::millis;
 use crate::problem::Problem;
 
 /// The fingerprint of a licence that is not valid.

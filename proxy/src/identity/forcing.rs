@@ -2,9 +2,10 @@
 //!
 //! Invariant: if the proxy has an admin token, an API key alone never suffices.
 
+use everlock_api::Code;
 use subtle::ConstantTimeEq as _;
 
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::settings::Settings;
 
 pub(crate) enum Forcing {

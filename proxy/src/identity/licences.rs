@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use everlock::clock::{Clock as _, SystemClock};
+use everlock_api::Code;
 use hyper::header::RETRY_AFTER;
 
 use self::cache::Cache;
@@ -17,7 +18,7 @@ use self::file::LicenceFile;
 use self::polar::Polar;
 use super::Identity;
 use super::endings::Endings;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::settings::{Auth, Period};
 
 /// The source of licences.

@@ -11,6 +11,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use everlock_api::{Code, millis_up};
 use governor::clock::{Clock as _, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use hyper::header::RETRY_AFTER;
@@ -18,8 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Caller, Identity};
-use crate::millis::millis_up;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// A second in nanoseconds. With a limit of four per second, a request uses a quarter of it.
 const SECOND: NonZeroU32 = NonZeroU32::new(1_000_000_000).expect("it is not zero");

@@ -22,6 +22,7 @@ use std::time::Duration;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::scope::sign_of_api_keys;
 use everlock::internal::{Entropy as _, SystemEntropy, majority};
+use everlock_api::{Code, millis};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -32,8 +33,7 @@ use super::api_key::{KeyId, KeyOwner, Subject};
 use super::notice::Notice;
 use super::script::{Call, Script, script};
 use super::store::{Node, Store, Unavailable, Unconfirmed};
-use crate::millis::millis;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// Including the time of a request, all proxies refuse a deleted key within five seconds.
 const MAX_AGE: Duration = Duration::from_secs(4);

@@ -13,12 +13,13 @@ use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
 
 use everlock::clock::Moment;
+use everlock_api::Code;
 use hyper::header::RETRY_AFTER;
 use parking_lot::Mutex;
 
 pub(crate) use self::limit::StorageLimit;
 use super::{Caller, Identity};
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// How long nodes keep tokens and records.
 const KEPT: Duration = Duration::from_hours(1);

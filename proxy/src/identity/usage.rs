@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::{AttemptCounter, Entropy as _, SystemEntropy};
+use everlock_api::Code;
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 
@@ -25,7 +26,7 @@ pub(super) use self::fields::is_of_first_release;
 use self::store::UsageStore;
 use super::licences::{Licence, UsageRecord};
 use super::store::{Store, Unavailable};
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// The time between two writes to the nodes.
 const STORE_EVERY: Duration = Duration::from_secs(1);

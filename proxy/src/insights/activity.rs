@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock_api::millis;
 use serde::Serialize;
 
 use super::advisor::Histogram;
 use super::busiest::Busiest;
 use super::troubles::Trouble;
 use super::{EndedAcquire, Insights, Key, MAX_KEYS, Outcome, REPORTED_KEYS};
-use crate::millis::millis;
 
 const SECONDS: u64 = 60;
 

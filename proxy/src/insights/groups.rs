@@ -8,12 +8,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use everlock::clock::Moment;
+use everlock_api::millis_up;
 
 use super::advisor::{Group, Histogram, Samples, Used};
 use super::busiest::Busiest;
 use super::group_name::group_name;
 use super::{EndedAcquire, KEY_PERIOD, MAX_KEYS, Name, Outcome};
-use crate::millis::millis_up;
 
 /// The keys of a group whose hold times are kept apart. Only the busiest one is reported.
 const MAX_TIMED_KEYS: usize = 16;

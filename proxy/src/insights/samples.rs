@@ -4,9 +4,8 @@ use std::ops::AddAssign;
 use std::time::Duration;
 
 use everlock::clock::Moment;
+use everlock_api::millis_up;
 use serde::{Deserialize, Serialize};
-
-use crate::millis::millis_up;
 
 /// The smallest number of holds for a suggestion.
 pub(super) const MIN_HOLDS: u64 = 100;

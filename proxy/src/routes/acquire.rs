@@ -1,31 +1,25 @@
 //! `POST /lock/acquire`: waits for a lock, and acquires it.
 
-mod request;
-mod response;
 mod storage;
-
-pub(crate) use self::request::AcquireRequest;
-pub(crate) use self::response::AcquireResponse;
 
 use std::time::Duration;
 
 use everlock::Error;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{AttemptCounter, CallState, QueuePlace, Spec};
+use everlock::internal::{AttemptCounter, CallState, Spec};
+use everlock_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
 use futures_util::future::{Either, TryFutureExt as _};
 use hyper::StatusCode;
 
-use self::request::AcquireConfig;
 use super::common::failure::failure;
-use super::common::held::receipt;
 use super::common::linked;
 use super::common::names::{NamedGrant, Names};
 use crate::app::App;
 use crate::identity::{Caller, Namespaces};
 use crate::insights::Outcome;
-use crate::millis::millis;
-use crate::problem::{Answer, Code, Handled, Problem};
+use crate::insights::advisor::Setting;
+use crate::problem::{Answer, Handled, Problem};
 use crate::telemetry;
 
 /// If the client disconnects, this future is dropped. The library then releases the lock if it was acquired.
@@ -53,7 +47,7 @@ pub(crate) async fn handle(
     let state = CallState::new(attempts.clone(), config.place.clone());
     let (who, key) = (caller.identity.as_str(), &config.key);
     let mut pending =
-        app.insights.begin_acquire(who, key, &config.uuid, config.setting(), attempts);
+        app.insights.begin_acquire(who, key, &config.uuid, setting(&config), attempts);
     let acquiring = acquire_names(app, caller, &namespaces, &config, spec, state);
     let acquired = tokio::select! {
         biased;
@@ -97,7 +91,18 @@ fn check_acquire(
     request: Box<AcquireRequest>,
 ) -> Result<(AcquireConfig, Spec), Problem> {
     let max_wait = caller.max_wait(app.limits.max_wait);
-    request.check(max_wait, caller.max_lease(app.max_lease()), renewal_lease(app, caller))
+    Ok(request.check(max_wait, caller.max_lease(app.max_lease()), renewal_lease(app, caller))?)
+}
+
+/// The options for the advisor.
+fn setting(config: &AcquireConfig) -> Setting {
+    Setting {
+        lease_ms: config.lease,
+        delay_ms: config.retry_delay,
+        jitter_ms: config.retry_jitter,
+        retries: config.most_retries(),
+        fifo: config.fifo,
+    }
 }
 
 /// The default lease of a lock that this caller renews.
@@ -151,32 +156,15 @@ fn refused(app: &App, config: AcquireConfig, error: &Error) -> Handled {
     if matches!(problem.code, Code::InvalidRequest | Code::Internal) {
         return Err(problem);
     }
-    let position = match error {
-        // Without a position, only the holder is before this request.
-        Error::Contended { report, .. } if config.fifo => Some(report.position().unwrap_or(0)),
-        _ => None,
-    };
-    Ok(failed(config, error.attempts(), &problem, position))
+    Ok(failed(config, error.attempts(), &problem, Some(error)))
 }
 
 fn failed(
     config: AcquireConfig,
     attempts: u32,
     problem: &Problem,
-    position: Option<u32>,
+    error: Option<&Error>,
 ) -> Answer {
-    let body = AcquireResponse {
-        // The first attempt may have been dropped before it was counted.
-        lock_acquisition_attempts: Some(attempts.max(1)),
-        place: config.place.as_ref().filter(|_| config.fifo).and_then(QueuePlace::text),
-        precedence: config.place.as_ref().filter(|_| !config.fifo).and_then(QueuePlace::text),
-        config: Some(config),
-        code: Some(problem.code),
-        message: Some(problem.message.clone()),
-        retry_after: problem.free_in,
-        step: problem.step.as_deref().map(str::to_owned),
-        position,
-        ..AcquireResponse::default()
-    };
-    problem.with_body(&body)
+    let message = problem.message.clone();
+    problem.with_body(&AcquireResponse::refused(config, attempts, problem.code, message, error))
 }

@@ -1,10 +1,10 @@
 //! `POST /api-key` and `DELETE /api-key`: the holder of a licence creates and deletes API keys.
 
+use everlock_api::check_length;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::common::fields::check_length;
 use crate::app::App;
 use crate::identity::{MAX_API_KEY_CHARS, MAX_LICENCE_KEY_BYTES};
 use crate::problem::{Answer, Handled, Problem};

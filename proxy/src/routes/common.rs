@@ -1,10 +1,7 @@
 //! The code that several routes use. It depends on no route.
 
 pub(crate) mod failure;
-pub(crate) mod fields;
 pub(crate) mod fingerprint;
-pub(crate) mod held;
-pub(crate) mod holders;
 pub(super) mod limited;
 pub(super) mod linked;
 pub(super) mod locks;

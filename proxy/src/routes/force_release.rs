@@ -4,19 +4,18 @@
 
 use everlock::Error;
 use everlock::operator::{Acquisition, Occupants};
+use everlock_api::{Code, Leftover, ListedHolder, MAX_KEY_BYTES, check_length};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::common::failure::failure;
-use super::common::fields::{MAX_KEY_BYTES, check_length};
 use super::common::fingerprint::fingerprint;
-use super::common::holders::{Leftover, ListedHolder};
 use super::common::locks::identities;
 use crate::app::App;
 use crate::identity::{Caller, Identity};
 use crate::insights::TroubleKind;
-use crate::problem::{Answer, Code, Handled, Problem};
+use crate::problem::{Answer, Handled, Problem};
 
 /// The messages of a release by force that changes nothing.
 pub(crate) const IS_FREE: &str = "no node that answers has this key, so nothing was released";

@@ -16,6 +16,7 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::majority;
 use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind, Vote};
+use everlock_api::{Code, millis_up};
 use hyper::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -23,8 +24,7 @@ use utoipa::ToSchema;
 use super::common::outage;
 use super::common::pause::PauseNotice;
 use crate::app::App;
-use crate::millis::millis_up;
-use crate::problem::{Answer, Code, Problem};
+use crate::problem::{Answer, Problem};
 
 /// How long the state of the nodes is cached. Shorter than the interval of any health check. Floods of health
 /// checks don't reach the nodes.

@@ -12,6 +12,7 @@ pub(crate) mod page;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use everlock_api::Code;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
@@ -19,7 +20,7 @@ use strum::EnumMessage as _;
 use utoipa::openapi::{RefOr, Schema};
 
 use super::{KEY, Operation, ROUTES, Route, SchemaOf, schema};
-use crate::problem::{Answer, Code, Problem};
+use crate::problem::{self, Answer, Problem};
 
 /// The version of the API. It does not change with each release of the program.
 const VERSION: &str = "1.0.0";
@@ -150,7 +151,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
     let mut responses = json!({ status.as_str(): success });
     let mut errors: BTreeMap<StatusCode, Vec<Code>> = BTreeMap::new();
     for code in route.errors.iter().copied().flatten() {
-        errors.entry(code.status()).or_default().push(*code);
+        errors.entry(problem::status(*code)).or_default().push(*code);
     }
     for (status, codes) in errors {
         let about = codes.iter();
@@ -161,7 +162,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
             || (route.operation == Operation::Readyz && status.is_server_error());
         let own = route.response.filter(|_| is_own);
         response["content"] = body(own.unwrap_or(schema::<Problem>), schemas);
-        if codes.iter().any(|code| code.retry_after().is_some()) {
+        if codes.iter().any(|code| problem::retry_after(*code).is_some()) {
             response["headers"]["Retry-After"] = json!({
                 "description": "Seconds after which a retry may succeed.",
                 "schema": { "type": "integer", "minimum": 0 },
@@ -188,7 +189,6 @@ fn header(about: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use strum::VariantArray as _;
 
     #[test]
     fn the_committed_document_is_the_one_that_is_served() {
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn every_code_is_documented_with_an_operation() {
         // Unknown methods belong to no operation.
-        for code in Code::VARIANTS.iter().filter(|code| **code != Code::MethodNotAllowed) {
+        for code in Code::ALL.iter().filter(|code| **code != Code::MethodNotAllowed) {
             let mut errors = ROUTES.iter().flat_map(|route| route.errors);
             assert!(errors.any(|errors| errors.contains(code)), "{}", code.name());
         }

@@ -5,49 +5,16 @@
 use everlock::Error;
 use everlock::internal::prelude::*;
 use everlock::operator::{Acquisition, Revocation};
+use everlock_api::{Code, HAS_ENDED, NOT_HELD, RevokeRequest, RevokeResponse};
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use super::common::failure::failure;
-use super::common::fields::{MAX_KEY_BYTES, check_length};
 use super::common::fingerprint::fingerprint;
-use super::common::holders::ListedHolder;
 use super::common::locks::identities;
 use crate::app::App;
 use crate::identity::{Caller, Identity};
 use crate::insights::TroubleKind;
-use crate::problem::{Answer, Code, Handled, Problem};
-
-/// The messages of a revocation that finds nothing to revoke.
-pub(crate) const NOT_HELD: &str = "no lock with this key is held, so nothing was revoked: a list shows the held ones, and \
-     `everlock release KEY --force` deletes placeholders and leftovers";
-pub(crate) const HAS_ENDED: &str = "this acquisition does not hold the lock, so nothing was revoked: a list shows the present holder";
-
-/// A request to revoke a lock.
-#[derive(Deserialize, ToSchema)]
-#[schema(example = json!({ "key": "orders:42" }))]
-pub(crate) struct RevokeRequest {
-    /// The resource that the lock is for: any text of 1 to 512 bytes of UTF-8.
-    #[schema(min_length = 1, max_length = 512)]
-    key: String,
-    /// The `acquisition` of a holder in a list. Only that one is revoked, and never a later holder. Without it, all
-    /// present holders are.
-    #[schema(pattern = "^[0-9]{16}$")]
-    acquisition: Option<String>,
-}
-
-impl RevokeRequest {
-    /// Checks the request against the bounds of its fields.
-    pub(crate) fn check(self) -> Result<(String, Option<Acquisition>), Problem> {
-        check_length("key", &self.key, MAX_KEY_BYTES)?;
-        Ok((self.key, self.acquisition.as_deref().map(check_acquisition).transpose()?))
-    }
-}
-
-pub(crate) fn check_acquisition(text: &str) -> Result<Acquisition, Problem> {
-    text.parse().map_err(|error: everlock::ConfigError| Problem::invalid(error.to_string()))
-}
+use crate::problem::{Answer, Handled, Problem};
 
 pub(crate) async fn handle(app: &App, caller: &Caller, request: RevokeRequest) -> Handled {
     if !app.authenticator.allows_revoke {
@@ -100,20 +67,5 @@ fn refusal(app: &App, error: &Error) -> Problem {
         Error::NotHeld { .. } => Problem::new(Code::NotHeld, NOT_HELD),
         Error::HeldByAnother { .. } => Problem::new(Code::HeldByAnother, HAS_ENDED),
         error => failure(app, "revoke", error, false),
-    }
-}
-
-/// A lock was revoked.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
-pub(crate) struct RevokeResponse {
-    /// Always true.
-    revoked: bool,
-    /// The revoked holders. Each keeps the lock until it releases it, or for its `remaining` time at most.
-    pub(crate) holders: Vec<ListedHolder>,
-}
-
-impl From<Revocation> for RevokeResponse {
-    fn from(revocation: Revocation) -> Self {
-        Self { revoked: true, holders: revocation.holders.into_iter().map(Into::into).collect() }
     }
 }

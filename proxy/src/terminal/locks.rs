@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use everlock_api::{Leftover, ListedLock, StatusResponse};
+
 use super::table::columns;
 use crate::printable;
-use crate::routes::common::holders::Leftover;
-use crate::routes::list::ListedLock;
-use crate::routes::status::StatusResponse;
 use crate::settings::shown;
 
 pub(crate) const HEAD: [&str; 7] =

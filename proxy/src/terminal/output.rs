@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::Args;
 use everlock::ConfigError;
 use everlock::internal::mistakes::{NEEDS_CLUSTER_INIT, NO_CLIENT_CERTIFICATE, UNKNOWN_AUTHORITY};
+use everlock_api::Invalid;
 use serde_json::{Value, json};
 
 use crate::printable;
@@ -137,6 +138,12 @@ impl From<ConfigError> for Failure {
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
         Self::new(problem.code.name(), problem.message)
+    }
+}
+
+impl From<Invalid> for Failure {
+    fn from(invalid: Invalid) -> Self {
+        Problem::from(invalid).into()
     }
 }
 

@@ -17,7 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["insights"],
     &["problem"],
     &["http_client"],
-    &["settings", "millis"],
+    &["settings"],
     &["printable"],
 ];
 
@@ -25,21 +25,12 @@ const LAYERS: &[&[&str]] = &[
 const PARTS: &[(&str, &[&str])] = &[
     (
         "http::middleware",
-        &[
-            "http::body",
-            "http::connections",
-            "routes",
-            "app",
-            "telemetry",
-            "problem",
-            "settings",
-            "millis",
-        ],
+        &["http::body", "http::connections", "routes", "app", "telemetry", "problem", "settings"],
     ),
     ("http::body", &["problem", "settings"]),
     ("http::connections", &[]),
     ("telemetry::metrics", &[]),
-    ("insights::advisor", &["millis"]),
+    ("insights::advisor", &[]),
 ];
 
 #[test]

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use everlock_api::millis;
+
 use super::{ATTEMPTS, Failed, Failure, Next, NextRequest, Options, Policy, Refused};
 use crate::client::RetryArgs;
-use crate::millis::millis;
 
 fn options(wait: u64, patience: Option<u64>) -> Options {
     Options {

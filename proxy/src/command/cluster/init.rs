@@ -12,13 +12,13 @@ use everlock::internal::mistakes::url_with;
 use everlock::internal::prelude::*;
 use everlock::protocol::FaultKind;
 use everlock::{ConfigError, NodeId};
+use everlock_api::{millis, millis_up};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::assessment::{Assessment, counted};
 use super::status::ClusterState;
 use super::{WaitArg, Waiting, no_wait, notes, question};
-use crate::millis::{millis, millis_up};
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{Failure, JsonArg, Result, is_json, print_stderr, show_result};
 

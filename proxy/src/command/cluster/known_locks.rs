@@ -5,9 +5,10 @@
 use std::time::Duration;
 
 use everlock::internal::Pause;
+use everlock_api::{ListResponse, ListedLock};
 use serde::Serialize;
 
-use crate::routes::list::{ListResponse, ListedLock, keep_first};
+use crate::routes::list::{by_age, keep_first};
 use crate::terminal::locks::table;
 
 const MAX_LOCKS: usize = 50;
@@ -30,7 +31,7 @@ impl KnownLocks {
         let search = pause.locks("", |page| {
             total += page.locks.len();
             locks.extend(ListResponse::of(page, 0).locks);
-            keep_first(&mut locks, MAX_LOCKS, ListedLock::by_age);
+            keep_first(&mut locks, MAX_LOCKS, by_age);
         });
         let error = match tokio::time::timeout(SEARCH_TIME, search).await {
             Ok(result) => result.err().map(|fault| fault.to_string()),

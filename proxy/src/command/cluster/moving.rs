@@ -8,6 +8,7 @@ use clap::Args;
 use everlock::ConfigError;
 use everlock::cluster::{Cluster, Move, MovePlan, MoveStep, Moved, Recovery};
 use everlock::internal::prelude::*;
+use everlock_api::{millis, millis_up};
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 use super::assessment::counted;
 use super::failure;
 use crate::identity::{Store, Transfer};
-use crate::millis::{millis, millis_up};
 use crate::settings::NodeAccess;
 use crate::terminal::output::{Failure, JsonArg, Result, print_stderr, show_result};
 

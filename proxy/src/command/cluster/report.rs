@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use everlock::cluster::Cluster;
 use everlock::observer::{Event, Observer};
+use everlock_api::millis;
 use parking_lot::Mutex;
 use serde_json::json;
 
 use super::status::ClusterState;
-use crate::millis::millis;
 use crate::settings::{CertificateWarnings, NodeAccess};
 use crate::terminal::output::{Result, is_json, print_stderr};
 

@@ -4,11 +4,11 @@ use everlock::cluster::{NodeOverview, Overview, Recovery};
 use everlock::internal::prelude::*;
 use everlock::internal::{NodeStatus, NotVoting, Primary, ServerFacts};
 use everlock::protocol::FaultKind;
+use everlock_api::{millis, millis_up};
 use serde::Serialize;
 
 use super::assessment::Assessment;
 use super::known_locks::KnownLocks;
-use crate::millis::{millis, millis_up};
 use crate::routes::common::pause::PauseNotice;
 use crate::terminal::output::for_the_command;
 

@@ -9,11 +9,11 @@ use everlock::NodeId;
 use everlock::cluster::{NodeUpgrade, Upgrade};
 use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind};
+use everlock_api::millis;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::identity::{Store, reindex};
-use crate::millis::millis;
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{JsonArg, Result, is_json, print_stderr};
 

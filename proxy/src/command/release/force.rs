@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use everlock_api::ListedHolder;
 use serde_json::json;
 
 use crate::client::LockClient;
 use crate::printable;
-use crate::routes::common::holders::ListedHolder;
 use crate::routes::force_release::ForceReleaseResponse;
 use crate::settings::{self, ADMIN_TOKEN_ENV};
 use crate::terminal::locks::{describe_leftover, rest, time};

@@ -4,11 +4,12 @@
 //! connection after a chunked body that also has a `Content-Length`.
 
 use everlock::internal::{Entropy as _, SystemEntropy};
+use everlock_api::Code;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode, Version};
 
-use crate::problem::{Answer, Code, Problem};
+use crate::problem::{Answer, Problem};
 use crate::routes::Route;
 use crate::settings::Limits;
 

@@ -8,13 +8,14 @@
 
 use std::net::IpAddr;
 
+use everlock_api::Code;
 use hyper::Method;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 
 use super::headers::{FETCH_SITE, allowed};
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// Returns an error if the request is from a page that may not send it. `origins` are those of `--allow-origin`.
 pub(super) fn check(origins: &[String], has_keys: bool, parts: &Parts) -> Result<(), Problem> {

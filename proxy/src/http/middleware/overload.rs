@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
+use everlock_api::Code;
 use tokio::sync::Semaphore;
 
 use crate::app::App;
 use crate::http::connections::ConnectionPermit;
-use crate::problem::{Answer, Code, Problem};
+use crate::problem::{Answer, Problem};
 use crate::routes::Operation;
 
 /// The time in `Retry-After`.

@@ -9,6 +9,9 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::LazyLock;
 
+use everlock_api::{
+    AcquireRequest, ExtendRequest, ListRequest, ReleaseRequest, RevokeRequest, StatusRequest,
+};
 use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Serialize as _};
 use utoipa::PartialSchema;
@@ -17,12 +20,6 @@ use utoipa::openapi::{RefOr, Schema};
 use crate::http::body::without_mark;
 use crate::problem::Answer;
 use crate::routes::Operation;
-use crate::routes::acquire::AcquireRequest;
-use crate::routes::extend::ExtendRequest;
-use crate::routes::list::ListRequest;
-use crate::routes::release::ReleaseRequest;
-use crate::routes::revoke::RevokeRequest;
-use crate::routes::status::StatusRequest;
 
 const MAX_WARNINGS: usize = 8;
 /// Longer names are cut off.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use everlock_api::Code;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Request, Response};
@@ -13,7 +14,7 @@ use serde_json::json;
 use super::{CLOSE_TIME, Listeners, Server};
 use crate::http::body;
 use crate::http::connections::{ConnectionPermit, Service};
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::routes::{self, health};
 use crate::settings::Limits;
 

@@ -3,11 +3,11 @@
 //! Invariant: the lease without renewal is never below the 99.9th percentile of the holds.
 
 use everlock::internal::{MAX_DRIFT_FACTOR, MIN_LEASE};
+use everlock_api::millis;
 
 use super::advice::{LeaseAdvice, Renewal};
 use super::histogram::{LONGEST, float, integer};
 use super::samples::Samples;
-use crate::millis::millis;
 
 /// The smallest number of holds for advice.
 pub(super) const MIN_HOLDS: u64 = 100;

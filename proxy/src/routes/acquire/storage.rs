@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
+use everlock_api::AcquireConfig;
 
-use super::request::AcquireConfig;
 use crate::app::App;
 use crate::identity::{Caller, Stored};
 use crate::problem::Problem;

@@ -1,12 +1,12 @@
 //! Converts the errors of the library into those of the HTTP API.
 
-use everlock::{ConfigError, Error};
+use everlock::Error;
+use everlock_api::{Code, free_in};
 
 use super::outage;
 use crate::app::App;
 use crate::insights::TroubleKind;
-use crate::millis::millis_up;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::telemetry;
 
 /// Converts the error of a lock operation. `softFail` applies to errors of the lock, not to errors of the
@@ -17,27 +17,24 @@ pub(crate) fn failure(
     error: &Error,
     soft_fail: bool,
 ) -> Problem {
-    let (code, message) = match error {
-        Error::Contended { .. } => (Code::Contended, "the lock is held by others"),
-        Error::QueueFull { .. } => (Code::QueueFull, "too many requests wait for the lock"),
-        Error::HeldByAnother { .. } => (Code::HeldByAnother, "the lock is held under another uuid"),
-        Error::NotHeld { .. } | Error::Lost => (
-            Code::NotHeld,
-            "the lock does not exist: it was never acquired, has expired, or was released",
-        ),
-        Error::Revoked { .. } => {
-            (Code::Revoked, "the lock was revoked: end the work, and then release it")
+    let code = Code::of(error);
+    let message = match (code, error) {
+        (Code::Contended, _) => "the lock is held by others",
+        (Code::QueueFull, _) => "too many requests wait for the lock",
+        (Code::HeldByAnother, _) => "the lock is held under another uuid",
+        (Code::NotHeld, _) => {
+            "the lock does not exist: it was never acquired, has expired, or was released"
         }
-        Error::StepOutdated { step } => {
+        (Code::Revoked, _) => "the lock was revoked: end the work, and then release it",
+        (Code::NotALock, _) => "the key on the nodes holds something other than a lock",
+        (Code::InvalidRequest, _) => return Problem::invalid(error.to_string()),
+        (_, Error::StepOutdated { step }) => {
             let message = "the lock was extended or acquired again after this step: repeat the request with \
                            the step of this response, unless the uuid was used for another acquisition";
             let step = Some(step.to_string().into());
-            return Problem { step, soft_fail, ..Problem::new(Code::StepOutdated, message) };
+            return Problem { step, soft_fail, ..Problem::new(code, message) };
         }
-        Error::NotALock { .. } => {
-            (Code::NotALock, "the key on the nodes holds something other than a lock")
-        }
-        Error::Unavailable { report, .. } => {
+        (_, Error::Unavailable { report, .. }) => {
             telemetry::log_outage(operation, report);
             app.insights.trouble(TroubleKind::Unavailable, "nodes", "a request found no quorum");
             let problem = match operation {
@@ -46,24 +43,10 @@ pub(crate) fn failure(
             };
             return Problem { soft_fail, ..problem };
         }
-        // For example, the maximum lease was not known before the first node responded.
-        Error::Config(
-            ConfigError::OutOfBounds { .. }
-            | ConfigError::BadCursor { .. }
-            | ConfigError::ForeignLock,
-        ) => {
-            return Problem::invalid(error.to_string());
-        }
-        other => {
-            tracing::error!(operation, error = %other, "a lock operation failed unexpectedly");
+        _ => {
+            tracing::error!(operation, error = %error, "a lock operation failed unexpectedly");
             return Problem::new(Code::Internal, "the proxy failed");
         }
     };
-    let free_in = match error {
-        Error::Contended { retry_after, .. } | Error::HeldByAnother { retry_after, .. } => {
-            retry_after.map(millis_up)
-        }
-        _ => None,
-    };
-    Problem { free_in, soft_fail, ..Problem::new(code, message) }
+    Problem { free_in: free_in(error), soft_fail, ..Problem::new(code, message) }
 }

@@ -8,10 +8,10 @@ use everlock::internal::Presence;
 use everlock::internal::prelude::*;
 use everlock::protocol::Report;
 use everlock::{Error, LockRef, Redlock};
+use everlock_api::Held;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::held::Held;
 use super::locks;
 use super::names::Ended;
 use crate::app::App;

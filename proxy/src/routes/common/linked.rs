@@ -19,8 +19,8 @@ use everlock::internal::{CallState, MIN_LEASE, NewLease, Spec, Tentative, Wait, 
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, LockRef};
+use everlock_api::{Held, receipt};
 
-use super::held::{Held, receipt};
 use super::names::{Ended, NamedGrant, Names};
 
 /// How long a request waits for the user's name before it releases the customer's name and starts again.

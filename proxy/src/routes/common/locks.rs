@@ -5,9 +5,9 @@ use everlock::internal::{NewLease, Presence};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, LockRef};
+use everlock_api::Held;
 use futures_util::future::join_all;
 
-use super::held::Held;
 use super::linked;
 use super::names::{Ended, Names};
 use crate::app::App;

@@ -7,8 +7,8 @@ use everlock::internal::{CallState, NewLease, Spec, Tentative, Want};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, Grant, LockRef, Receipt, Released};
+use everlock_api::Held;
 
-use super::held::Held;
 use crate::app::App;
 use crate::identity::Identity;
 
@@ -43,11 +43,7 @@ impl<'a> Names<'a> {
     }
 
     pub(in crate::routes) fn lock(self, held: &Held, step: Option<&Step>) -> LockRef {
-        let lock = held.holding(|key| self.app.resource(self.identity, key));
-        match step {
-            Some(step) => lock.after(step),
-            None => lock,
-        }
+        held.lock(|key| self.app.resource(self.identity, key), step)
     }
 
     pub(in crate::routes) async fn extend(
@@ -56,11 +52,7 @@ impl<'a> Names<'a> {
         (step, receipt): (Option<&Step>, Option<&Receipt>),
         lease: NewLease,
     ) -> Result<Extension, Error> {
-        let lock = receipt.into_iter().fold(self.lock(held, step), LockRef::with_receipt);
-        match lease {
-            NewLease::AtLeast(lease) => self.app.redlock.extend(lock, lease).await,
-            NewLease::LongerBy(by) => self.app.redlock.extend_by(lock, by).await,
-        }
+        everlock_api::extend(&self.app.redlock, self.lock(held, step), receipt, lease).await
     }
 
     pub(in crate::routes) async fn release(

@@ -5,10 +5,10 @@
 use everlock::internal::mistakes::unknown_authority;
 use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind, Report, Vote};
+use everlock_api::{Code, millis_up};
 use hyper::header::RETRY_AFTER;
 
-use crate::millis::millis_up;
-use crate::problem::{Code, OF_UNKNOWN_AUTHORITY, Problem};
+use crate::problem::{OF_UNKNOWN_AUTHORITY, Problem};
 
 const NO_QUORUM: &str = "no quorum of nodes can grant locks";
 const BECAUSE: &str = "because Redis is new or may have lost data. Try again after the pause";

@@ -8,9 +8,8 @@ use everlock::clock::WallTime;
 use everlock::internal::Pause;
 use everlock::internal::prelude::*;
 use everlock::{Error, Redlock};
+use everlock_api::millis_up;
 use serde::Serialize;
-
-use crate::millis::millis_up;
 
 /// The pause, for people and for tools.
 #[derive(Clone, Serialize)]

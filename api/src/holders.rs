@@ -3,28 +3,28 @@
 //! Invariant: of a holder's uuid, they contain only the note.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::millis::{millis, millis_up};
 
 /// A holder of a lock.
-#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ListedHolder {
+pub struct ListedHolder {
     /// Identifies this acquisition, for a revocation. Null if another Redlock client holds the lock.
-    #[schema(required)]
-    pub(crate) acquisition: Option<String>,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub acquisition: Option<String>,
     /// The part of the holder's `uuid` after the first `#`. Null if it has none.
-    #[schema(required)]
-    pub(crate) note: Option<String>,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub note: Option<String>,
     /// Milliseconds since the acquisition. Null if another Redlock client holds the lock.
-    #[schema(required)]
-    pub(crate) held_for: Option<u64>,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub held_for: Option<u64>,
     /// Milliseconds until its lease ends, unless it is extended. Null if it never ends.
-    #[schema(required)]
-    pub(crate) remaining: Option<u64>,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub remaining: Option<u64>,
     /// Whether the acquisition is revoked.
-    pub(crate) revoked: bool,
+    pub revoked: bool,
 }
 
 impl From<everlock::operator::ListedHolder> for ListedHolder {
@@ -40,21 +40,22 @@ impl From<everlock::operator::ListedHolder> for ListedHolder {
 }
 
 /// What some nodes have of a lock, although it is no holder's. They grant the lock to nobody else meanwhile.
-#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
-pub(crate) struct Leftover {
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Leftover {
     /// `placeholder` if a rebuild has found several owners, or `leftover` for the value of an owner that too few nodes have.
-    pub(crate) kind: String,
+    pub kind: String,
     /// The number of nodes that have it.
-    pub(crate) nodes: usize,
+    pub nodes: usize,
     /// The acquisition that has left it. Null for a placeholder, and for the key of another Redlock client.
-    #[schema(required)]
-    pub(crate) acquisition: Option<String>,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub acquisition: Option<String>,
     /// The part of its owner's `uuid` after the first `#`. Null if it has none.
-    #[schema(required)]
-    pub(crate) note: Option<String>,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub note: Option<String>,
     /// Milliseconds until it has expired on all of these nodes. Null if it never does.
-    #[schema(required)]
-    pub(crate) remaining: Option<u64>,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub remaining: Option<u64>,
 }
 
 impl From<everlock::operator::Leftover> for Leftover {

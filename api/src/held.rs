@@ -10,15 +10,15 @@ use everlock::{LockRef, OwnerId, Receipt, Redlock, Resource};
 use serde::de::IgnoredAny;
 use serde_json::Number;
 
-use super::fields::{MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer};
+use crate::fields::{MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer};
+use crate::invalid::Invalid;
 use crate::millis::millis;
-use crate::problem::Problem;
 
 /// A longer receipt might not fit into the body of an extension. It takes hundreds of scattered permits.
 const MAX_RECEIPT_BYTES: usize = 4_096;
 
 /// The receipt for a response. Only a single node has reclaims, and it may be upgraded while the lock is held.
-pub(crate) fn receipt(redlock: &Redlock, of: impl FnOnce() -> Option<Receipt>) -> Option<String> {
+pub fn receipt(redlock: &Redlock, of: impl FnOnce() -> Option<Receipt>) -> Option<String> {
     let text = (redlock.node_count() == 1).then(of)??.to_string();
     (text.len() <= MAX_RECEIPT_BYTES).then_some(text)
 }
@@ -39,19 +39,19 @@ pub(crate) struct HeldFields {
 
 impl HeldFields {
     /// Checks the fields against their bounds.
-    pub(crate) fn check(self) -> Result<Held, Problem> {
+    pub(crate) fn check(self) -> Result<Held, Invalid> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         check_length("uuid", &self.uuid, MAX_OWNER_BYTES)?;
         let also = check_also(self.also)?;
         let permits = check_permits(self.permits, self.shared)?;
         if permits.is_some() && !also.is_empty() {
-            return Err(Problem::invalid("permits can't be combined with also"));
+            return Err(Invalid::new("permits can't be combined with also"));
         }
         let min_hold = integer("minHold", self.min_hold, 0..=millis(MAX_MIN_HOLD))?.unwrap_or(0);
         if permits.is_some() && min_hold > 0 {
             let message = "minHold can't be combined with permits or shared here: the lease covers it, so \
                            send no release before it is over";
-            return Err(Problem::invalid(message));
+            return Err(Invalid::new(message));
         }
         Ok(Held {
             min_hold: Duration::from_millis(min_hold),
@@ -69,28 +69,35 @@ impl HeldFields {
 
 /// The lock to extend or release. Its fields are within their bounds.
 #[derive(Debug)]
-pub(crate) struct Held {
-    pub(crate) key: String,
-    pub(crate) also: Vec<String>,
-    pub(crate) permits: Option<u32>,
-    pub(crate) owner: OwnerId,
+pub struct Held {
+    /// The first key.
+    pub key: String,
+    /// The keys that were locked together with `key`.
+    pub also: Vec<String>,
+    /// The number of permits, also of a lock that is shared.
+    pub permits: Option<u32>,
+    /// The `uuid` of the request.
+    pub owner: OwnerId,
     min_hold: Duration,
     /// The end of the validity, if the client has stated it.
-    pub(crate) valid_until: Option<Moment>,
-    pub(crate) receipt: Option<Receipt>,
+    pub valid_until: Option<Moment>,
+    /// The receipt of the grant, if an extension has it.
+    pub receipt: Option<Receipt>,
     /// The step that the request follows, if the client has named it.
-    pub(crate) step: Option<Step>,
-    pub(crate) soft_fail: bool,
+    pub step: Option<Step>,
+    /// Whether the request has `softFail`.
+    pub soft_fail: bool,
 }
 
 impl Held {
     /// Whether the validity that the client has stated is over.
-    pub(crate) fn has_expired(&self, now: Moment) -> bool {
+    pub fn has_expired(&self, now: Moment) -> bool {
         self.valid_until.is_some_and(|end| end <= now)
     }
 
-    /// The lock for the library. `resource` translates keys to names.
-    pub(crate) fn holding(&self, resource: impl Fn(&str) -> Resource) -> LockRef {
+    /// The lock for the library. `resource` translates keys to names. The call follows `step`, and not the field
+    /// of that name, since a lock with two names has a part of that field for each.
+    pub fn lock(&self, resource: impl Fn(&str) -> Resource, step: Option<&Step>) -> LockRef {
         let held = LockRef::from((&resource(&self.key), &self.owner));
         let held = match self.permits {
             Some(permits) => held.permits(permits),
@@ -100,6 +107,10 @@ impl Held {
             Some(end) => held.valid_until(end),
             None => held,
         };
-        held.also(self.also.iter().map(|key| resource(key))).min_hold(self.min_hold)
+        let held = held.also(self.also.iter().map(|key| resource(key))).min_hold(self.min_hold);
+        match step {
+            Some(step) => held.after(step),
+            None => held,
+        }
     }
 }

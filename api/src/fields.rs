@@ -8,43 +8,40 @@ use everlock::protocol::Step;
 use serde::de::IgnoredAny;
 use serde_json::Number;
 
-use crate::problem::Problem;
+use crate::invalid::Invalid;
 
 /// The longest key, in bytes.
-pub(crate) const MAX_KEY_BYTES: usize = 512;
+pub const MAX_KEY_BYTES: usize = 512;
 
 /// Reads the `step` of a request. A program that knows no steps may send the whole response to its acquire with each
 /// request, which the field `acquired` shows. That step is outdated after the first extension, so it is ignored, unless
 /// the program passes on the responses to its extensions, too.
-pub(in crate::routes) fn check_step(
+pub(crate) fn check_step(
     text: Option<&str>,
     acquired: Option<IgnoredAny>,
     extended: Option<IgnoredAny>,
-) -> Result<Option<Step>, Problem> {
+) -> Result<Option<Step>, Invalid> {
     let text = text.filter(|_| acquired.is_none() || extended.is_some());
-    let invalid =
-        || Problem::invalid("step is not valid: it takes the step of an earlier response");
+    let invalid = || Invalid::new("step is not valid: it takes the step of an earlier response");
     text.map(|text| Step::parse(text).ok_or_else(invalid)).transpose()
 }
 
 /// Returns an error if a string is empty or has more than `most` bytes.
-pub(crate) fn check_length(field: &str, text: &str, most: usize) -> Result<(), Problem> {
+pub fn check_length(field: &str, text: &str, most: usize) -> Result<(), Invalid> {
     if (1..=most).contains(&text.len()) {
         return Ok(());
     }
     let bytes = text.len();
-    Err(Problem::invalid(format!(
-        "{field} has {bytes} bytes: it takes a string of 1 to {most} bytes"
-    )))
+    Err(Invalid::new(format!("{field} has {bytes} bytes: it takes a string of 1 to {most} bytes")))
 }
 
 /// Checks the keys that are locked together with another one.
-pub(in crate::routes) fn check_also(also: Option<Vec<String>>) -> Result<Vec<String>, Problem> {
+pub(crate) fn check_also(also: Option<Vec<String>>) -> Result<Vec<String>, Invalid> {
     let also = also.unwrap_or_default();
     let (given, most) = (also.len(), MAX_TOGETHER - 1);
     if given > most {
         let message = format!("also has {given} keys: it takes up to {most}");
-        return Err(Problem::invalid(message));
+        return Err(Invalid::new(message));
     }
     for key in &also {
         check_length("a key in also", key, MAX_KEY_BYTES)?;
@@ -53,24 +50,24 @@ pub(in crate::routes) fn check_also(also: Option<Vec<String>>) -> Result<Vec<Str
 }
 
 /// The number of permits, also of a lock that is `shared`.
-pub(in crate::routes) fn check_permits(
+pub(crate) fn check_permits(
     permits: Option<Number>,
     shared: Option<bool>,
-) -> Result<Option<u32>, Problem> {
+) -> Result<Option<u32>, Invalid> {
     let permits = integer("permits", permits, 1..=MAX_PERMITS.into())?;
     match (permits, shared.unwrap_or(false)) {
-        (Some(_), true) => Err(Problem::invalid("permits can't be combined with shared")),
+        (Some(_), true) => Err(Invalid::new("permits can't be combined with shared")),
         (None, true) => Ok(Some(MAX_PERMITS)),
         (permits, false) => Ok(permits.and_then(|permits| permits.try_into().ok())),
     }
 }
 
 /// Reads an optional integer within bounds. Floats such as 5000.0 are accepted, too.
-pub(in crate::routes) fn integer(
+pub(crate) fn integer(
     field: &str,
     given: Option<Number>,
     bounds: RangeInclusive<u64>,
-) -> Result<Option<u64>, Problem> {
+) -> Result<Option<u64>, Invalid> {
     let Some(number) = given else {
         return Ok(None);
     };
@@ -81,7 +78,7 @@ pub(in crate::routes) fn integer(
     });
     match integer.filter(|integer| bounds.contains(integer)) {
         Some(integer) => Ok(Some(integer)),
-        None => Err(Problem::invalid(format!(
+        None => Err(Invalid::new(format!(
             "{field} is {number}: it takes a whole number from {} to {}",
             bounds.start(),
             bounds.end()
@@ -90,16 +87,16 @@ pub(in crate::routes) fn integer(
 }
 
 /// Like [`integer`] for a time that the maximum lease bounds. If it is too long, the error has the remedy.
-pub(in crate::routes) fn lease_time(
+pub(crate) fn lease_time(
     field: &str,
     given: Option<Number>,
     bounds: RangeInclusive<u64>,
-) -> Result<Option<u64>, Problem> {
+) -> Result<Option<u64>, Invalid> {
     let is_too_long = given.as_ref().and_then(Number::as_u64).is_some_and(|it| it > *bounds.end());
-    integer(field, given, bounds).map_err(|mut problem| {
+    integer(field, given, bounds).map_err(|mut invalid| {
         if is_too_long {
-            problem.message += everlock::ConfigError::remedy_for_too_long(field);
+            invalid.message += everlock::ConfigError::remedy_for_too_long(field);
         }
-        problem
+        invalid
     })
 }

@@ -14,14 +14,10 @@ use everlock::{Error, OwnerId};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
-use utoipa::ToSchema;
 
-use crate::insights::advisor::Setting;
+use crate::fields::{MAX_KEY_BYTES, check_also, check_length, check_step, integer, lease_time};
+use crate::invalid::Invalid;
 use crate::millis::millis;
-use crate::problem::Problem;
-use crate::routes::common::fields::{
-    MAX_KEY_BYTES, check_also, check_length, check_step, integer, lease_time,
-};
 
 /// Time for the attempts themselves, in addition to the delays between them.
 const ATTEMPTS_TIME: Duration = Duration::from_secs(5);
@@ -31,116 +27,118 @@ const RETRY_DELAY: u64 = 500;
 const MAX_PRECEDENCE_BYTES: usize = 64;
 
 /// A request to acquire a lock.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
-#[schema(example = json!({
+#[cfg_attr(feature = "openapi", schema(example = json!({
     "key": "orders:42", "lease": 30_000, "uuid": "0192f0c1-7a52-7cc4-9d0e-3f5a2b1c4d5e",
-}))]
-pub(crate) struct AcquireRequest {
+})))]
+pub struct AcquireRequest {
     /// The resource to lock: any text of 1 to 512 bytes of UTF-8.
-    #[schema(min_length = 1, max_length = 512)]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 512))]
     key: String,
     /// Milliseconds for which the lock is held unless it is extended or released. A deployment may
     /// have a lower maximum. If that is below 10000, it is also the default.
-    #[schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000, default = 10_000)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000, default = 10_000))]
     lease: Option<Number>,
     /// For a client that renews the lock: lets the proxy raise `lease` to the default that suits its servers, but not above
     /// this many milliseconds. `config.lease` has the result, and `renewalLease` the lease for extensions. It has no
     /// effect with a `minHold` that the lease covers.
-    #[schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000))]
     lease_up_to: Option<Number>,
     /// The longest wait for the lock, in milliseconds; 0 makes one attempt. The number of retries is then
     /// unlimited unless `retryAttempts` is given, too. The default maximum of a deployment is 300000.
-    #[schema(value_type = Option<u64>, minimum = 0, maximum = 86_400_000)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 86_400_000))]
     wait: Option<Number>,
     /// Retries after the first attempt. Without `wait`, retryAttempts × (retryDelay + retryJitter)
     /// may not exceed the deployment's longest wait.
-    #[schema(value_type = Option<u64>, minimum = 0, maximum = 100_000, default = 10)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 100_000, default = 10))]
     retry_attempts: Option<Number>,
     /// Milliseconds between attempts.
-    #[schema(value_type = Option<u64>, minimum = 0, maximum = 3_600_000, default = 500)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 3_600_000, default = 500))]
     retry_delay: Option<Number>,
     /// A random time of up to this many milliseconds is added to each delay.
-    #[schema(value_type = Option<u64>, minimum = 0, maximum = 3_600_000, default = 0)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 3_600_000, default = 0))]
     retry_jitter: Option<Number>,
     /// The lock's owner, with which the lock can be extended and released: 1 to 128 bytes of UTF-8,
     /// by default a new `UUIDv7`. A request with the uuid that holds the lock succeeds, with a new,
     /// higher fencing token.
-    #[schema(min_length = 1, max_length = 128)]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
     uuid: Option<String>,
     /// Whether errors of the lock operation (404, 409, 503) have status 200.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     soft_fail: Option<bool>,
     /// Wait in a queue: first in, first out among all requests with `fifo`.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     fifo: Option<bool>,
     /// More keys to lock together with `key`: all or none. Can't be combined with `fifo`, `permits`, `shared`
     /// and `exclusive`.
-    #[schema(max_items = 99)]
+    #[cfg_attr(feature = "openapi", schema(max_items = 99))]
     also: Option<Vec<String>>,
     /// How many owners can hold the lock at the same time. There are never more than any holder has asked for.
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 10_000)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 10_000))]
     permits: Option<Number>,
     /// Share the lock with other requests that have `shared`, but not with a writer. It is the
     /// same as 10000 `permits`.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     shared: Option<bool>,
     /// Acquire the lock as a writer. A plain lock also waits for all readers. It limits `minHold` to the maximum lease.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     exclusive: Option<bool>,
     /// How many of the `permits` to take, all or none.
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 10_000, default = 1)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 10_000, default = 1))]
     take: Option<Number>,
     /// Like `shared`, with the right to `upgrade`. Only one reader has it.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     upgradable: Option<bool>,
     /// Make `uuid`, an `upgradable` reader, the writer. Keep extending the read lock while this waits.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     upgrade: Option<bool>,
     /// Make `uuid`, which holds the lock alone, a reader.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     downgrade: Option<bool>,
     /// Milliseconds for which the lock stays at least, also if it is not extended, and if it is released with the
     /// same `minHold`. If the response has no `config.minHold`, the lease was raised to this time instead.
-    #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0))]
     min_hold: Option<Number>,
     /// With `fifo`: if the wait ends, keep the place in the queue for three seconds, and return it as `place`.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     keep_place: Option<bool>,
     /// With `fifo`: wait in this `place` of an earlier response for the same key.
-    #[schema(min_length = 32, max_length = 32)]
+    #[cfg_attr(feature = "openapi", schema(min_length = 32, max_length = 32))]
     place: Option<String>,
     /// Without `fifo`: if the wait ends, keep later readers and permits out for up to three seconds, and return a
     /// `precedence` for the next request.
-    #[schema(default = false)]
+    #[cfg_attr(feature = "openapi", schema(default = false))]
     keep_precedence: Option<bool>,
     /// Without `fifo`: continue the wait that has returned this `precedence`. Any other text begins a new one.
-    #[schema(min_length = 1, max_length = 64)]
+    #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 64))]
     precedence: Option<String>,
     /// With `upgrade` or `downgrade`: `step` in the last response to an acquire or an extension. With it, a late
     /// request can't convert a later acquisition of the uuid.
-    #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
+    #[cfg_attr(feature = "openapi", schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$"))]
     step: Option<String>,
     /// See [`check_step`].
-    #[schema(ignore, value_type = Option<bool>)]
+    #[cfg_attr(feature = "openapi", schema(ignore, value_type = Option<bool>))]
     acquired: Option<IgnoredAny>,
-    #[schema(ignore, value_type = Option<bool>)]
+    #[cfg_attr(feature = "openapi", schema(ignore, value_type = Option<bool>))]
     extended: Option<IgnoredAny>,
 }
 
 impl AcquireRequest {
     /// Checks the request against the bounds of its fields, and returns the options for the library. A
     /// deployment may set lower maxima. `renewal_lease` is its default for a lock that is renewed.
-    pub(crate) fn check(
+    #[allow(clippy::missing_panics_doc, reason = "the uuid is checked before it is converted")]
+    pub fn check(
         self,
         max_wait: Duration,
         max_lease: Duration,
         renewal_lease: Duration,
-    ) -> Result<(AcquireConfig, Spec), Problem> {
+    ) -> Result<(AcquireConfig, Spec), Invalid> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
         let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
-        let with_max_wait = |problem| Problem { max_wait: Some(millis(max_wait)), ..problem };
+        let with_max_wait = |invalid| Invalid { max_wait: Some(millis(max_wait)), ..invalid };
         // Released clients recognise this error by the first word of its message.
         let wait = integer("wait", self.wait, 0..=millis(max_wait)).map_err(with_max_wait)?;
         let retries = integer("retryAttempts", self.retry_attempts, 0..=MAX_RETRIES.into())?;
@@ -159,7 +157,7 @@ impl AcquireRequest {
         let default_retries = RETRY_ATTEMPTS.min(millis(max_wait) / step);
         let count = |field, given| {
             let count = integer(field, given, 1..=MAX_PERMITS.into())?;
-            Ok::<_, Problem>(count.and_then(|count| u32::try_from(count).ok()))
+            Ok::<_, Invalid>(count.and_then(|count| u32::try_from(count).ok()))
         };
         let (take, permits) = (count("take", self.take)?, count("permits", self.permits)?);
         let [fifo, shared, exclusive, upgradable, upgrade, downgrade] =
@@ -175,7 +173,7 @@ impl AcquireRequest {
             downgrade,
         };
         let spec = Spec::of_kind(kind, Some(owner.clone()), fifo);
-        let spec = spec.map_err(|error| Problem::invalid(Error::from(error).to_string()))?;
+        let spec = spec.map_err(|error| Invalid::new(Error::from(error).to_string()))?;
         let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
         let precedence = check_precedence(self.keep_precedence, self.precedence.as_deref())?;
         let mut config = AcquireConfig {
@@ -201,7 +199,7 @@ impl AcquireRequest {
         };
         config.check_retries(max_wait).map_err(with_max_wait)?;
         if upgrade && self.min_hold.is_some() {
-            return Err(Problem::invalid("minHold can't be combined with upgrade"));
+            return Err(Invalid::new("minHold can't be combined with upgrade"));
         }
         let may_stay_for_lease = config.add_min_hold(self.min_hold, max_lease)?;
         let leases = millis(MIN_LEASE)..=millis(LONGEST_MAX_LEASE);
@@ -220,16 +218,15 @@ fn check_place(
     fifo: Option<bool>,
     keeps: Option<bool>,
     text: Option<&str>,
-) -> Result<Option<QueuePlace>, Problem> {
+) -> Result<Option<QueuePlace>, Invalid> {
     let keeps = keeps.unwrap_or(false);
     if !keeps && text.is_none() {
         return Ok(None);
     }
     if fifo != Some(true) {
-        return Err(Problem::invalid("keepPlace and place need fifo: set it to true"));
+        return Err(Invalid::new("keepPlace and place need fifo: set it to true"));
     }
-    let invalid =
-        || Problem::invalid("place is not valid: it takes the place of an earlier response");
+    let invalid = || Invalid::new("place is not valid: it takes the place of an earlier response");
     QueuePlace::new(text, keeps).map(Some).ok_or_else(invalid)
 }
 
@@ -237,7 +234,7 @@ fn check_place(
 fn check_precedence(
     keeps: Option<bool>,
     text: Option<&str>,
-) -> Result<Option<QueuePlace>, Problem> {
+) -> Result<Option<QueuePlace>, Invalid> {
     let keeps = keeps.unwrap_or(false);
     match text {
         Some(text) => check_length("precedence", text, MAX_PRECEDENCE_BYTES)?,
@@ -248,73 +245,75 @@ fn check_precedence(
 }
 
 /// The options that the acquire used.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Debug, Deserialize, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 #[allow(clippy::struct_excessive_bools, reason = "they are fields of the API")]
-pub(crate) struct AcquireConfig {
-    pub(crate) key: String,
+#[allow(missing_docs, reason = "comments on fields are part of the OpenAPI document")]
+pub struct AcquireConfig {
+    pub key: String,
     /// In milliseconds.
-    pub(crate) lease: u64,
+    pub lease: u64,
     /// In milliseconds; only if it was given.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     wait: Option<u64>,
     /// Absent if the number is unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     retry_attempts: Option<u64>,
     /// In milliseconds.
-    retry_delay: u64,
+    pub retry_delay: u64,
     /// The lock's owner, needed to extend and release it.
-    pub(crate) uuid: String,
+    pub uuid: String,
     /// In milliseconds.
     #[serde(default)]
-    #[schema(required)]
-    retry_jitter: u64,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub retry_jitter: u64,
     #[serde(default)]
-    #[schema(required)]
-    pub(crate) fifo: bool,
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub fifo: bool,
     /// The keys that were locked together with `key`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) also: Vec<String>,
+    pub also: Vec<String>,
     /// The number of permits; needed to extend and release the lock. Only if there are several.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) permits: Option<u32>,
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub permits: Option<u32>,
     /// Only if it was given.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) take: Option<u32>,
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub take: Option<u32>,
     #[serde(skip)]
-    #[schema(ignore)]
-    pub(crate) is_downgrade: bool,
+    #[cfg_attr(feature = "openapi", schema(ignore))]
+    pub is_downgrade: bool,
     /// Whether `leaseUpTo` applies, so that a grant has `renewalLease`.
     #[serde(skip)]
-    #[schema(ignore)]
-    pub(crate) is_renewed: bool,
+    #[cfg_attr(feature = "openapi", schema(ignore))]
+    pub is_renewed: bool,
     /// Only if it is true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    pub(crate) exclusive: bool,
+    #[cfg_attr(feature = "openapi", schema(required = false))]
+    pub exclusive: bool,
     /// In milliseconds; needed to extend and release the lock. Only if the nodes keep a minimum hold.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) min_hold: Option<u64>,
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub min_hold: Option<u64>,
     #[serde(skip)]
-    #[schema(ignore)]
-    pub(crate) place: Option<QueuePlace>,
+    #[cfg_attr(feature = "openapi", schema(ignore))]
+    pub place: Option<QueuePlace>,
     /// Programs send the `config` to other routes, and must not name a step without knowing it.
     #[serde(skip)]
-    #[schema(ignore)]
-    pub(crate) step: Option<Step>,
+    #[cfg_attr(feature = "openapi", schema(ignore))]
+    pub step: Option<Step>,
     #[serde(skip)]
-    #[schema(ignore)]
-    pub(crate) soft_fail: bool,
+    #[cfg_attr(feature = "openapi", schema(ignore))]
+    pub soft_fail: bool,
 }
 
 impl AcquireConfig {
     /// Adds the minimum hold. If the nodes can't keep it, the lease covers it, and this returns `true`.
-    fn add_min_hold(&mut self, given: Option<Number>, max_lease: u64) -> Result<bool, Problem> {
+    fn add_min_hold(&mut self, given: Option<Number>, max_lease: u64) -> Result<bool, Invalid> {
         if self.permits.is_some() || self.exclusive {
             let field = "minHold with permits, shared or exclusive";
             let min_hold = lease_time(field, given, 0..=max_lease)?.unwrap_or(0);
@@ -345,27 +344,21 @@ impl AcquireConfig {
         (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY))
     }
 
-    /// The options for the advisor. `wait` counts as the number of retries that fit into it.
-    pub(crate) fn setting(&self) -> Setting {
+    /// The highest number of retries. `wait` counts as the number of retries that fit into it.
+    pub fn most_retries(&self) -> u64 {
         let within_wait = self.wait.map(|wait| wait.div_ceil(self.retry_interval()));
-        Setting {
-            lease_ms: self.lease,
-            delay_ms: self.retry_delay,
-            jitter_ms: self.retry_jitter,
-            retries: within_wait.into_iter().chain(self.retry_attempts).min().unwrap_or(0),
-            fifo: self.fifo,
-        }
+        within_wait.into_iter().chain(self.retry_attempts).min().unwrap_or(0)
     }
 
     /// The longest time that the request waits for the lock.
-    pub(crate) fn longest_wait(&self) -> Duration {
+    pub fn longest_wait(&self) -> Duration {
         let limits =
             [self.wait, self.retry_attempts.map(|retries| retries * self.retry_interval())];
         Duration::from_millis(limits.into_iter().flatten().min().unwrap_or(0))
     }
 
     /// Returns an error if the retries of a request without `wait` take longer than the longest wait.
-    fn check_retries(&self, max_wait: Duration) -> Result<(), Problem> {
+    fn check_retries(&self, max_wait: Duration) -> Result<(), Invalid> {
         let (None, Some(retries)) = (self.wait, self.retry_attempts) else {
             return Ok(());
         };
@@ -374,7 +367,7 @@ impl AcquireConfig {
         if wait <= most {
             return Ok(());
         }
-        Err(Problem::invalid(format!(
+        Err(Invalid::new(format!(
             "retryAttempts × (retryDelay + retryJitter) is {wait} ms, counting at least 1 ms each: \
              the whole wait takes up to {most} ms"
         )))
