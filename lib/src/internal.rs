@@ -1,11 +1,14 @@
-//! What the proxy, the command line and the Python package need beyond the public interface.
+//! What the proxy, the command line and the packages for Python and Node.js need beyond the public interface.
 //!
 //! It needs the feature `internal`. Any release may change it, so applications must not use it.
 
+#[cfg(feature = "tracing")]
+pub mod binding;
 pub(crate) mod methods;
 pub mod prelude;
 
 pub use crate::client::acquire::Tentative;
+pub use crate::client::guard::LossCause;
 pub use crate::client::inspect::pause::Pause;
 pub use crate::client::inspect::presence::Presence;
 pub use crate::client::spec::{CallState, Locks, Minimum, Spec, Wait};

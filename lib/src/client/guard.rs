@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::convert::UpgradeError;
-pub use self::held::Held;
+pub use self::held::{Held, LossCause};
 use self::holding::Holding;
 use self::owners::Owners;
 pub use self::with_lock::Outcome;
@@ -83,6 +83,11 @@ impl Guard {
     /// continues in the background.
     pub async fn release(self) -> Result<(), Error> {
         self.hold.release().await
+    }
+
+    /// Releases in the background a lock under which no work has run. So it does not stay for its minimum hold.
+    pub(crate) fn undo(self) {
+        self.hold.undo();
     }
 
     /// The lease of its renewals.

@@ -1,6 +1,6 @@
 //! The typed description of an acquire request, which is all that the client knows of its caller.
 //!
-//! Handles, leases, the proxy and the Python package build a [`Spec`] directly. For the low-level methods,
+//! Handles, leases, the proxy and the packages for Python and Node.js build a [`Spec`] directly. For the low-level methods,
 //! `spec/options.rs` makes one of their options. A `Spec` is plain data; `spec/call_state.rs` has what changes during a call.
 //!
 //! Invariant: a `Spec` that reaches the client has passed [`Spec::checked`].
@@ -47,8 +47,12 @@ pub struct Spec {
     pub max_hold: Option<Duration>,
     /// The time after which the lock of a guard ends. It is checked when the request becomes that of a guard.
     pub time_limit: Option<Duration>,
+    /// Whether a guard renews the lock. Otherwise the lock ends with its lease, unless its holder extends it.
+    pub is_renewed: bool,
     /// How long it waits, and how often it tries.
     pub wait: Wait,
+    /// Whether it waits through any outage that may end by itself, whatever the client's patience is.
+    pub is_patient: bool,
     /// Whether it waits with a ticket, in the strict order of all processes.
     pub fifo: bool,
     /// What it waits for besides a busy lock depends on this.
@@ -107,7 +111,9 @@ impl Spec {
             minimum: Minimum::None,
             max_hold: None,
             time_limit: None,
+            is_renewed: true,
             wait: Wait::DEFAULT,
+            is_patient: false,
             fifo: false,
             caller: Caller::Application,
             role: Role::Alone,

@@ -10,7 +10,7 @@ use crate::client::acquire::Tentative;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::group::Readiness;
-use crate::client::guard::{Guard, Held};
+use crate::client::guard::{Guard, Held, LossCause};
 use crate::client::hold::{Extension, Released};
 use crate::client::inspect::pause::Pause;
 use crate::client::inspect::presence::Presence;
@@ -61,7 +61,6 @@ methods! {
     fn unsent(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self;
     fn cause(self: &Self) -> &'static str;
     fn explained(self: &Self) -> String;
-    fn is_of_settings(self: &Self) -> bool;
 }
 
 methods! {
@@ -72,11 +71,16 @@ methods! {
 methods! {
     GuardInternal for Guard;
     fn lease(self: &Self) -> Duration;
+    fn undo(self: Self);
+    fn become_writer(self: &mut Self, max_wait: Duration) -> impl Future<Output = Result<(), Error>>;
 }
 
 methods! {
     HeldInternal for Held;
     fn rest_of_time_limit(self: &Self) -> Option<Duration>;
+    fn extend(self: &Self, lease: Duration) -> impl Future<Output = Result<(), Error>>;
+    fn loss(self: &Self) -> Option<LossCause>;
+    fn disown(self: &Self);
 }
 
 methods! {
@@ -109,6 +113,7 @@ methods! {
     fn acquire_tentatively(self: &Self, locks: Locks, spec: Spec, state: CallState)
         -> impl Future<Output = Result<Tentative, Error>>;
     fn acquire_guard(self: &Self, locks: Locks, spec: Spec) -> impl Future<Output = Result<Guard, Error>>;
+    fn release_in_background(self: &Self, grant: &Grant);
     fn release_step(self: &Self, held: LockRef)
         -> impl Future<Output = Result<(Released, Option<Step>), Error>>;
     fn revoke_linked(
@@ -155,6 +160,7 @@ methods! {
 methods! {
     ReportInternal for Report;
     fn position(self: &Self) -> Option<u32>;
+    fn needs_remedy(self: &Self) -> bool;
     fn votes_in(self: &Self) -> Option<Duration>;
 }
 

@@ -299,6 +299,12 @@ impl Report {
         self.nodes.iter().filter_map(position).max()
     }
 
+    /// Whether waiting is no remedy for the fault of a node, since a setting must change.
+    pub(crate) fn needs_remedy(&self) -> bool {
+        let mut votes = self.nodes.iter().map(|(_, vote)| vote);
+        votes.any(|vote| matches!(vote, Some(Vote::Failed(fault)) if fault.is_of_settings()))
+    }
+
     /// The time until enough guarded nodes vote again to complete a quorum. `None` if the quorum does not depend
     /// on them, or needs nodes that have failed.
     pub(crate) fn votes_in(&self) -> Option<Duration> {

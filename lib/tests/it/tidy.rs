@@ -107,6 +107,7 @@ fn only_one_file_below_the_public_methods_reads_the_options() {
     absent("src", "Spec::of(", "src/api/methods/");
     absent("../api/src", "AcquireOptions Spec::of(", "");
     absent("../proxy/src/routes", "AcquireOptions Spec::of(", "");
+    absent("../sdk/node/src", "AcquireOptions Spec::of(", "");
     absent("../sdk/python/src", "AcquireOptions Spec::of(", "");
 }
 
@@ -140,7 +141,7 @@ fn one_enum_says_how_a_client_runs() {
 /// An item is public and documented, or private, or in `internal` or `testing`.
 #[test]
 fn nothing_is_hidden_or_deprecated() {
-    for folder in ["src", "../api/src", "../proxy/src", "../sdk/python/src"] {
+    for folder in ["src", "../api/src", "../proxy/src", "../sdk/node/src", "../sdk/python/src"] {
         absent(folder, "doc(hidden) #[deprecated", "src/lib.rs");
     }
     let root = include_str!("../../src/lib.rs");
@@ -168,7 +169,7 @@ fn each_part_of_the_client_uses_only_those_below_it() {
 /// So the imports of a file show whose methods it can call, and the check for circles sees these calls.
 #[test]
 fn the_methods_of_each_type_are_in_its_folder() {
-    for root in ["", "../api", "../proxy", "../sdk/python"] {
+    for root in ["", "../api", "../proxy", "../sdk/node", "../sdk/python"] {
         let strays = imports::stray_methods(&sources(root));
         assert!(strays.is_empty(), "{}", strays.join("\n"));
     }

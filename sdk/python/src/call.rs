@@ -167,10 +167,7 @@ pub(crate) fn duration(seconds: f64) -> Duration {
 
 /// Whether an acquire has met an outage that may end by itself.
 fn may_pass(error: &Error) -> bool {
-    let Some(report) = error.report() else { return true };
-    let lasts =
-        |vote: &Option<Vote>| matches!(vote, Some(Vote::Failed(fault)) if fault.is_of_settings());
-    error.attempts() > 0 && !report.nodes.iter().any(|(_, vote)| lasts(vote))
+    error.report().is_none_or(|report| error.attempts() > 0 && !report.needs_remedy())
 }
 
 /// Whether a server may only have been slow. One that refuses connections or pauses new locks is not.

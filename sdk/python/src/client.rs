@@ -2,18 +2,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use everlock::internal::not_initialised;
-use everlock::internal::prelude::*;
+use everlock::internal::binding::{ClientSettings, Connection, File};
 use everlock::tracing::TracingObserver;
-use everlock::{ConfigError, Error, NodeTls, Redlock, RedlockBuilder};
+use everlock::{ConfigError, Error, Redlock};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
-use tokio::sync::OnceCell;
-use tokio::time::Instant;
 
 use crate::call::{Call, duration};
 use crate::gate::Pass;
@@ -22,11 +19,6 @@ use crate::local::Local;
 use crate::manual::{Uncollected, held_by};
 use crate::reports::{Holder, Lock, Status};
 use crate::runtime::Runtime;
-
-const RECONNECT_EVERY: Duration = Duration::from_millis(250);
-const MEMORY_NODES: usize = 3;
-/// How long the end of a client waits for its releases, and then for its rebuilds.
-const DRAIN_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
@@ -44,52 +36,27 @@ pub(crate) struct Fields {
     certificate: Option<(File, File)>,
 }
 
-/// A path, and its content when the client was created. That stays in use if the file is deleted.
-type File = (PathBuf, Vec<u8>);
-
-impl Fields {
-    fn builder(&self) -> RedlockBuilder {
-        let mut builder = match &self.urls {
-            Some(urls) => Redlock::builder().node_urls(urls),
-            None => Redlock::builder().memory_nodes(MEMORY_NODES),
-        };
-        builder = self.global_prefix.iter().fold(builder, RedlockBuilder::global_prefix);
-        builder = self.identity.iter().fold(builder, RedlockBuilder::identity);
-        builder = self.password_file.iter().fold(builder, RedlockBuilder::node_password_file);
-        builder = self.process_note.into_iter().fold(builder, RedlockBuilder::process_note);
-        if let Some(seconds) = self.node_timeout {
-            builder = builder.node_timeout(duration(seconds));
+impl From<Fields> for ClientSettings {
+    fn from(fields: Fields) -> Self {
+        Self {
+            urls: fields.urls,
+            global_prefix: fields.global_prefix,
+            identity: fields.identity,
+            process_note: fields.process_note,
+            node_timeout: fields.node_timeout.map(duration),
+            patience: fields.patience.map(duration),
+            password_file: fields.password_file,
+            ca: fields.ca,
+            certificate: fields.certificate,
+            spelling: |setting, value| format!("{setting}={value:?}"),
         }
-        if let Some(seconds) = self.patience {
-            builder = builder.patience(duration(seconds));
-        }
-        let mut tls = NodeTls::default();
-        if let Some((path, ca)) = &self.ca {
-            tls = tls.ca_of_file(path, ca);
-        }
-        if let Some(((path, certificate), (key_path, key))) = &self.certificate {
-            tls = tls.identity_of_files([path, key_path].map(PathBuf::as_path), certificate, key);
-        }
-        // The Python code puts the client's prefix before each name.
-        let builder = builder.prefix("").spelling(|setting, value| format!("{setting}={value:?}"));
-        builder.node_tls(tls).in_own_runtime()
-    }
-
-    /// Replaces the advice for empty nodes by one that suits these URLs and Python.
-    fn explain(&self, error: ConfigError) -> ConfigError {
-        if error != ConfigError::NotInitialised {
-            return error;
-        }
-        let problem = not_initialised(self.urls.as_deref().unwrap_or_default())
-            + ". The program everlock is installed separately: see docs/start/install.md";
-        ConfigError::CannotInitialise { problem }
     }
 }
 
 /// The checked settings of a client. They are plain data, so the child of a fork may use them.
 #[pyclass(frozen)]
 pub(crate) struct Settings {
-    fields: Arc<Fields>,
+    checked: Arc<ClientSettings>,
     /// After a fork or `close`, a client that has connected once goes on like one that has lost its connections.
     has_started: Arc<AtomicBool>,
 }
@@ -99,83 +66,53 @@ impl Settings {
     #[new]
     fn new(fields: &Bound<'_, PyAny>) -> PyResult<Self> {
         let _pass = Pass::new(fields.py());
-        let fields: Fields = fields.extract()?;
-        let builder = fields.builder();
-        match builder.node_problems().into_iter().next().or_else(|| builder.scope_problem()) {
-            Some(problem @ (ConfigError::BadUrl { .. } | ConfigError::NoNodes)) => {
+        let settings = ClientSettings::from(fields.extract::<Fields>()?);
+        match settings.check() {
+            Err(problem @ (ConfigError::BadUrl { .. } | ConfigError::NoNodes)) => {
                 Err(PyValueError::new_err(format!("urls: {problem}")))
             }
-            Some(problem) => Err(PyValueError::new_err(problem.to_string())),
-            None => Ok(Self { fields: Arc::new(fields), has_started: Arc::default() }),
+            Err(problem) => Err(PyValueError::new_err(problem.to_string())),
+            Ok(()) => Ok(Self { checked: Arc::new(settings), has_started: Arc::default() }),
         }
     }
 }
 
-struct Connection {
+struct Running {
     runtime: Handle,
-    fields: Arc<Fields>,
-    has_started: Arc<AtomicBool>,
-    redlock: OnceCell<Redlock>,
-    has_warned_of_pause: AtomicBool,
-}
-
-impl Connection {
-    /// While a Redis Cluster is out of reach, it tries for the patience, but only `within` this time.
-    async fn redlock(self: Arc<Self>, within: Duration) -> Result<Redlock, ConfigError> {
-        if let Some(redlock) = self.redlock.get() {
-            return Ok(redlock.clone());
-        }
-        // A task of its own goes on if the request is cancelled, so the next one need not begin again.
-        let task = tokio::spawn(async move {
-            let (began, patience) =
-                (Instant::now(), duration(self.fields.patience.unwrap_or_default()));
-            loop {
-                match self.redlock.get_or_try_init(|| Box::pin(self.connect())).await {
-                    Err(ConfigError::Unreachable { .. })
-                        if began.elapsed() < patience.min(within) =>
-                    {
-                        tokio::time::sleep(RECONNECT_EVERY).await;
-                    }
-                    connected => return connected.cloned(),
-                }
-            }
-        });
-        task.await.expect("connecting does not panic")
-    }
-
-    /// A request that tries once has the whole patience to connect.
-    fn redlock_to_acquire(
-        self: Arc<Self>,
-        wait: Duration,
-    ) -> impl Future<Output = Result<Redlock, ConfigError>> {
-        self.redlock(if wait.is_zero() { Duration::MAX } else { wait })
-    }
-
-    async fn connect(&self) -> Result<Redlock, ConfigError> {
-        let builder = self.fields.builder().observer(Arc::new(TracingObserver::new()));
-        let builder = builder.continues(self.has_started.load(Ordering::Relaxed));
-        let redlock = builder.connect().await.map_err(|error| self.fields.explain(error))?;
-        self.has_started.store(true, Ordering::Relaxed);
-        for warning in redlock.warnings() {
-            tracing::warn!("{warning}");
-        }
-        Ok(redlock)
-    }
+    connection: Arc<Connection>,
+    has_warned_of_pause: Arc<AtomicBool>,
 }
 
 /// A client in one process.
 #[pyclass(frozen)]
-pub(crate) struct Client(Local<Arc<Connection>>);
+pub(crate) struct Client(Local<Running>);
 
 impl Client {
+    /// A request that may `wait` for its lock also has a part of the patience to connect.
+    fn call_within<T, F>(
+        &self,
+        wait: Option<Duration>,
+        work: impl FnOnce(Redlock) -> F + Send + 'static,
+    ) -> PyResult<Call>
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send,
+    {
+        let Running { runtime, connection, .. } = self.0.require()?;
+        let within = wait.map_or(Duration::ZERO, |wait| connection.patience_for(wait));
+        let connection = Arc::clone(connection);
+        Ok(Call::spawn(
+            runtime,
+            async move { work(connection.redlock(within).await?.clone()).await },
+        ))
+    }
+
     fn call<T, F>(&self, work: impl FnOnce(Redlock) -> F + Send + 'static) -> PyResult<Call>
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
         F: Future<Output = Result<T, Error>> + Send,
     {
-        let connection = self.0.require()?;
-        let redlock = Arc::clone(connection).redlock(Duration::ZERO);
-        Ok(Call::spawn(&connection.runtime, async move { work(redlock.await?).await }))
+        self.call_within(None, work)
     }
 }
 
@@ -183,37 +120,35 @@ impl Client {
 impl Client {
     #[new]
     fn new(runtime: &Runtime, settings: &Settings) -> PyResult<Self> {
-        Ok(Self(Local::new(Arc::new(Connection {
-            runtime: runtime.handle()?,
-            fields: Arc::clone(&settings.fields),
-            has_started: Arc::clone(&settings.has_started),
-            redlock: OnceCell::new(),
-            has_warned_of_pause: AtomicBool::new(false),
-        }))))
+        let connection = Connection::new(
+            Arc::clone(&settings.checked),
+            Arc::clone(&settings.has_started),
+            Arc::new(TracingObserver::new()),
+            |warning| tracing::warn!("{warning}"),
+        );
+        let (runtime, has_warned_of_pause) = (runtime.handle()?, Arc::default());
+        Ok(Self(Local::new(Running { runtime, connection, has_warned_of_pause })))
     }
 
     fn acquire(&self, request: &Request, wait: f64, own: Option<&Hold>) -> PyResult<Call> {
         let (request, enclosing) = (request.clone(), own.and_then(Hold::enclosing));
-        let (connection, wait) = (self.0.require()?, duration(wait));
-        let redlock = Arc::clone(connection).redlock_to_acquire(wait);
-        Ok(Call::spawn(&connection.runtime, async move {
-            let redlock = redlock.await?;
+        let wait = duration(wait);
+        self.call_within(Some(wait), move |redlock| async move {
             tokio::select! {
                 biased;
                 acquired = request.acquire(redlock, wait) => acquired,
                 never = Enclosing::watch(enclosing) => never,
             }
-        }))
+        })
     }
 
     fn acquire_manually(&self, request: &Request, wait: f64) -> PyResult<Call> {
         let (request, wait) = (request.clone(), duration(wait));
-        let connection = Arc::clone(self.0.require()?);
-        Ok(Call::spawn(&connection.runtime.clone(), async move {
-            let redlock = Arc::clone(&connection).redlock_to_acquire(wait).await?;
+        let has_warned = Arc::clone(&self.0.require()?.has_warned_of_pause);
+        self.call_within(Some(wait), move |redlock| async move {
             let grant = request.grant(&redlock, wait).await?;
-            Ok(Uncollected::new(redlock, grant, &connection.has_warned_of_pause))
-        }))
+            Ok(Uncollected::new(redlock, grant, &has_warned))
+        })
     }
 
     /// Returns the seconds of validity.
@@ -259,13 +194,10 @@ impl Client {
 
     /// Finishes the work in the background.
     fn drain(&self) -> PyResult<Call> {
-        let connection = self.0.require()?;
-        let redlock = connection.redlock.get().cloned();
-        Ok(Call::spawn(&connection.runtime, async move {
-            if let Some(redlock) = redlock {
-                redlock.drained(DRAIN_WITHIN).await;
-                redlock.finish_rebuilds(DRAIN_WITHIN).await;
-            }
+        let Running { runtime, connection, .. } = self.0.require()?;
+        let connection = Arc::clone(connection);
+        Ok(Call::spawn(runtime, async move {
+            connection.drain().await;
             Ok(())
         }))
     }

@@ -1,16 +1,14 @@
 //! The request for a lock, and the guard that it gets.
 
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
 use everlock::internal::{
-    CallState, Caller, Locks, MIN_LEASE, Minimum, Spec, Tentative, Wait, Want,
+    CallState, Caller, Locks, LossCause, MIN_LEASE, Minimum, Spec, Tentative, Wait, Want,
 };
-use everlock::{Error, Grant, Guard, Held, LossReason, Redlock, Resource};
+use everlock::{Error, Grant, Guard, Held, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
@@ -80,10 +78,9 @@ impl Request {
         wait: Duration,
     ) -> Result<UncollectedHold, Error> {
         self.spec.wait = Wait::up_to(wait);
-        let has_maximum = self.spec.max_hold.is_some();
         let guard = redlock.acquire_guard(self.locks, self.spec).await?;
         let lasts = guard.lease().as_secs_f64().max(self.min_hold);
-        Ok(UncollectedHold(Some(Hold::new(guard, lasts, has_maximum))))
+        Ok(UncollectedHold(Some(Hold::new(guard, lasts))))
     }
 
     /// Acquires its lock without a guard.
@@ -185,13 +182,11 @@ pub(crate) struct Hold {
     /// The most seconds for which the lock stays without a release.
     #[pyo3(get)]
     lasts: f64,
-    /// Whether it has a `max_hold`, which ends it with the same reason as a time limit.
-    has_maximum: bool,
     guarded: Local<Guarded>,
 }
 
 impl Hold {
-    fn new(guard: Guard, lasts: f64, has_maximum: bool) -> Self {
+    fn new(guard: Guard, lasts: f64) -> Self {
         let tokens = guard.tokens().into_iter();
         Self {
             token: guard.token().as_u64(),
@@ -200,7 +195,6 @@ impl Hold {
                 .collect(),
             permits: guard.permits(),
             lasts,
-            has_maximum,
             guarded: Local::new(Guarded {
                 has_warned: Arc::default(),
                 runtime: Handle::current(),
@@ -235,9 +229,7 @@ impl Hold {
 
     /// Whether it was lost at its time limit.
     fn is_at_time_limit(&self) -> bool {
-        let Some(Guarded { held, .. }) = self.guarded.get() else { return false };
-        let loss = pin!(held.lost()).poll(&mut Context::from_waker(Waker::noop()));
-        loss == Poll::Ready(LossReason::HeldTooLong) && !self.has_maximum
+        self.guarded.get().is_some_and(|it| it.held.loss() == Some(LossCause::TimeLimit))
     }
 
     fn set_time_limit(&self, seconds: f64) -> PyResult<Call> {

@@ -33,7 +33,7 @@ impl Drop for Uncollected {
     fn drop(&mut self) {
         if let Some(grant) = self.grant.take() {
             let redlock = self.redlock.clone();
-            self.runtime.spawn(async move { redlock.release(&grant).await.map(drop) });
+            self.runtime.spawn(async move { redlock.release_in_background(&grant) });
         }
     }
 }

@@ -1,12 +1,11 @@
 //! The thread on which the library runs. It lasts as long as its process.
 
-use std::future::pending;
 use std::sync::{Arc, Mutex, mpsc};
-use std::thread;
 use std::time::Duration;
 
+use everlock::internal::binding::{start_thread, warnings_to};
 use pyo3::prelude::*;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 
 use crate::bell::{Bell, Channel};
 use crate::local::{self, Local};
@@ -39,12 +38,9 @@ impl Runtime {
 impl Runtime {
     #[new]
     fn new() -> PyResult<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (handle, log) = (runtime.handle().clone(), Arc::<Log>::default());
-        let subscriber = Arc::clone(&log);
-        thread::Builder::new().name("everlock".to_owned()).spawn(move || {
-            tracing::subscriber::with_default(subscriber, || runtime.block_on(pending::<()>()));
-        })?;
+        let log = Arc::<Log>::default();
+        let own = Arc::clone(&log);
+        let handle = start_thread(warnings_to(move |line| own.write(line)))?;
         Ok(Self(Local::new(Thread { handle, log, pause: Mutex::default() })))
     }
 

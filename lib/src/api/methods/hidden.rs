@@ -1,4 +1,4 @@
-//! The methods for the proxy, the Python package and the tests. The modules `internal` and `testing` export them.
+//! The methods for the proxy, the packages for Python and Node.js, and the tests. The modules `internal` and `testing` export them.
 
 use std::future::ready;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use futures_util::future::Either;
 
 use crate::api::Redlock;
 use crate::client::acquire::Tentative;
+use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::guard::Guard;
 use crate::client::hold::Released;
@@ -46,6 +47,11 @@ impl Redlock {
             Ok(spec) => Either::Left(self.client.renewer.acquire_guard(locks, spec)),
             Err(error) => Either::Right(ready(Err(error))),
         }
+    }
+
+    /// Releases a lock whose grant the caller will never see. It does not stay for its minimum hold.
+    pub(crate) fn release_in_background(&self, grant: &Grant) {
+        self.client.holds.release_in_background(grant);
     }
 
     pub(super) fn checked(&self, spec: Spec) -> Result<Spec, Error> {

@@ -132,8 +132,8 @@ impl Guard {
         self.hold.tenure.max_wait
     }
 
-    /// The reader is renewed until the nodes have granted the upgrade, and goes on if they don't.
-    async fn become_writer(&mut self, max_wait: Duration) -> Result<(), Error> {
+    /// The reader is renewed until the nodes have granted the upgrade. It goes on if they don't, or if the future is dropped.
+    pub(crate) async fn become_writer(&mut self, max_wait: Duration) -> Result<(), Error> {
         if !self.may_upgrade {
             let bounds = "true for a guard that upgrades";
             return Err(ConfigError::out_of_bounds("upgradable", &false, bounds).into());

@@ -27,7 +27,8 @@ use crate::runtime::executor::block_on;
 pub struct Held {
     pub(super) grant: Grant,
     pub(super) signal: Arc<Signal>,
-    pub(super) hold: Weak<dyn Limited>,
+    pub(super) hold: Weak<dyn Control>,
+    pub(super) has_max_hold: bool,
 }
 
 impl Held {
@@ -125,15 +126,65 @@ impl Held {
     pub(crate) fn rest_of_time_limit(&self) -> Option<Duration> {
         self.hold.upgrade()?.rest()
     }
+
+    /// Lets the lock last for this time from now, at least, but not beyond its time limit.
+    pub(crate) async fn extend(&self, lease: Duration) -> Result<(), Error> {
+        self.hold.upgrade().ok_or(Error::Lost)?.extend(lease).await
+    }
+
+    /// Why the lock is lost. It also tells of a validity that has just ended, before [`Self::lost`] does.
+    pub(crate) fn loss(&self) -> Option<LossCause> {
+        let hold = self.hold.upgrade();
+        let loss = self.signal.loss().or_else(|| hold.as_ref()?.expiry())?;
+        Some(match loss.reason {
+            _ if loss.is_revoked => LossCause::Revoked,
+            LossReason::Gone => LossCause::Gone,
+            LossReason::HeldTooLong if self.has_max_hold => LossCause::MaxHold,
+            LossReason::HeldTooLong => LossCause::TimeLimit,
+            _ => LossCause::Expired,
+        })
+    }
+
+    /// Ends the renewals, and marks the lock as lost. Nothing releases it afterwards, so it ends with its lease.
+    pub(crate) fn disown(&self) {
+        if let Some(hold) = self.hold.upgrade() {
+            hold.disown();
+        }
+    }
 }
 
-/// The acquisition, as far as the work may change it.
-pub(super) trait Limited: Send + Sync {
+/// Why a lock is lost, in more detail than [`LossReason`] has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum LossCause {
+    /// No renewal has succeeded in time, or the lock is not renewed.
+    Expired,
+    /// The nodes no longer have it, or a later request has its owner id.
+    Gone,
+    /// An operator has revoked it.
+    Revoked,
+    /// It has reached its time limit.
+    TimeLimit,
+    /// The last lease of its maximum hold has ended.
+    MaxHold,
+}
+
+/// The acquisition, as far as the work may read and change it.
+pub(super) trait Control: Send + Sync {
     /// Moves the time limit to this time from now, and renews the lock.
     fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>>;
 
     /// The time until the limit, if there is one.
     fn rest(&self) -> Option<Duration>;
+
+    /// See [`Held::extend`].
+    fn extend(&self, lease: Duration) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// The loss that is due, since the validity of the present term has ended.
+    fn expiry(&self) -> Option<Loss>;
+
+    /// See [`Held::disown`].
+    fn disown(&self);
 }
 
 impl Deref for Held {

@@ -5,7 +5,7 @@
 //! Held ── begin_conversion ──▶ Converting ── finish_conversion ──▶ Held
 //! Held ── lose ──▶ Revoked, or else Ended
 //! Held, Converting ── leave_to_successor ──▶ Ended
-//! any  ── release, abandon ──▶ Ended
+//! any  ── release, abandon, undo ──▶ Ended
 //! ```
 //!
 //! Invariants:
@@ -15,7 +15,7 @@
 //! - The state names all that is left to release, so it does not matter where the guard is dropped.
 //! - The state is not locked while commands are sent or handlers run.
 
-mod moving;
+mod control;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -325,9 +325,21 @@ impl Holding {
         self.clean_up(self.end());
     }
 
+    /// Like [`Self::abandon`], but it also ends the minimum hold.
+    pub(super) fn undo(&self) {
+        match self.end() {
+            State::Held(term) => {
+                self.report_released(&term, None);
+                self.renewer.holds.release_in_background(&term.grant);
+            }
+            last => self.clean_up(last),
+        }
+    }
+
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let signal = Arc::clone(&self.signal);
-        let held = Held { grant: grant.clone(), signal, hold: Arc::<Self>::downgrade(self) };
+        let (hold, has_max_hold) = (Arc::<Self>::downgrade(self), self.tenure.max_hold.is_some());
+        let held = Held { grant: grant.clone(), signal, hold, has_max_hold };
         let (renewals, first) = Renewals::begin(
             &self.renewer,
             &grant,

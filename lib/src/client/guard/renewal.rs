@@ -28,6 +28,8 @@ const GRID: Duration = Duration::from_millis(100);
 pub(super) struct Renewals {
     renewal: Renewal,
     lease: Duration,
+    /// Otherwise its turns only look for the end of the validity.
+    is_renewed: bool,
     since: Moment,
     /// The start of the last renewal that has succeeded.
     confirmed: Mutex<Option<Moment>>,
@@ -58,7 +60,9 @@ impl Renewals {
         // If short sections renewed the lock, they would go on passing it on while other processes wait.
         let age = if grant.validity.is_of_first_section() { age } else { Duration::ZERO };
         let limit = not_after.filter(|_| covers_minimum);
-        let renewals = Self { renewal, lease, since, confirmed: Mutex::default(), limit };
+        let is_renewed = tenure.is_renewed;
+        let renewals =
+            Self { renewal, lease, is_renewed, since, confirmed: Mutex::default(), limit };
         let first = renewals.follow(grant, age, now);
         (renewals, first)
     }
@@ -70,6 +74,9 @@ impl Renewals {
         grant: &Grant,
         limit: &SharedLimit,
     ) -> Result<Moment, Loss> {
+        if !self.is_renewed {
+            return if grant.is_valid() { Ok(grant.valid_until()) } else { Err(Loss::EXPIRED) };
+        }
         let (clock, is_revoked) = (&*renewer.group.clock, AtomicBool::new(false));
         let renew = async {
             let (started, limit) = (clock.now(), limit.get());
@@ -115,6 +122,21 @@ impl Renewals {
         let cut = limit.map(|it| it.lease(leases, grant.valid_until(), started));
         let extension = renewer.renew(grant, cut.unwrap_or(self.lease)).await?;
         *self.confirmed.lock() = Some(started);
+        Ok(extension)
+    }
+
+    /// Sends an extension that the holder has asked for. It does not reach beyond a time limit, but outlasts a maximum hold.
+    pub(super) async fn extend_to(
+        &self,
+        renewer: &Renewer,
+        grant: &Grant,
+        limit: Option<TimeLimit>,
+        lease: Duration,
+    ) -> Result<Extension, Error> {
+        let (leases, started) = (renewer.group.leases(lease), renewer.group.now());
+        let cut = limit.map(|it| Limit::Time(it).lease(leases, grant.valid_until(), started));
+        let extension = renewer.renew(grant, cut.unwrap_or(lease)).await?;
+        self.follow(grant, Duration::ZERO, renewer.group.now());
         Ok(extension)
     }
 

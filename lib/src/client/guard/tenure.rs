@@ -16,6 +16,7 @@ pub(super) struct Tenure {
     pub(super) lease: Duration,
     /// Whether that is the default of the set-up.
     pub(super) has_default_lease: bool,
+    pub(super) is_renewed: bool,
     pub(super) min_hold: Duration,
     pub(super) max_hold: Option<Duration>,
     /// The time limit of the request, and the lease that it asks for.
@@ -45,7 +46,8 @@ impl Renewer {
         let may_stay_for_lease = spec.minimum != Minimum::None && !spec.is_plain();
         let mut tenure = Tenure {
             lease: spec.lease,
-            has_default_lease: spec.has_default_lease && !may_stay_for_lease,
+            has_default_lease: spec.has_default_lease && spec.is_renewed && !may_stay_for_lease,
+            is_renewed: spec.is_renewed,
             min_hold: spec.minimum.time(),
             max_hold: spec.max_hold,
             time_limit: None,
@@ -71,6 +73,10 @@ impl Renewer {
     fn secure_minimum(&self, spec: &mut Spec) -> Result<(), ConfigError> {
         if spec.minimum == Minimum::None || spec.is_plain() {
             spec.minimum = spec.minimum.on_nodes();
+            // Without renewals, the holder itself has the lock only for its first lease.
+            if !spec.is_renewed && spec.minimum.time() <= self.group.max_lease() {
+                spec.lease = spec.lease.max(spec.minimum.time());
+            }
             return Ok(());
         }
         let (field, time) = ("min_hold with permits, shared or exclusive", spec.minimum.time());

@@ -1,5 +1,5 @@
 //! The maximum hold or the time limit of an acquisition. `protocol/hold/time_limit.rs` computes the leases, and
-//! `holding/moving.rs` moves a time limit.
+//! `holding/control.rs` moves a time limit.
 
 use std::sync::{Arc, OnceLock};
 

@@ -24,10 +24,11 @@ impl Waiters {
                 reconnects.then(|| self.group().clock.now()),
             );
         }
+        let is_patient = request.spec.is_patient;
         OutageRetry::Wait {
-            outlasts_pause: settings.given_patience.is_none(),
+            outlasts_pause: is_patient || settings.given_patience.is_none(),
             outlasts_full_queue: request.spec.caller.outlasts() == Outlasts::Everything,
-            paused_until: Moment::default(),
+            paused_until: if is_patient { request.end() } else { Moment::default() },
         }
     }
 
@@ -64,6 +65,9 @@ pub(super) fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
         _ if request.spec.caller.outlasts() == Outlasts::Nothing
             || request.spec.want.is_conversion() =>
         {
+            None
+        }
+        Error::Unavailable { report, .. } if request.spec.is_patient && report.needs_remedy() => {
             None
         }
         Error::Unavailable { report, .. } if !error.is_overloaded() => Some(

@@ -123,7 +123,7 @@ pub(crate) enum OutageRetry {
         /// False if the patience decides about a pause, too.
         outlasts_pause: bool,
         outlasts_full_queue: bool,
-        /// The end of the first pause of the latest outage.
+        /// The end of the first pause of the latest outage. For a request that outlasts any outage, it is the end of the wait.
         paused_until: Moment,
     },
 }

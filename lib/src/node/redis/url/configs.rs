@@ -4,7 +4,9 @@ use deadpool_redis::ConnectionInfo;
 use redis::IntoConnectionInfo;
 
 use super::{NamedServers, Target, access_of};
-use crate::node::redis::access::{Address, ServerAccess};
+use crate::node::redis::access::Address;
+#[cfg(any(feature = "sentinel", feature = "cluster"))]
+use crate::node::redis::access::ServerAccess;
 #[cfg(any(feature = "sentinel", feature = "cluster"))]
 use crate::protocol::members::statements::Statements;
 

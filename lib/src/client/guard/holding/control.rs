@@ -1,4 +1,4 @@
-//! Moves the time limit of an acquisition.
+//! What the work does with its acquisition through a `Held`: it moves the time limit, extends the lease, or asks for a loss.
 //!
 //! Invariant: this changes no alarm. A guard takes a turn after each third of its validity, and each turn reads the limit.
 //! So the renewals go on towards a new limit also if the caller's future is dropped.
@@ -9,14 +9,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::{Holding, State};
-use crate::client::guard::held::{Limited, Loss};
+use crate::client::guard::held::{Control, Loss};
 use crate::client::guard::renewal::loss_of;
 use crate::client::guard::tenure::check_time_limit;
 use crate::error::Error;
 use crate::protocol::hold::schedule::SHORTEST_INTERVAL;
 use crate::protocol::hold::time_limit::{Limit, TimeLimit};
 
-impl Limited for Holding {
+impl Control for Holding {
     fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let minimum = self.tenure.min_hold.saturating_sub(self.age(self.since));
@@ -26,18 +26,36 @@ impl Limited for Holding {
                 self.lose(&term, Loss::EXPIRED);
             }
             self.limit.set(Limit::Time(TimeLimit(self.renewer.group.now() + time)));
-            self.renew_now().await
+            self.renew_now(None).await
         })
     }
 
     fn rest(&self) -> Option<Duration> {
         Some(self.limit.time()?.0.saturating_since(self.renewer.group.now()))
     }
+
+    fn extend(&self, lease: Duration) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.renew_now(Some(lease)))
+    }
+
+    fn expiry(&self) -> Option<Loss> {
+        let term = self.term().filter(|term| !term.grant.is_valid())?;
+        let ended = term.renewals.end(&term.grant, self.renewer.group.now());
+        let loss = ended.err().map_or(Loss::EXPIRED, |reason| Loss { reason, is_revoked: false });
+        // A release and a conversion end the validity, too, but only after the term.
+        let is_present = self.state.lock().holds(&term);
+        if is_present { Some(self.explain(&term, loss)) } else { self.signal.loss() }
+    }
+
+    fn disown(&self) {
+        self.leave_to_successor();
+        *self.state.lock() = State::Ended;
+    }
 }
 
 impl Holding {
-    /// Renews the present term, and the next one if a conversion has ended it meanwhile.
-    async fn renew_now(&self) -> Result<(), Error> {
+    /// Renews the present term, and the next one if a conversion has ended it meanwhile. The holder may have chosen a `lease`.
+    async fn renew_now(&self, lease: Option<Duration>) -> Result<(), Error> {
         loop {
             let Some(term) = self.term() else {
                 if !matches!(*self.state.lock(), State::Converting(_)) {
@@ -47,7 +65,11 @@ impl Holding {
                 continue;
             };
             self.limit.apply_to(&term.grant);
-            let extended = term.renewals.extend(&self.renewer, &term.grant, self.limit.get()).await;
+            let (renewer, renewals, grant) = (&*self.renewer, &term.renewals, &term.grant);
+            let extended = match lease {
+                Some(lease) => renewals.extend_to(renewer, grant, self.limit.time(), lease).await,
+                None => renewals.extend(renewer, grant, self.limit.get()).await,
+            };
             if self.term().is_none_or(|present| !Arc::ptr_eq(&present, &term)) {
                 continue;
             }

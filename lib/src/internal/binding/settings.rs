@@ -1,0 +1,73 @@
+//! The arguments of a client in another language.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::api::{Redlock, RedlockBuilder};
+use crate::config::NodeTls;
+use crate::config::scope::Spelling;
+use crate::error::ConfigError;
+use crate::node::redis::not_initialised;
+
+const MEMORY_NODES: usize = 3;
+
+/// A path, and its content when the client was created. That stays in use if the file is deleted.
+pub type File = (PathBuf, Vec<u8>);
+
+/// The settings of a client. They are plain data, so the child of a fork may use them.
+#[allow(missing_docs, reason = "the builder's methods of the same names explain the fields")]
+pub struct ClientSettings {
+    /// `None` for nodes in memory.
+    pub urls: Option<Vec<String>>,
+    pub global_prefix: Option<String>,
+    pub identity: Option<String>,
+    pub process_note: Option<bool>,
+    pub node_timeout: Option<Duration>,
+    pub patience: Option<Duration>,
+    pub password_file: Option<PathBuf>,
+    pub ca: Option<File>,
+    /// With its key.
+    pub certificate: Option<(File, File)>,
+    pub spelling: Spelling,
+}
+
+impl ClientSettings {
+    /// Finds the mistakes that need no connection.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let builder = self.builder();
+        let problem = builder.node_problems().into_iter().next();
+        problem.or_else(|| builder.scope_problem()).map_or(Ok(()), Err)
+    }
+
+    pub(super) fn builder(&self) -> RedlockBuilder {
+        let mut builder = match &self.urls {
+            Some(urls) => Redlock::builder().node_urls(urls),
+            None => Redlock::builder().memory_nodes(MEMORY_NODES),
+        };
+        builder = self.global_prefix.iter().fold(builder, RedlockBuilder::global_prefix);
+        builder = self.identity.iter().fold(builder, RedlockBuilder::identity);
+        builder = self.password_file.iter().fold(builder, RedlockBuilder::node_password_file);
+        builder = self.process_note.into_iter().fold(builder, RedlockBuilder::process_note);
+        builder = self.node_timeout.into_iter().fold(builder, RedlockBuilder::node_timeout);
+        builder = self.patience.into_iter().fold(builder, RedlockBuilder::patience);
+        let mut tls = NodeTls::default();
+        if let Some((path, ca)) = &self.ca {
+            tls = tls.ca_of_file(path, ca);
+        }
+        if let Some(((path, certificate), (key_path, key))) = &self.certificate {
+            tls = tls.identity_of_files([path, key_path].map(PathBuf::as_path), certificate, key);
+        }
+        // The package puts the client's prefix before each name.
+        builder.prefix("").spelling(self.spelling).node_tls(tls).in_own_runtime()
+    }
+
+    /// Replaces the advice for empty nodes by one that suits these URLs, and a user without the program.
+    pub(super) fn explain(&self, error: ConfigError) -> ConfigError {
+        if error != ConfigError::NotInitialised {
+            return error;
+        }
+        let problem = not_initialised(self.urls.as_deref().unwrap_or_default())
+            + ". The program everlock is installed separately: see docs/start/install.md";
+        ConfigError::CannotInitialise { problem }
+    }
+}
