@@ -2,11 +2,11 @@
 
 import { acquireHold } from "./acquiring.js";
 import { brand } from "./brand.js";
-import { Endpoints } from "./endpoints.js";
+import { Endpoints, refuseRedisUrl } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
-import { checkNames, isGiven, isText } from "./names.js";
+import { checkNames, describe, isGiven, isText, ownerOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
 import { withOneLockPerOwner } from "./owners.js";
@@ -34,7 +34,6 @@ import type {
   StatusOptions,
   StatusResponse,
 } from "./types.js";
-import { uuidv7 } from "./uuid.js";
 import { type Call, Warnings } from "./warnings.js";
 
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
@@ -79,6 +78,7 @@ export class Everlock {
 
   /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
   constructor(options: ClientOptions) {
+    checkClientOptions(options);
     this.#warnings = new Warnings(options.onWarning);
     this.#warnings.checkOptions("the client", options);
     this.#warnings.checkOptions("retry", options.retry || {});
@@ -96,15 +96,11 @@ export class Everlock {
    * @param environment - The variables, if there is no `process.env`.
    */
   static fromEnv(options: Partial<ClientOptions> = {}, environment: Environment = processEnvironment()): Everlock {
-    const read = (...names: string[]): string | undefined => {
-      const values = names.map((name) => environment[name]);
-      return values.find((value): value is string => typeof value === "string" && value.trim() !== "")?.trim();
-    };
-    const endpoint = options.endpoint ?? read("EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL");
+    const endpoint = options.endpoint ?? variableOf(environment, "EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL");
     if (endpoint === undefined) {
       throw new ConfigurationError("EVERLOCK_ENDPOINT is not set: it takes the URL of the proxy");
     }
-    const apiKey = options.apiKey ?? read("EVERLOCK_API_KEY", "EVERMIND_API_KEY");
+    const apiKey = options.apiKey ?? variableOf(environment, "EVERLOCK_API_KEY", "EVERMIND_API_KEY");
     // Trimming a prefix would change its locks.
     const prefix = options.prefix ?? (environment["EVERLOCK_PREFIX"] as string | undefined);
     return new this({ ...options, endpoint, apiKey, prefix });
@@ -125,7 +121,7 @@ export class Everlock {
   async acquire(options: AcquireOptions): Promise<AcquireResponse> {
     this.#check("acquire", options);
     try {
-      return await this.#service.acquire(options, ownerOf(options));
+      return await this.#service.acquire(options);
     } catch (error) {
       const failure: Omit<NotAcquired, "acquired"> = softened(options, error);
       const { key, also } = options;
@@ -223,7 +219,7 @@ export class Everlock {
   async lock(options: LockOptions): Promise<Lock> {
     this.#check("lock", options);
     checkHold(options);
-    const hold = await this.#service.hold(options, ownerOf(options, this.#processNote), this.#onReleaseFailure);
+    const hold = await this.#service.hold(options, this.#processNote, this.#onReleaseFailure);
     return new Lock(hold, hold.term);
   }
 
@@ -289,6 +285,14 @@ export class Evermind extends Everlock {
   static { brand(this, "Evermind"); }
 }
 
+/** Programs without type checks may pass a URL, whose characters would all count as unknown options. */
+function checkClientOptions(options: unknown): void {
+  if (typeof options !== "object" || options === null || Array.isArray(options) || options instanceof URL) {
+    refuseRedisUrl(options);
+    throw new ConfigurationError(`the options are ${describe(options)}: the client takes an object such as { endpoint: "http://127.0.0.1:8080" }`);
+  }
+}
+
 /** The operations on the proxies that the options name. */
 function proxyService(options: ClientOptions, warnings: Warnings): Service {
   const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
@@ -306,8 +310,8 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
   checkPrefixVariable(options);
   const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
   return {
-    acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
-    hold: (request, uuid, onReleaseFailure) => acquireHold(operations, request, uuid, onReleaseFailure),
+    acquire: async (request) => (await operations.acquire(request, ownerOf(request))).body,
+    hold: (request, note, onReleaseFailure) => acquireHold(operations, request, ownerOf(request, note), onReleaseFailure),
     extend: async (request) => (await operations.extend(request)).body,
     release: (request) => operations.release(request),
     status: (request) => operations.status(request),
@@ -315,13 +319,6 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
     revoke: (request) => operations.revoke(request),
     settled: () => operations.releases.settled(),
   };
-}
-
-/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
-function ownerOf(options: AcquireOptions, defaultNote?: string): string {
-  const uuid = options.uuid ?? uuidv7();
-  const note = options.note ?? (isGiven(options.uuid) ? undefined : defaultNote);
-  return isGiven(note) ? `${uuid}#${note}` : uuid;
 }
 
 /** Checks the times that the server may not see, or only after the lock was acquired. */
@@ -381,6 +378,12 @@ function headers(options: ClientOptions): Headers {
     }
   }
   return headers;
+}
+
+/** The first of these variables that is not blank. */
+export function variableOf(environment: Environment, ...names: string[]): string | undefined {
+  const values = names.map((name) => environment[name]);
+  return values.find((value): value is string => typeof value === "string" && value.trim() !== "")?.trim();
 }
 
 function processEnvironment(): Environment {

@@ -1,9 +1,12 @@
 /** The URLs of the proxies. A client uses one of them until it fails, and then the next. */
 
 import { ConfigurationError } from "./errors.js";
+import { isText } from "./names.js";
 
 /** Commas or white space before the next URL. */
 const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+
+const REDIS = /^\s*(redis|valkey)s?(\+[a-z]+)*:\/\//i;
 
 /** The endpoints of one client. */
 export class Endpoints {
@@ -12,6 +15,7 @@ export class Endpoints {
 
   /** Throws a {@link ConfigurationError} unless the text has one or more valid URLs. */
   constructor(given: string) {
+    refuseRedisUrl(given);
     const texts = String(given).trim().split(SEPARATOR);
     this.#urls = [...new Set(texts.map((text) => checked(texts.length > 1 ? text.replace(/[\s,]+$/, "") : text)))];
   }
@@ -31,6 +35,14 @@ export class Endpoints {
     if (url === this.current) {
       this.#index = (this.#index + 1) % this.#urls.length;
     }
+  }
+}
+
+/** Throws a {@link ConfigurationError} that names the package for this URL, unless it is not one of Redis. */
+export function refuseRedisUrl(given: unknown): void {
+  if ((isText(given) || Array.isArray(given)) && REDIS.test(String(given))) {
+    // The URL is not shown, since it may contain a password.
+    throw new ConfigurationError("@everlock/client takes the URL of everlock's proxy, not that of Redis. To use Redis without a proxy, install @everlock/node, and import Everlock from there");
   }
 }
 

@@ -6,7 +6,8 @@
  */
 
 import { InvalidRequestError } from "./errors.js";
-import type { HeldLock } from "./types.js";
+import type { AcquireOptions, HeldLock } from "./types.js";
+import { uuidv7 } from "./uuid.js";
 
 /** The options that name a lock and its owner, as programs without type checks may pass them. */
 interface Names {
@@ -40,6 +41,13 @@ export function checkNames(options: unknown): void {
 /** One text for each key of a lock, together with its owner. */
 export function namesOf({ key, also, uuid }: Pick<HeldLock, "key" | "also" | "uuid">): string[] {
   return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
+}
+
+/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
+export function ownerOf(options: AcquireOptions, defaultNote?: string): string {
+  const uuid = options.uuid ?? uuidv7();
+  const note = options.note ?? (isGiven(options.uuid) ? undefined : defaultNote);
+  return isGiven(note) ? `${uuid}#${note}` : uuid;
 }
 
 /** Whether an optional value is present. */

@@ -348,12 +348,7 @@ export class Operations {
     signal?: AbortSignal,
     slowMs?: number,
   ): Promise<Reply<T>> {
-    for (const [name, value] of Object.entries(fields)) {
-      // JSON would turn these into `null`, and the server `null` into the default.
-      if (typeof value === "number" && !Number.isFinite(value)) {
-        throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
-      }
-    }
+    checkFinite(fields);
     const also = fields.also?.map((key) => this.#prefix + key);
     return post(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal, slowMs);
   }
@@ -368,8 +363,17 @@ export function endsWithin(millis: number): string {
   return `ends within ${Math.ceil(millis / 1_000)} s`;
 }
 
+/** Throws unless all numbers are finite. JSON would turn the others into `null`, and the server `null` into the default. */
+export function checkFinite(fields: object): void {
+  for (const [name, value] of Object.entries(fields)) {
+    if (typeof value === "number" && !Number.isFinite(value)) {
+      throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
+    }
+  }
+}
+
 /** Without the other options, which may contain the `config` of an acquire. */
-function heldLock(lock: HeldLock): HeldLock {
+export function heldLock(lock: HeldLock): HeldLock {
   const { key, uuid, also, permits, shared, minHold } = lock;
   return { key, uuid, also, permits, shared, minHold, step: stepOf(lock) };
 }

@@ -10,7 +10,7 @@
  */
 
 import { ContendedError } from "./errors.js";
-import { isGiven, namesOf } from "./names.js";
+import { isGiven, namesOf, ownerOf } from "./names.js";
 import { stepOf } from "./operations.js";
 import type { Acquisition, Service } from "./service.js";
 import type { AcquireOptions, ReleaseOptions, Released } from "./types.js";
@@ -32,12 +32,18 @@ export function withOneLockPerOwner(service: Service): Service {
   const claims = new Claims();
   return {
     ...service,
-    acquire: (options, uuid) => takingOver(claims.before(options, uuid), options, () => service.acquire(options, uuid)),
-    async hold(options, uuid, onReleaseFailure) {
-      const earlier = claims.before(options, uuid);
-      const claim = claims.add(namesOf({ key: options.key, also: options.also, uuid }));
+    acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
+    async hold(options, defaultNote, onReleaseFailure) {
+      const { key, also, uuid } = options;
+      if (!isGiven(uuid)) {
+        // No other call can have a new uuid before its grant.
+        const hold = await service.hold(options, defaultNote, onReleaseFailure);
+        return claims.grant(claims.add(namesOf({ key, also, uuid: hold.term.grant.config.uuid })), hold);
+      }
+      const earlier = claims.before(options);
+      const claim = claims.add(namesOf({ key, also, uuid: ownerOf(options) }));
       try {
-        return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
+        return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, defaultNote, onReleaseFailure)));
       } catch (error) {
         claims.delete(claim);
         throw error;
@@ -101,8 +107,9 @@ class Claims {
   }
 
   /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
-  before({ key, also, uuid: given, signal }: AcquireOptions, uuid: string): Claim[] {
-    return isGiven(given) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
+  before(options: AcquireOptions): Claim[] {
+    const { key, also, uuid, signal } = options;
+    return isGiven(uuid) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid: ownerOf(options) })) : [];
   }
 
   add(names: readonly string[]): Claim {

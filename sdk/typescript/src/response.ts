@@ -35,7 +35,8 @@ const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" 
 /** A field that only the successful responses to the other operations have. */
 const RESULTS = { status: "locked", list: "locks", revoke: "holders" } as const;
 
-const CLASSES = new Map<ErrorCode, typeof EverlockError>([
+/** The class of each code. */
+export const CLASSES = new Map<ErrorCode, typeof EverlockError>([
   ["contended", ContendedError],
   ["queue_full", ContendedError],
   ["held_by_another", NotHeldError],

@@ -1,4 +1,4 @@
-/** What `Everlock` and `Lock` need from a source of locks: a proxy, or the test double. */
+/** What `Everlock` and `Lock` need from a source of locks: a proxy, the addon of `@everlock/node`, or the test double. */
 
 import type { EverlockError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
@@ -23,8 +23,9 @@ export type OnReleaseFailure = ((error: EverlockError) => void) | undefined;
 
 /** The operations of a client, after it has checked their options. All failures are errors, also with `softFail`. */
 export interface Service {
-  acquire(options: AcquireOptions, uuid: string): Promise<Acquired>;
-  hold(options: LockOptions, uuid: string, onReleaseFailure: OnReleaseFailure): Promise<Acquisition>;
+  acquire(options: AcquireOptions): Promise<Acquired>;
+  /** `defaultNote` is for a lock whose options have neither a `note` nor a `uuid`. */
+  hold(options: LockOptions, defaultNote: string | undefined, onReleaseFailure: OnReleaseFailure): Promise<Acquisition>;
   extend(options: ExtendOptions): Promise<Extended>;
   release(options: ReleaseOptions): Promise<Released>;
   status(options: StatusOptions): Promise<StatusResponse>;

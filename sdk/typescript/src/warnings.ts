@@ -9,7 +9,8 @@ import type { RetryOptions } from "./retry.js";
 import type { AcquireOptions, ClientOptions, ExtendOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
 
 /** Each option of a type, with the names that other lock clients have for it, in lower case. */
-type Synonyms<T> = Readonly<Record<keyof T, string>>;
+export type Synonyms<T> = Readonly<Record<keyof T, string>>;
+type Known = Readonly<Record<string, string>>;
 
 const STATUS: Synonyms<StatusOptions> = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
 const LIST: Synonyms<ListOptions> = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
@@ -58,7 +59,7 @@ const LOCK: Synonyms<LockOptions> = {
   maxHold: "holdatmost maxduration",
   timeLimit: "deadline",
 };
-const CLIENT: Synonyms<ClientOptions> = {
+export const CLIENT: Synonyms<ClientOptions> = {
   endpoint: "url baseurl host",
   apiKey: "key token",
   prefix: "keyprefix namespace",
@@ -119,13 +120,12 @@ export class Warnings {
     this.#report = report ?? ((message: string): void => console.warn(`everlock: ${message}`));
   }
 
-  /** Warns of each option that the call does not take. */
-  checkOptions(call: Call, options: object): void {
-    const known: Readonly<Record<string, string>> = CALLS[call];
+  /** Warns of each option that the call does not take. Another package may have its own `known` options. */
+  checkOptions(call: Call, options: object, known: Known = CALLS[call]): void {
     for (const [name, value] of Object.entries(options)) {
       const isPassedOn = LATER_CALLS.has(call) && PASSED_ON.has(name);
       if (value !== undefined && !Object.hasOwn(known, name) && !isPassedOn) {
-        this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name)}`);
+        this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name, known)}`);
       }
     }
   }
@@ -143,12 +143,12 @@ export class Warnings {
   }
 }
 
-function remedy(call: Call, name: string): string {
+function remedy(call: Call, name: string, known: Known): string {
   if (call === "acquire" && Object.hasOwn(LOCK, name)) {
     return ": use lock or withLock";
   }
   const given = simplified(name);
-  const options = Object.entries<string>(CALLS[call]);
+  const options = Object.entries(known);
   const same = options.filter(([option, synonyms]) =>
     [option, ...synonyms.split(" ")].some((word) => word !== "" && simplified(word) === given));
   const likely = same.length > 0 ? same : options.filter(([option]) => isTypo(given, simplified(option)));

@@ -2,6 +2,7 @@
 /** The client: the class that programs construct and call. */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Evermind = exports.Everlock = void 0;
+exports.variableOf = variableOf;
 const acquiring_js_1 = require("./acquiring.js");
 const brand_js_1 = require("./brand.js");
 const endpoints_js_1 = require("./endpoints.js");
@@ -18,7 +19,6 @@ const schedule_js_1 = require("./schedule.js");
 const service_js_1 = require("./service.js");
 const time_limit_js_1 = require("./time-limit.js");
 const transport_js_1 = require("./transport.js");
-const uuid_js_1 = require("./uuid.js");
 const warnings_js_1 = require("./warnings.js");
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -56,6 +56,7 @@ class Everlock {
     #onReleaseFailure;
     /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
     constructor(options) {
+        checkClientOptions(options);
         this.#warnings = new warnings_js_1.Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
@@ -72,15 +73,11 @@ class Everlock {
      * @param environment - The variables, if there is no `process.env`.
      */
     static fromEnv(options = {}, environment = processEnvironment()) {
-        const read = (...names) => {
-            const values = names.map((name) => environment[name]);
-            return values.find((value) => typeof value === "string" && value.trim() !== "")?.trim();
-        };
-        const endpoint = options.endpoint ?? read("EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL");
+        const endpoint = options.endpoint ?? variableOf(environment, "EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL");
         if (endpoint === undefined) {
             throw new errors_js_1.ConfigurationError("EVERLOCK_ENDPOINT is not set: it takes the URL of the proxy");
         }
-        const apiKey = options.apiKey ?? read("EVERLOCK_API_KEY", "EVERMIND_API_KEY");
+        const apiKey = options.apiKey ?? variableOf(environment, "EVERLOCK_API_KEY", "EVERMIND_API_KEY");
         // Trimming a prefix would change its locks.
         const prefix = options.prefix ?? environment["EVERLOCK_PREFIX"];
         return new this({ ...options, endpoint, apiKey, prefix });
@@ -88,7 +85,7 @@ class Everlock {
     async acquire(options) {
         this.#check("acquire", options);
         try {
-            return await this.#service.acquire(options, ownerOf(options));
+            return await this.#service.acquire(options);
         }
         catch (error) {
             const failure = softened(options, error);
@@ -163,7 +160,7 @@ class Everlock {
     async lock(options) {
         this.#check("lock", options);
         checkHold(options);
-        const hold = await this.#service.hold(options, ownerOf(options, this.#processNote), this.#onReleaseFailure);
+        const hold = await this.#service.hold(options, this.#processNote, this.#onReleaseFailure);
         return new lock_js_1.Lock(hold, hold.term);
     }
     /**
@@ -228,6 +225,13 @@ class Evermind extends Everlock {
     static { (0, brand_js_1.brand)(this, "Evermind"); }
 }
 exports.Evermind = Evermind;
+/** Programs without type checks may pass a URL, whose characters would all count as unknown options. */
+function checkClientOptions(options) {
+    if (typeof options !== "object" || options === null || Array.isArray(options) || options instanceof URL) {
+        (0, endpoints_js_1.refuseRedisUrl)(options);
+        throw new errors_js_1.ConfigurationError(`the options are ${(0, names_js_1.describe)(options)}: the client takes an object such as { endpoint: "http://127.0.0.1:8080" }`);
+    }
+}
 /** The operations on the proxies that the options name. */
 function proxyService(options, warnings) {
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
@@ -245,8 +249,8 @@ function proxyService(options, warnings) {
     (0, prefix_js_1.checkPrefixVariable)(options);
     const operations = new operations_js_1.Operations(target, policy, timeoutMs, (0, prefix_js_1.prefixOf)(options), warnings);
     return {
-        acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
-        hold: (request, uuid, onReleaseFailure) => (0, acquiring_js_1.acquireHold)(operations, request, uuid, onReleaseFailure),
+        acquire: async (request) => (await operations.acquire(request, (0, names_js_1.ownerOf)(request))).body,
+        hold: (request, note, onReleaseFailure) => (0, acquiring_js_1.acquireHold)(operations, request, (0, names_js_1.ownerOf)(request, note), onReleaseFailure),
         extend: async (request) => (await operations.extend(request)).body,
         release: (request) => operations.release(request),
         status: (request) => operations.status(request),
@@ -254,12 +258,6 @@ function proxyService(options, warnings) {
         revoke: (request) => operations.revoke(request),
         settled: () => operations.releases.settled(),
     };
-}
-/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
-function ownerOf(options, defaultNote) {
-    const uuid = options.uuid ?? (0, uuid_js_1.uuidv7)();
-    const note = options.note ?? ((0, names_js_1.isGiven)(options.uuid) ? undefined : defaultNote);
-    return (0, names_js_1.isGiven)(note) ? `${uuid}#${note}` : uuid;
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold, timeLimit }) {
@@ -315,6 +313,11 @@ function headers(options) {
         }
     }
     return headers;
+}
+/** The first of these variables that is not blank. */
+function variableOf(environment, ...names) {
+    const values = names.map((name) => environment[name]);
+    return values.find((value) => typeof value === "string" && value.trim() !== "")?.trim();
 }
 function processEnvironment() {
     const { process } = globalThis;

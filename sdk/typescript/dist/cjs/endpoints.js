@@ -2,15 +2,19 @@
 /** The URLs of the proxies. A client uses one of them until it fails, and then the next. */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Endpoints = void 0;
+exports.refuseRedisUrl = refuseRedisUrl;
 const errors_js_1 = require("./errors.js");
+const names_js_1 = require("./names.js");
 /** Commas or white space before the next URL. */
 const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+const REDIS = /^\s*(redis|valkey)s?(\+[a-z]+)*:\/\//i;
 /** The endpoints of one client. */
 class Endpoints {
     #urls;
     #index = 0;
     /** Throws a {@link ConfigurationError} unless the text has one or more valid URLs. */
     constructor(given) {
+        refuseRedisUrl(given);
         const texts = String(given).trim().split(SEPARATOR);
         this.#urls = [...new Set(texts.map((text) => checked(texts.length > 1 ? text.replace(/[\s,]+$/, "") : text)))];
     }
@@ -30,6 +34,13 @@ class Endpoints {
     }
 }
 exports.Endpoints = Endpoints;
+/** Throws a {@link ConfigurationError} that names the package for this URL, unless it is not one of Redis. */
+function refuseRedisUrl(given) {
+    if (((0, names_js_1.isText)(given) || Array.isArray(given)) && REDIS.test(String(given))) {
+        // The URL is not shown, since it may contain a password.
+        throw new errors_js_1.ConfigurationError("@everlock/client takes the URL of everlock's proxy, not that of Redis. To use Redis without a proxy, install @everlock/node, and import Everlock from there");
+    }
+}
 function checked(given) {
     let url;
     try {

@@ -4,11 +4,13 @@
  * JavaScript turns `undefined` and most objects into the same text whatever they contain. Unrelated
  * work would then share one lock, or two clients one owner.
  */
-import type { HeldLock } from "./types.js";
+import type { AcquireOptions, HeldLock } from "./types.js";
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 export declare function checkNames(options: unknown): void;
 /** One text for each key of a lock, together with its owner. */
 export declare function namesOf({ key, also, uuid }: Pick<HeldLock, "key" | "also" | "uuid">): string[];
+/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
+export declare function ownerOf(options: AcquireOptions, defaultNote?: string): string;
 /** Whether an optional value is present. */
 export declare function isGiven<T>(value: T): value is NonNullable<T>;
 /** Whether the text of a value identifies it: a string, a number, or an object such as a URL or a database id. */

@@ -8,10 +8,12 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.checkNames = checkNames;
 exports.namesOf = namesOf;
+exports.ownerOf = ownerOf;
 exports.isGiven = isGiven;
 exports.isText = isText;
 exports.describe = describe;
 const errors_js_1 = require("./errors.js");
+const uuid_js_1 = require("./uuid.js");
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 function checkNames(options) {
     if (typeof options !== "object" || options === null) {
@@ -36,6 +38,12 @@ function checkNames(options) {
 /** One text for each key of a lock, together with its owner. */
 function namesOf({ key, also, uuid }) {
     return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
+}
+/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
+function ownerOf(options, defaultNote) {
+    const uuid = options.uuid ?? (0, uuid_js_1.uuidv7)();
+    const note = options.note ?? (isGiven(options.uuid) ? undefined : defaultNote);
+    return isGiven(note) ? `${uuid}#${note}` : uuid;
 }
 /** Whether an optional value is present. */
 function isGiven(value) {

@@ -10,6 +10,8 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Operations = void 0;
 exports.endsWithin = endsWithin;
+exports.checkFinite = checkFinite;
+exports.heldLock = heldLock;
 exports.stepOf = stepOf;
 const backlog_js_1 = require("./backlog.js");
 const clock_js_1 = require("./clock.js");
@@ -288,12 +290,7 @@ class Operations {
         }
     }
     async #post(operation, fields, timeoutMs, signal, slowMs) {
-        for (const [name, value] of Object.entries(fields)) {
-            // JSON would turn these into `null`, and the server `null` into the default.
-            if (typeof value === "number" && !Number.isFinite(value)) {
-                throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
-            }
-        }
+        checkFinite(fields);
         const also = fields.also?.map((key) => this.#prefix + key);
         return (0, transport_js_1.post)(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal, slowMs);
     }
@@ -305,6 +302,14 @@ exports.Operations = Operations;
 /** Says how long a lock may stay. */
 function endsWithin(millis) {
     return `ends within ${Math.ceil(millis / 1_000)} s`;
+}
+/** Throws unless all numbers are finite. JSON would turn the others into `null`, and the server `null` into the default. */
+function checkFinite(fields) {
+    for (const [name, value] of Object.entries(fields)) {
+        if (typeof value === "number" && !Number.isFinite(value)) {
+            throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
+        }
+    }
 }
 /** Without the other options, which may contain the `config` of an acquire. */
 function heldLock(lock) {

@@ -21,12 +21,18 @@ function withOneLockPerOwner(service) {
     const claims = new Claims();
     return {
         ...service,
-        acquire: (options, uuid) => takingOver(claims.before(options, uuid), options, () => service.acquire(options, uuid)),
-        async hold(options, uuid, onReleaseFailure) {
-            const earlier = claims.before(options, uuid);
-            const claim = claims.add((0, names_js_1.namesOf)({ key: options.key, also: options.also, uuid }));
+        acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
+        async hold(options, defaultNote, onReleaseFailure) {
+            const { key, also, uuid } = options;
+            if (!(0, names_js_1.isGiven)(uuid)) {
+                // No other call can have a new uuid before its grant.
+                const hold = await service.hold(options, defaultNote, onReleaseFailure);
+                return claims.grant(claims.add((0, names_js_1.namesOf)({ key, also, uuid: hold.term.grant.config.uuid })), hold);
+            }
+            const earlier = claims.before(options);
+            const claim = claims.add((0, names_js_1.namesOf)({ key, also, uuid: (0, names_js_1.ownerOf)(options) }));
             try {
-                return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
+                return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, defaultNote, onReleaseFailure)));
             }
             catch (error) {
                 claims.delete(claim);
@@ -86,8 +92,9 @@ class Claims {
         return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
     }
     /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
-    before({ key, also, uuid: given, signal }, uuid) {
-        return (0, names_js_1.isGiven)(given) && signal?.aborted !== true ? this.of((0, names_js_1.namesOf)({ key, also, uuid })) : [];
+    before(options) {
+        const { key, also, uuid, signal } = options;
+        return (0, names_js_1.isGiven)(uuid) && signal?.aborted !== true ? this.of((0, names_js_1.namesOf)({ key, also, uuid: (0, names_js_1.ownerOf)(options) })) : [];
     }
     add(names) {
         const claim = { names, hold: undefined, laterCalls: 0 };

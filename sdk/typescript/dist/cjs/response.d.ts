@@ -5,6 +5,7 @@
  * page although the proxy granted the lock, and a cache may send the response to an older request.
  * Such a response becomes an error that is `ambiguous`.
  */
+import { type ErrorCode, EverlockError } from "./errors.js";
 /** A lock operation, as in its path. */
 export type Operation = "acquire" | "extend" | "release" | "status" | "list" | "revoke";
 /** A complete response. */
@@ -14,6 +15,8 @@ export interface Answer {
     readonly headers: Pick<Headers, "get">;
     readonly text: string;
 }
+/** The class of each code. */
+export declare const CLASSES: Map<ErrorCode, typeof EverlockError>;
 type Body = Readonly<Record<string, unknown>>;
 /** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
 export declare function read(operation: Operation, uuid: string | undefined, response: Answer, request: string): Body;

@@ -7,13 +7,15 @@
  * Such a response becomes an error that is `ambiguous`.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
+exports.CLASSES = void 0;
 exports.read = read;
 const errors_js_1 = require("./errors.js");
 /** The field of a response that tells whether the operation succeeded. */
 const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" };
 /** A field that only the successful responses to the other operations have. */
 const RESULTS = { status: "locked", list: "locks", revoke: "holders" };
-const CLASSES = new Map([
+/** The class of each code. */
+exports.CLASSES = new Map([
     ["contended", errors_js_1.ContendedError],
     ["queue_full", errors_js_1.ContendedError],
     ["held_by_another", errors_js_1.NotHeldError],
@@ -49,7 +51,7 @@ function read(operation, uuid, response, request) {
     const body = outcome === false ? json : undefined;
     const fallback = codeOf(status, operation, body !== undefined);
     const code = typeof body?.["code"] === "string" ? body["code"] : fallback;
-    const kind = CLASSES.get(code) ?? CLASSES.get(fallback) ?? errors_js_1.UnexpectedResponseError;
+    const kind = exports.CLASSES.get(code) ?? exports.CLASSES.get(fallback) ?? errors_js_1.UnexpectedResponseError;
     const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
     const retryAfter = body?.["retryAfter"];
     const isOfGateway = status === 502 || status === 504;

@@ -6,6 +6,10 @@
 import type { ListOptions, RevokeOptions } from "./listing.js";
 import type { RetryOptions } from "./retry.js";
 import type { AcquireOptions, ClientOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
+/** Each option of a type, with the names that other lock clients have for it, in lower case. */
+export type Synonyms<T> = Readonly<Record<keyof T, string>>;
+type Known = Readonly<Record<string, string>>;
+export declare const CLIENT: Synonyms<ClientOptions>;
 /** The options of each call. `lock` also stands for `withLock`. */
 declare const CALLS: {
     readonly acquire: Readonly<Record<keyof AcquireOptions, string>>;
@@ -24,8 +28,8 @@ export type Call = keyof typeof CALLS;
 export declare class Warnings {
     #private;
     constructor(report: ((message: string) => void) | undefined);
-    /** Warns of each option that the call does not take. */
-    checkOptions(call: Call, options: object): void;
+    /** Warns of each option that the call does not take. Another package may have its own `known` options. */
+    checkOptions(call: Call, options: object, known?: Known): void;
     /** Reports an event, which may happen again. */
     report(message: string): void;
 }

@@ -5,7 +5,7 @@
  * Unknown options are not errors, since programs may pass objects that have other properties, too.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.Warnings = void 0;
+exports.Warnings = exports.CLIENT = void 0;
 const STATUS = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
 const LIST = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
 const REVOKE = { ...STATUS, acquisition: "id holder" };
@@ -53,7 +53,7 @@ const LOCK = {
     maxHold: "holdatmost maxduration",
     timeLimit: "deadline",
 };
-const CLIENT = {
+exports.CLIENT = {
     endpoint: "url baseurl host",
     apiKey: "key token",
     prefix: "keyprefix namespace",
@@ -81,7 +81,7 @@ const CALLS = {
     list: LIST,
     revoke: REVOKE,
     lock: LOCK,
-    "the client": CLIENT,
+    "the client": exports.CLIENT,
     retry: RETRY,
 };
 /** Programs pass the options of earlier calls, the `config` of an acquire or a `Lock` to later calls. */
@@ -105,13 +105,12 @@ class Warnings {
     constructor(report) {
         this.#report = report ?? ((message) => console.warn(`everlock: ${message}`));
     }
-    /** Warns of each option that the call does not take. */
-    checkOptions(call, options) {
-        const known = CALLS[call];
+    /** Warns of each option that the call does not take. Another package may have its own `known` options. */
+    checkOptions(call, options, known = CALLS[call]) {
         for (const [name, value] of Object.entries(options)) {
             const isPassedOn = LATER_CALLS.has(call) && PASSED_ON.has(name);
             if (value !== undefined && !Object.hasOwn(known, name) && !isPassedOn) {
-                this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name)}`);
+                this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name, known)}`);
             }
         }
     }
@@ -127,12 +126,12 @@ class Warnings {
     }
 }
 exports.Warnings = Warnings;
-function remedy(call, name) {
+function remedy(call, name, known) {
     if (call === "acquire" && Object.hasOwn(LOCK, name)) {
         return ": use lock or withLock";
     }
     const given = simplified(name);
-    const options = Object.entries(CALLS[call]);
+    const options = Object.entries(known);
     const same = options.filter(([option, synonyms]) => [option, ...synonyms.split(" ")].some((word) => word !== "" && simplified(word) === given));
     const likely = same.length > 0 ? same : options.filter(([option]) => isTypo(given, simplified(option)));
     return likely.length > 0 ? `: did you mean ${likely.map(([option]) => option).join(" or ")}?` : "";

@@ -136,3 +136,5 @@ export declare class Everlock {
 /** {@link Everlock} under the name of Evermind's client. */
 export declare class Evermind extends Everlock {
 }
+/** The first of these variables that is not blank. */
+export declare function variableOf(environment: Environment, ...names: string[]): string | undefined;

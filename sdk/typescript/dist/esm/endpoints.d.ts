@@ -11,3 +11,5 @@ export declare class Endpoints {
     /** Moves on from this URL, unless the failure of another request has done so. */
     avoid(url: string): void;
 }
+/** Throws a {@link ConfigurationError} that names the package for this URL, unless it is not one of Redis. */
+export declare function refuseRedisUrl(given: unknown): void;

@@ -1,13 +1,16 @@
 /** The URLs of the proxies. A client uses one of them until it fails, and then the next. */
 import { ConfigurationError } from "./errors.js";
+import { isText } from "./names.js";
 /** Commas or white space before the next URL. */
 const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+const REDIS = /^\s*(redis|valkey)s?(\+[a-z]+)*:\/\//i;
 /** The endpoints of one client. */
 export class Endpoints {
     #urls;
     #index = 0;
     /** Throws a {@link ConfigurationError} unless the text has one or more valid URLs. */
     constructor(given) {
+        refuseRedisUrl(given);
         const texts = String(given).trim().split(SEPARATOR);
         this.#urls = [...new Set(texts.map((text) => checked(texts.length > 1 ? text.replace(/[\s,]+$/, "") : text)))];
     }
@@ -24,6 +27,13 @@ export class Endpoints {
         if (url === this.current) {
             this.#index = (this.#index + 1) % this.#urls.length;
         }
+    }
+}
+/** Throws a {@link ConfigurationError} that names the package for this URL, unless it is not one of Redis. */
+export function refuseRedisUrl(given) {
+    if ((isText(given) || Array.isArray(given)) && REDIS.test(String(given))) {
+        // The URL is not shown, since it may contain a password.
+        throw new ConfigurationError("@everlock/client takes the URL of everlock's proxy, not that of Redis. To use Redis without a proxy, install @everlock/node, and import Everlock from there");
     }
 }
 function checked(given) {

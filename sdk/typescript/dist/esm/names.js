@@ -5,6 +5,7 @@
  * work would then share one lock, or two clients one owner.
  */
 import { InvalidRequestError } from "./errors.js";
+import { uuidv7 } from "./uuid.js";
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 export function checkNames(options) {
     if (typeof options !== "object" || options === null) {
@@ -29,6 +30,12 @@ export function checkNames(options) {
 /** One text for each key of a lock, together with its owner. */
 export function namesOf({ key, also, uuid }) {
     return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
+}
+/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
+export function ownerOf(options, defaultNote) {
+    const uuid = options.uuid ?? uuidv7();
+    const note = options.note ?? (isGiven(options.uuid) ? undefined : defaultNote);
+    return isGiven(note) ? `${uuid}#${note}` : uuid;
 }
 /** Whether an optional value is present. */
 export function isGiven(value) {

@@ -57,6 +57,10 @@ export declare class Operations {
 }
 /** Says how long a lock may stay. */
 export declare function endsWithin(millis: number): string;
+/** Throws unless all numbers are finite. JSON would turn the others into `null`, and the server `null` into the default. */
+export declare function checkFinite(fields: object): void;
+/** Without the other options, which may contain the `config` of an acquire. */
+export declare function heldLock(lock: HeldLock): HeldLock;
 /**
  * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is
  * outdated after the first extension, unless the program passes on those responses, too.

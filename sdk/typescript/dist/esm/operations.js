@@ -283,12 +283,7 @@ export class Operations {
         }
     }
     async #post(operation, fields, timeoutMs, signal, slowMs) {
-        for (const [name, value] of Object.entries(fields)) {
-            // JSON would turn these into `null`, and the server `null` into the default.
-            if (typeof value === "number" && !Number.isFinite(value)) {
-                throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
-            }
-        }
+        checkFinite(fields);
         const also = fields.also?.map((key) => this.#prefix + key);
         return post(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal, slowMs);
     }
@@ -300,8 +295,16 @@ export class Operations {
 export function endsWithin(millis) {
     return `ends within ${Math.ceil(millis / 1_000)} s`;
 }
+/** Throws unless all numbers are finite. JSON would turn the others into `null`, and the server `null` into the default. */
+export function checkFinite(fields) {
+    for (const [name, value] of Object.entries(fields)) {
+        if (typeof value === "number" && !Number.isFinite(value)) {
+            throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
+        }
+    }
+}
 /** Without the other options, which may contain the `config` of an acquire. */
-function heldLock(lock) {
+export function heldLock(lock) {
     const { key, uuid, also, permits, shared, minHold } = lock;
     return { key, uuid, also, permits, shared, minHold, step: stepOf(lock) };
 }

@@ -9,7 +9,7 @@
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 import { ContendedError } from "./errors.js";
-import { isGiven, namesOf } from "./names.js";
+import { isGiven, namesOf, ownerOf } from "./names.js";
 import { stepOf } from "./operations.js";
 const TAKEN_OVER = "a later call of this client has asked for it with the same uuid. Leave out uuid, so that each call has its own";
 const RELEASED = "it was released with its uuid";
@@ -18,12 +18,18 @@ export function withOneLockPerOwner(service) {
     const claims = new Claims();
     return {
         ...service,
-        acquire: (options, uuid) => takingOver(claims.before(options, uuid), options, () => service.acquire(options, uuid)),
-        async hold(options, uuid, onReleaseFailure) {
-            const earlier = claims.before(options, uuid);
-            const claim = claims.add(namesOf({ key: options.key, also: options.also, uuid }));
+        acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
+        async hold(options, defaultNote, onReleaseFailure) {
+            const { key, also, uuid } = options;
+            if (!isGiven(uuid)) {
+                // No other call can have a new uuid before its grant.
+                const hold = await service.hold(options, defaultNote, onReleaseFailure);
+                return claims.grant(claims.add(namesOf({ key, also, uuid: hold.term.grant.config.uuid })), hold);
+            }
+            const earlier = claims.before(options);
+            const claim = claims.add(namesOf({ key, also, uuid: ownerOf(options) }));
             try {
-                return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
+                return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, defaultNote, onReleaseFailure)));
             }
             catch (error) {
                 claims.delete(claim);
@@ -83,8 +89,9 @@ class Claims {
         return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
     }
     /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
-    before({ key, also, uuid: given, signal }, uuid) {
-        return isGiven(given) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
+    before(options) {
+        const { key, also, uuid, signal } = options;
+        return isGiven(uuid) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid: ownerOf(options) })) : [];
     }
     add(names) {
         const claim = { names, hold: undefined, laterCalls: 0 };

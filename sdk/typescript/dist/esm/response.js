@@ -10,7 +10,8 @@ import { AuthenticationError, ContendedError, EverlockError, InvalidRequestError
 const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" };
 /** A field that only the successful responses to the other operations have. */
 const RESULTS = { status: "locked", list: "locks", revoke: "holders" };
-const CLASSES = new Map([
+/** The class of each code. */
+export const CLASSES = new Map([
     ["contended", ContendedError],
     ["queue_full", ContendedError],
     ["held_by_another", NotHeldError],

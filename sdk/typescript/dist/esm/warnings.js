@@ -50,7 +50,7 @@ const LOCK = {
     maxHold: "holdatmost maxduration",
     timeLimit: "deadline",
 };
-const CLIENT = {
+export const CLIENT = {
     endpoint: "url baseurl host",
     apiKey: "key token",
     prefix: "keyprefix namespace",
@@ -102,13 +102,12 @@ export class Warnings {
     constructor(report) {
         this.#report = report ?? ((message) => console.warn(`everlock: ${message}`));
     }
-    /** Warns of each option that the call does not take. */
-    checkOptions(call, options) {
-        const known = CALLS[call];
+    /** Warns of each option that the call does not take. Another package may have its own `known` options. */
+    checkOptions(call, options, known = CALLS[call]) {
         for (const [name, value] of Object.entries(options)) {
             const isPassedOn = LATER_CALLS.has(call) && PASSED_ON.has(name);
             if (value !== undefined && !Object.hasOwn(known, name) && !isPassedOn) {
-                this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name)}`);
+                this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name, known)}`);
             }
         }
     }
@@ -123,12 +122,12 @@ export class Warnings {
         }
     }
 }
-function remedy(call, name) {
+function remedy(call, name, known) {
     if (call === "acquire" && Object.hasOwn(LOCK, name)) {
         return ": use lock or withLock";
     }
     const given = simplified(name);
-    const options = Object.entries(CALLS[call]);
+    const options = Object.entries(known);
     const same = options.filter(([option, synonyms]) => [option, ...synonyms.split(" ")].some((word) => word !== "" && simplified(word) === given));
     const likely = same.length > 0 ? same : options.filter(([option]) => isTypo(given, simplified(option)));
     return likely.length > 0 ? `: did you mean ${likely.map(([option]) => option).join(" or ")}?` : "";

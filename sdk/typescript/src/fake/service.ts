@@ -2,6 +2,7 @@
 
 import { EverlockError, NotHeldError } from "../errors.js";
 import type { ListedHolder, ListedLock } from "../listing.js";
+import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
 import type { Service } from "../service.js";
 import type { ExtendOptions, Extended, ReleaseOptions, StatusResponse } from "../types.js";
@@ -16,12 +17,14 @@ const STRANGER: ListedHolder = { acquisition: null, note: null, heldFor: null, r
 /** The operations on a table. */
 export function serviceOf(table: Table, limits: Limits): Service {
   return {
-    async acquire(options, uuid) {
+    async acquire(options) {
+      const uuid = ownerOf(options);
       limits.acquire(options, uuid);
       const lease = leaseOf(options);
       return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
     },
-    async hold(options, uuid, onReleaseFailure) {
+    async hold(options, defaultNote, onReleaseFailure) {
+      const uuid = ownerOf(options, defaultNote);
       limits.acquire(options, uuid);
       const lease = leaseOf(options);
       const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;

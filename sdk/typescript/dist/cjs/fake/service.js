@@ -3,6 +3,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.serviceOf = serviceOf;
 const errors_js_1 = require("../errors.js");
+const names_js_1 = require("../names.js");
 const operations_js_1 = require("../operations.js");
 const answers_js_1 = require("./answers.js");
 const hold_js_1 = require("./hold.js");
@@ -12,12 +13,14 @@ const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null
 /** The operations on a table. */
 function serviceOf(table, limits) {
     return {
-        async acquire(options, uuid) {
+        async acquire(options) {
+            const uuid = (0, names_js_1.ownerOf)(options);
             limits.acquire(options, uuid);
             const lease = (0, answers_js_1.leaseOf)(options);
             return (0, answers_js_1.grantOf)(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
         },
-        async hold(options, uuid, onReleaseFailure) {
+        async hold(options, defaultNote, onReleaseFailure) {
+            const uuid = (0, names_js_1.ownerOf)(options, defaultNote);
             limits.acquire(options, uuid);
             const lease = (0, answers_js_1.leaseOf)(options);
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;

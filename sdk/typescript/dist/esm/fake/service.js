@@ -1,5 +1,6 @@
 /** Answers the operations of a client from the table of the test double. */
 import { EverlockError, NotHeldError } from "../errors.js";
+import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
 import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
@@ -9,12 +10,14 @@ const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null
 /** The operations on a table. */
 export function serviceOf(table, limits) {
     return {
-        async acquire(options, uuid) {
+        async acquire(options) {
+            const uuid = ownerOf(options);
             limits.acquire(options, uuid);
             const lease = leaseOf(options);
             return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
         },
-        async hold(options, uuid, onReleaseFailure) {
+        async hold(options, defaultNote, onReleaseFailure) {
+            const uuid = ownerOf(options, defaultNote);
             limits.acquire(options, uuid);
             const lease = leaseOf(options);
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
