@@ -1,0 +1,33 @@
+/** The classes of the addon. `src/port.rs` explains their methods. */
+
+/** A client of the library. */
+export interface NativeClient {
+  readonly opaque: unique symbol;
+}
+
+/** The calls of a client. */
+export type Operation = "acquire" | "lock" | "extend" | "release" | "status" | "list" | "revoke" | "settle";
+
+/** The calls of a lock. */
+export type Change = "extend" | "setTimeLimit" | "upgrade" | "downgrade" | "release";
+
+/** Why a lock is lost. */
+export type LossCause = "expired" | "gone" | "revoked" | "time_limit" | "max_hold";
+
+/** The library, for one event loop. */
+export interface NativePort {
+  client(number: number, options: string): NativeClient;
+  call(number: number, client: NativeClient, operation: Operation, body: string): void;
+  change(number: number, lock: number, operation: Change, millis: number): void;
+  cancel(number: number): void;
+  collect(): string;
+  remaining(lock: number): number;
+  loss(lock: number): LossCause | null;
+  disown(lock: number): void;
+  finish(): void;
+}
+
+/** What the addon exports. */
+export interface Addon {
+  readonly Port: new (wake: () => void) => NativePort;
+}

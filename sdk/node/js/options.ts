@@ -1,0 +1,128 @@
+/** The options of a client, and their checks. The library checks the URLs and the other settings of the connections. */
+
+import { resolve } from "node:path";
+import { ConfigurationError } from "../../typescript/src/errors.js";
+import { describe, isGiven } from "../../typescript/src/names.js";
+import type { ClientOptions as HttpOptions } from "../../typescript/src/types.js";
+import { CLIENT, type Synonyms } from "../../typescript/src/warnings.js";
+
+/** One URL for each Redis server. A text may have several, separated by commas. */
+export type Urls = string | URL | readonly (string | URL)[];
+
+/**
+ * The options of a client. It also takes those of the HTTP client, so that a program changes only its import and its
+ * address. Of these, `fetch`, `nodeHttp`, `headers` and `timeoutMs` have no effect.
+ */
+export interface ClientOptions extends Omit<HttpOptions, "endpoint" | "apiKey" | "retry"> {
+  /** The URLs of Redis, such as `redis://127.0.0.1:6379?init=30s`. */
+  readonly endpoint: Urls;
+  /** It has no effect without a proxy. A client that has one needs the key's `identity`. */
+  readonly apiKey?: string | undefined;
+  /** With `false`, a wait does not outlast an outage of Redis. Other values have no effect. */
+  readonly retry?: HttpOptions["retry"];
+  /** The identity of the API key whose locks this client shares. Default `anonymous`, as on a proxy without keys. */
+  readonly identity?: string | undefined;
+  /** The start of all keys in Redis. Default `Evermind`. With `""`, a key is the name of its lock, as in node-redlock. */
+  readonly globalPrefix?: string | undefined;
+  /** Milliseconds within which each server must respond. Default 300. */
+  readonly nodeTimeoutMs?: number | undefined;
+  /** Milliseconds for which a request retries in an outage, also with `wait: 0`. By default, it retries for its whole wait. */
+  readonly patienceMs?: number | undefined;
+  /** A file with the password of the servers. It is read again for each new connection. */
+  readonly passwordFile?: string | undefined;
+  /** A PEM file with the certificate authorities for `rediss://`. By default, those of the system count. */
+  readonly caFile?: string | undefined;
+  /** A PEM file with the client's certificate. It needs `keyFile`. */
+  readonly certFile?: string | undefined;
+  /** A PEM file with the key of `certFile`. */
+  readonly keyFile?: string | undefined;
+}
+
+/** Each option, with the names that other clients have for it. */
+export const OPTIONS: Synonyms<ClientOptions> = {
+  ...CLIENT,
+  endpoint: `${CLIENT.endpoint} urls nodes redis`,
+  identity: "",
+  globalPrefix: "",
+  nodeTimeoutMs: "commandtimeout",
+  patienceMs: "",
+  passwordFile: "",
+  caFile: "ca",
+  certFile: "cert",
+  keyFile: "",
+};
+
+/** Other commas belong to a password, or to the hosts of one URL. */
+const BETWEEN_URLS = /[,\s]+(?=[a-z+]+:\/\/)/i;
+const MEMORY = "memory://";
+const EXAMPLE = "redis://127.0.0.1:6379?init=30s";
+
+/** Whether the first argument of the constructor is not the options. */
+export function isUrls(value: Urls | ClientOptions): value is Urls {
+  return typeof value !== "object" || value === null || Array.isArray(value) || value instanceof URL;
+}
+
+/** The fields of `Options` in `src/client.rs`. For locks in memory, `urls` is null. */
+export function nativeOptions(options: ClientOptions): { readonly urls: string[] | null } {
+  const { globalPrefix, identity, nodeTimeoutMs, patienceMs, certFile, keyFile } = options;
+  const urls = urlsOf(options.endpoint);
+  for (const [name, value] of Object.entries({ nodeTimeoutMs, patienceMs })) {
+    if (isGiven(value) && !(Number.isSafeInteger(value) && value >= 0)) {
+      throw new ConfigurationError(`${name} is ${describe(value)}: it takes a whole number of milliseconds`);
+    }
+  }
+  for (const [name, value] of Object.entries({ globalPrefix, identity })) {
+    if (isGiven(value) && typeof value !== "string") {
+      throw new ConfigurationError(`${name} is ${describe(value)}: it takes a string`);
+    }
+  }
+  if (globalPrefix === ":none") {
+    throw new ConfigurationError('globalPrefix must be "" for keys without a prefix: only the command takes ":none"');
+  }
+  if (isGiven(certFile) !== isGiven(keyFile)) {
+    throw new ConfigurationError("a client certificate needs both certFile and keyFile");
+  }
+  checkIdentity(options, urls);
+  const files = (["passwordFile", "caFile", "certFile", "keyFile"] as const).map((name) => [name, pathOf(name, options[name])]);
+  return { urls, globalPrefix, identity, nodeTimeoutMs, patienceMs, ...Object.fromEntries(files) };
+}
+
+/** No error shows a URL, since it may contain a password. */
+function urlsOf(given: unknown): string[] | null {
+  const urls = [given].flat().flatMap((text: unknown) => {
+    if (typeof text !== "string" && !(text instanceof URL)) {
+      const remedy = typeof text === "object" && text !== null ? ". The client opens its own connections" : "";
+      throw new ConfigurationError(`the URL of Redis is ${describe(text)}: it takes a string such as ${EXAMPLE}${remedy}`);
+    }
+    return String(text).trim().split(BETWEEN_URLS);
+  });
+  if (urls.some((url) => /^https?:/i.test(url))) {
+    throw new ConfigurationError(`@everlock/node takes the URL of Redis, such as ${EXAMPLE}. For that of a proxy, use @everlock/client`);
+  }
+  if (!urls.some((url) => url.toLowerCase().startsWith(MEMORY))) {
+    return urls;
+  }
+  if (urls.length > 1 || urls[0] !== MEMORY) {
+    throw new ConfigurationError(`for locks in memory, the URL must be exactly ${MEMORY}, without a host or another URL`);
+  }
+  return null;
+}
+
+/** Over HTTP, the API key selects the identity. The library itself looks for a key in the variables of the process. */
+function checkIdentity({ apiKey, identity, globalPrefix }: ClientOptions, urls: readonly string[] | null): void {
+  if (apiKey && !isGiven(identity) && globalPrefix !== "" && urls?.some((url) => /[?&]identity=/.test(url)) === false) {
+    throw new ConfigurationError(
+      "an API key is set, but has no effect without a proxy, so this client would share no lock with those that send " +
+        'the key. To share theirs, give it identity: "ID", where ID is the identity of the key. For the locks of a ' +
+        'proxy without API keys, give it identity: "anonymous"',
+    );
+  }
+}
+
+/** The file is read again later, when the process may have another working directory. */
+function pathOf(name: string, path: unknown): string | undefined {
+  if (isGiven(path) && (typeof path !== "string" || path === "" || path.includes("\n"))) {
+    throw new ConfigurationError(`${name} takes the path of a file, as a string, and not its content`);
+  }
+  return typeof path === "string" ? resolve(path) : undefined;
+}

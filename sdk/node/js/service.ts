@@ -1,0 +1,142 @@
+/** The operations of a client on the addon. Their requests and responses are those of the HTTP API. */
+
+import { untilAborted } from "../../typescript/src/clock.js";
+import type { ListResponse, RevokeResponse } from "../../typescript/src/listing.js";
+import { isGiven, ownerOf } from "../../typescript/src/names.js";
+import { checkFinite, heldLock, stepOf } from "../../typescript/src/operations.js";
+import { Releases } from "../../typescript/src/releases.js";
+import type { Service } from "../../typescript/src/service.js";
+import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock, LockOptions, Released, StatusResponse } from "../../typescript/src/types.js";
+import { longestWaitOf } from "../../typescript/src/waiting.js";
+import type { Warnings } from "../../typescript/src/warnings.js";
+import { bodyOf } from "./errors.js";
+import { NativeHold } from "./hold.js";
+import type { NativeClient, Operation } from "./native.js";
+import { type Outcome, port } from "./port.js";
+
+/** A hundred years, which is the addon's longest wait. JSON has no `Infinity`. */
+const FOREVER = 100 * 365 * 86_400_000;
+
+/** What a client adds to its requests. */
+export interface Settings {
+  readonly client: NativeClient;
+  /** It is empty, or ends with a colon. */
+  readonly prefix: string;
+  /** Whether a wait outlasts outages, unless it has `retryAttempts`. */
+  readonly isPatient: boolean;
+  /** The port keeps them only for as long as the client exists. */
+  readonly warnings: Warnings;
+}
+
+/** The operations of the client with these settings. */
+export function nativeService(settings: Settings): Service {
+  const { client, prefix } = settings;
+  const releases = new Releases();
+
+  async function ask<T>(operation: Operation, request: { readonly key: string }, { key, signal }: Abortable & { key: string }): Promise<T> {
+    checkFinite(request);
+    signal?.throwIfAborted();
+    return bodyOf(await untilAborted(port().call<T>(client, operation, request).outcome, signal), key);
+  }
+
+  async function wait(operation: "acquire" | "lock", options: LockOptions, defaultNote?: string): Promise<Outcome<Acquired>> {
+    const { key, also, uuid, signal } = options;
+    const request = requestOf(options, settings, defaultNote);
+    if (isGiven(uuid)) {
+      // A release by the uuid could otherwise end the new lock.
+      await untilAborted(releases.beforeAcquire({ key, also, uuid: ownerOf(options) }), signal);
+    }
+    signal?.throwIfAborted();
+    const call = port().call<Acquired>(client, operation, request);
+    return await (signal === undefined ? call.outcome : port().cancellable(call, signal));
+  }
+
+  return {
+    acquire: async (options) => grantOf(await wait("acquire", options), options, prefix),
+    async hold(options, defaultNote, onReleaseFailure) {
+      const outcome = await wait("lock", options, defaultNote);
+      return new NativeHold(client, outcome[1], grantOf(outcome, options, prefix), options, onReleaseFailure);
+    },
+    extend(options) {
+      const { lease, extendBy, validFor, receipt } = options;
+      const request = { ...withPrefix(options, prefix), validFor, receipt, ...(extendBy === undefined ? { lease } : { extendBy }) };
+      return ask<Extended>("extend", request, options);
+    },
+    async release(options) {
+      // The signal ends only the wait for the response.
+      const send = (): Promise<Released> => ask("release", withPrefix(options, prefix), { key: options.key });
+      return await untilAborted(releases.track(options, send), options.signal);
+    },
+    status: (options) => ask<StatusResponse>("status", { key: prefix + options.key }, options),
+    async list({ prefix: start, cursor, leftovers, signal }) {
+      signal?.throwIfAborted();
+      const { outcome } = port().call<ListResponse>(client, "list", { prefix: prefix + (start ?? ""), cursor, leftovers });
+      const page = bodyOf(await untilAborted(outcome, signal), undefined);
+      return { ...page, locks: page.locks.map((lock) => Object.assign(lock, { key: lock.key.slice(prefix.length) })) };
+    },
+    revoke(options) {
+      const request = { key: prefix + options.key, acquisition: options.acquisition };
+      return ask<RevokeResponse>("revoke", request, options);
+    },
+    async settled() {
+      await port().releases();
+      await port().call(client, "settle", {}).outcome;
+    },
+  };
+}
+
+function withPrefix(options: HeldLock, prefix: string): HeldLock {
+  return { ...heldLock(options), key: prefix + options.key, also: options.also?.map((key) => prefix + key) };
+}
+
+/** The fields of the HTTP API, and those of `Extras` in `src/acquire.rs`. */
+function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }: Settings, defaultNote: string | undefined): object {
+  const { key, also, uuid, wait, retryAttempts, maxHold, timeLimit } = options;
+  const note = options.note ?? defaultNote;
+  const request = {
+    key: prefix + key,
+    also: also?.map((other) => prefix + other),
+    uuid: isGiven(uuid) ? String(ownerOf(options)) : undefined,
+    note: isGiven(note) ? String(note) : undefined,
+    lease: options.lease,
+    leaseUpTo: options.leaseUpTo,
+    wait: wait !== undefined && wait > FOREVER ? FOREVER : wait,
+    retryAttempts,
+    retryDelay: options.retryDelay,
+    retryJitter: options.retryJitter,
+    fifo: options.fifo,
+    permits: options.permits,
+    take: options.take,
+    shared: options.shared,
+    exclusive: options.exclusive,
+    upgradable: options.upgradable,
+    upgrade: options.upgrade,
+    downgrade: options.downgrade,
+    step: stepOf(options),
+    minHold: options.minHold,
+    keepPlace: options.keepPlace,
+    place: options.place,
+    keepPrecedence: options.keepPrecedence,
+    precedence: options.precedence,
+    maxHold: maxHold === Infinity ? undefined : maxHold,
+    timeLimit: timeLimit === Infinity ? undefined : timeLimit,
+    renew: options.renew,
+    patientFor: isPatient && !isGiven(retryAttempts) && wait !== 0 ? Math.min(longestWaitOf(options), FOREVER) || 0 : undefined,
+  };
+  checkFinite(request);
+  return request;
+}
+
+/** Returns the grant with the caller's own keys and wait, or throws the error. */
+function grantOf(outcome: Outcome<Acquired>, { key, also, wait }: AcquireOptions, prefix: string): Acquired {
+  const grant = bodyOf(outcome, key);
+  grant.config.key = key;
+  if (wait !== undefined && grant.config.wait !== undefined) {
+    grant.config.wait = wait;
+  }
+  if (grant.fencingTokens !== undefined && also !== undefined) {
+    grant.config.also = also;
+    grant.fencingTokens = Object.fromEntries(Object.entries(grant.fencingTokens).map(([name, token]) => [name.slice(prefix.length), token]));
+  }
+  return grant;
+}

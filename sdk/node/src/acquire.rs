@@ -1,0 +1,159 @@
+//! The calls that wait for a lock: `acquire`, and `lock`, which gets a guard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use everlock::internal::binding::Connection;
+use everlock::internal::prelude::*;
+use everlock::internal::{AttemptCounter, CallState, Caller, Locks, Minimum, Spec, Want};
+use everlock::{Error, Grant, Redlock, Resource};
+use everlock_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use crate::client::max_lease;
+use crate::lock::Uncollected;
+use crate::outcome::{Failure, Outcome, Success, parse, text};
+use crate::queue::{Event, Queue};
+
+/// A hundred years, which JavaScript sends for a wait without a limit.
+const MAX_WAIT: Duration = Duration::from_hours(24 * 365 * 100);
+
+/// What the HTTP client sees to by itself, so that the API has no field for it or hides whether it was given. Times are in
+/// milliseconds.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Extras {
+    uuid: Option<IgnoredAny>,
+    lease: Option<f64>,
+    min_hold: Option<f64>,
+    max_hold: Option<f64>,
+    time_limit: Option<f64>,
+    renew: Option<bool>,
+    /// For an owner id that the library makes.
+    note: Option<String>,
+    /// For how long the request outlasts outages. Without it, the client's patience decides.
+    patient_for: Option<f64>,
+}
+
+pub(crate) fn duration(millis: f64) -> Duration {
+    Duration::try_from_secs_f64(millis / 1_000.0).map_or(MAX_WAIT, |time| time.min(MAX_WAIT))
+}
+
+struct Request<'a> {
+    redlock: &'a Redlock,
+    locks: Locks,
+    spec: Spec,
+    config: AcquireConfig,
+    extras: Extras,
+}
+
+impl<'a> Request<'a> {
+    async fn read(connection: &'a Arc<Connection>, body: &str) -> Result<Self, Failure> {
+        let (request, mut extras): (AcquireRequest, Extras) = (parse(body)?, parse(body)?);
+        let within =
+            extras.patient_for.map_or_else(|| connection.patience_for(Duration::ZERO), duration);
+        let redlock = connection.redlock(within).await?;
+        let (config, mut spec) =
+            request.check(MAX_WAIT, max_lease(redlock), redlock.default_lease())?;
+        let is_conversion = matches!(spec.want, Want::Upgrade { .. } | Want::Downgrade { .. });
+        if extras.uuid.is_none() && !is_conversion {
+            (spec.owner, spec.note) = (None, extras.note.take().map(Into::into));
+        }
+        spec.want = config.step.iter().fold(spec.want, Want::after);
+        (spec.caller, spec.is_patient) = (Caller::Handle, extras.patient_for.is_some());
+        let names =
+            std::iter::once(&config.key).chain(&config.also).map(|key| Resource::new(key.as_str()));
+        let locks = names.collect::<Result<Vec<_>, _>>().map_err(Error::from)?.into();
+        Ok(Self { redlock, locks, spec, config, extras })
+    }
+}
+
+/// Acquires a lock that nothing renews.
+pub(crate) async fn acquire(connection: &Arc<Connection>, body: &str) -> Outcome {
+    let Request { redlock, locks, spec, config, extras } = Request::read(connection, body).await?;
+    let state = CallState::new(AttemptCounter::default(), config.place.clone());
+    let grant = match redlock.acquire_tentatively(locks, spec, state).await {
+        Ok(locks) => locks.take(),
+        Err(error) => return Err(refused(config, error)),
+    };
+    // The caller's own owner may hold the lock from another call, too.
+    let mut unseen = Unseen { redlock: redlock.clone(), grant, is_released: extras.uuid.is_none() };
+    Ok(Success::Timed(Box::new(move || {
+        unseen.keep();
+        let Unseen { redlock, grant, .. } = &unseen;
+        let mut body = granted(redlock, grant, config);
+        (body.step, body.receipt) =
+            (Some(grant.step().to_string()), receipt(redlock, || grant.receipt()));
+        text(&body)
+    })))
+}
+
+/// Acquires a lock with a guard. It gets the number of this `call`.
+pub(crate) async fn lock(
+    connection: &Arc<Connection>,
+    body: &str,
+    queue: Arc<Queue>,
+    call: u32,
+) -> Outcome {
+    let Request { redlock, locks, spec, mut config, extras } =
+        Request::read(connection, body).await?;
+    // A guard chooses its default lease, and covers a minimum hold by itself.
+    let mut spec = spec.with_lease(extras.lease.map(duration));
+    spec.minimum = Minimum::of(extras.min_hold.map(duration).unwrap_or_default());
+    (spec.max_hold, spec.time_limit) =
+        (extras.max_hold.map(duration), extras.time_limit.map(duration));
+    spec.is_renewed = extras.renew != Some(false);
+    let guard = match redlock.acquire_guard(locks, spec).await {
+        Ok(guard) => guard,
+        Err(Error::Lost) if extras.uuid.is_some() => {
+            let message = "the lock is busy: another call of this client has asked for it with the same uuid. Leave out \
+                           uuid, so that each call has its own";
+            return Err(Failure::new(Code::Contended.name(), message));
+        }
+        Err(error) => return Err(refused(config, error)),
+    };
+    guard.on_lost(move |_| queue.push(Event::Lost(call)));
+    config.lease = millis(guard.lease());
+    let body = text(&granted(redlock, &guard, config));
+    Ok(Success::Locked(Uncollected::new(guard), body))
+}
+
+fn granted(redlock: &Redlock, grant: &Grant, mut config: AcquireConfig) -> AcquireResponse {
+    let mut body = AcquireResponse::granted(redlock, grant, (!config.also.is_empty()).then_some(0));
+    grant.owner().as_str().clone_into(&mut config.uuid);
+    body.renewal_lease = config.is_renewed.then(|| millis(redlock.default_lease()));
+    body.config = Some(config);
+    body
+}
+
+fn refused(config: AcquireConfig, error: Error) -> Failure {
+    if matches!(error, Error::Config(_)) {
+        return error.into();
+    }
+    let (code, message) = (Code::of(&error), error.to_string().into());
+    Failure(json!(AcquireResponse::refused(config, error.attempts(), code, message, Some(&error))))
+}
+
+/// A grant that JavaScript has not collected yet.
+struct Unseen {
+    redlock: Redlock,
+    grant: Grant,
+    /// Whether dropping it releases the lock.
+    is_released: bool,
+}
+
+impl Unseen {
+    const fn keep(&mut self) {
+        self.is_released = false;
+    }
+}
+
+impl Drop for Unseen {
+    fn drop(&mut self) {
+        if self.is_released {
+            self.redlock.release_in_background(&self.grant);
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The calls and the locks of one event loop, by the numbers that JavaScript has given them.
+//!
+//! Invariant: only the library's thread drops a grant or a guard, since that may send commands.
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+
+use everlock::internal::LossCause;
+use everlock::internal::binding::Connection;
+use everlock::internal::prelude::*;
+use everlock_api::Code;
+use tokio::runtime::Handle;
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::lock::Lock;
+use crate::outcome::{Failure, Outcome, Success, text};
+use crate::queue::{Completion, Event, Queue};
+
+/// How long an exit waits for the releases that are under way. Each client then has its own time to drain.
+const CALLS_END_WITHIN: Duration = Duration::from_secs(2);
+
+const TOO_LATE: &str =
+    "the lock has ended before the event loop had time for it: choose a longer lease or time limit";
+
+struct Call {
+    task: JoinHandle<()>,
+    /// Whether it may wait for a lock, so that an exit ends it.
+    is_wait: bool,
+    is_cancelled: bool,
+}
+
+pub(crate) struct Calls {
+    pub(crate) runtime: Handle,
+    pub(crate) queue: Arc<Queue>,
+    running: HashMap<u32, Call>,
+    locks: HashMap<u32, Lock>,
+    clients: Vec<Weak<Connection>>,
+}
+
+impl Calls {
+    pub(crate) fn new(runtime: Handle, queue: Arc<Queue>) -> Self {
+        Self { runtime, queue, running: HashMap::new(), locks: HashMap::new(), clients: Vec::new() }
+    }
+
+    /// Remembers a client for the exit.
+    pub(crate) fn add_client(&mut self, connection: &Arc<Connection>) {
+        if self.clients.len() == self.clients.capacity() {
+            self.clients.retain(|client| client.strong_count() > 0);
+        }
+        self.clients.push(Arc::downgrade(connection));
+    }
+
+    pub(crate) fn begin(
+        &mut self,
+        number: u32,
+        is_wait: bool,
+        work: impl Future<Output = Outcome> + Send + 'static,
+    ) {
+        let completion = Completion::new(Arc::clone(&self.queue), number);
+        let task = self.runtime.spawn(async move { completion.finish(work.await) });
+        self.running.insert(number, Call { task, is_wait, is_cancelled: false });
+    }
+
+    /// Drops the future of a call, or the grant that it has returned. An upgrade that has succeeded stays.
+    pub(crate) fn cancel(&mut self, number: u32) {
+        if let Some(call) = self.running.get_mut(&number) {
+            call.is_cancelled = true;
+            call.task.abort();
+        }
+    }
+
+    pub(crate) fn lock(&self, number: u32) -> Option<&Lock> {
+        self.locks.get(&number)
+    }
+
+    pub(crate) fn take_lock(&mut self, number: u32) -> Option<Lock> {
+        self.locks.remove(&number)
+    }
+
+    /// Ends the renewals of a lock, and leaves it to its lease.
+    pub(crate) fn disown(&mut self, number: u32) {
+        if let Some(lock) = self.locks.remove(&number) {
+            self.runtime.spawn(async move {
+                lock.held.disown();
+                drop(lock);
+            });
+        }
+    }
+
+    /// All events, as a JSON array. Each is an array of its kind, its number and a value.
+    pub(crate) fn collect(&mut self) -> String {
+        let mut all = String::from("[");
+        for event in self.queue.take() {
+            let (kind, number, value) = match event {
+                Event::Ended(number, outcome) => match self.end(number, outcome) {
+                    Ok(body) => ("done", number, body),
+                    Err(Failure(body)) => ("failed", number, body.to_string()),
+                },
+                Event::Lost(number) => ("lost", number, text(&self.lose(number).map(<&str>::from))),
+                Event::Warning(number, line) => ("warning", number, text(&line)),
+            };
+            let comma = if all.len() > 1 { "," } else { "" };
+            let _ = write!(all, "{comma}[\"{kind}\",{number},{value}]");
+        }
+        all + "]"
+    }
+
+    fn end(&mut self, number: u32, outcome: Outcome) -> Result<String, Failure> {
+        let is_cancelled = self.running.remove(&number).is_none_or(|call| call.is_cancelled);
+        match outcome? {
+            Success::Body(body) => Ok(body),
+            Success::Converted(number, held, body) => {
+                if let Some(lock) = self.locks.get_mut(&number) {
+                    lock.held = held;
+                }
+                Ok(body)
+            }
+            grant if is_cancelled => {
+                self.discard(grant);
+                Err(Failure::new(Code::Unavailable.name(), "the wait was cancelled"))
+            }
+            Success::Timed(body) => Ok(body()),
+            Success::Locked(lock, body) => match lock.collect() {
+                Ok(lock) => {
+                    self.locks.insert(number, lock);
+                    Ok(body)
+                }
+                Err(ended) => {
+                    self.discard(ended);
+                    Err(Failure::new(Code::Unavailable.name(), TOO_LATE))
+                }
+            },
+        }
+    }
+
+    /// Forgets a lock that is lost. One that is revoked keeps others out until its holder releases it.
+    fn lose(&mut self, number: u32) -> Option<LossCause> {
+        let cause = self.locks.get(&number)?.held.loss();
+        if cause != Some(LossCause::Revoked) {
+            let lock = self.locks.remove(&number);
+            self.discard(lock);
+        }
+        cause
+    }
+
+    fn discard(&self, value: impl Send + 'static) {
+        self.runtime.spawn(async move { drop(value) });
+    }
+
+    /// Ends all waits, and blocks until the nodes have the releases. JavaScript gets no outcome of these calls.
+    pub(crate) fn finish(&mut self) {
+        let calls: Vec<_> = self.running.drain().map(|(_, call)| call).collect();
+        calls.iter().filter(|call| call.is_wait).for_each(|call| call.task.abort());
+        let (queue, clients) = (Arc::clone(&self.queue), self.clients.clone());
+        let (sender, finished) = mpsc::channel::<()>();
+        self.runtime.spawn(async move {
+            let deadline = tokio::time::Instant::now() + CALLS_END_WITHIN;
+            for call in calls {
+                let _ = tokio::time::timeout_at(deadline, call.task).await;
+            }
+            drop(queue.take());
+            let drains =
+                clients.iter().filter_map(Weak::upgrade).map(|it| async move { it.drain().await });
+            drains.collect::<JoinSet<()>>().join_all().await;
+            drop(sender);
+        });
+        let _ = finished.recv();
+    }
+
+    /// The event loop has ended. The process may go on, but nothing works under these locks any more.
+    pub(crate) fn close(&mut self) {
+        for number in self.locks.keys().copied().collect::<Vec<_>>() {
+            self.disown(number);
+        }
+        self.finish();
+    }
+}

@@ -1,0 +1,120 @@
+//! A client: its settings, and the way of its warnings to JavaScript.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use everlock::Redlock;
+use everlock::internal::binding::{ClientSettings, Connection, File, warnings_to};
+use everlock::internal::{LONGEST_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
+use everlock::observer::{self, Observer};
+use everlock::tracing::TracingObserver;
+use everlock_api::millis;
+use napi_derive::napi;
+use serde::Deserialize;
+use tokio::runtime::Handle;
+use tracing::Dispatch;
+
+use crate::outcome::parse;
+use crate::queue::{Event, Queue};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Options {
+    /// `None` for nodes in memory.
+    urls: Option<Vec<String>>,
+    global_prefix: Option<String>,
+    identity: Option<String>,
+    node_timeout_ms: Option<u64>,
+    patience_ms: Option<u64>,
+    password_file: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
+    cert_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
+}
+
+impl Options {
+    fn settings(self) -> Result<ClientSettings, String> {
+        let node_timeout = self.node_timeout_ms.map(Duration::from_millis);
+        if let Some(time) =
+            node_timeout.filter(|it| !(MIN_NODE_TIMEOUT..=MAX_NODE_TIMEOUT).contains(it))
+        {
+            let [time, least, most] = [time, MIN_NODE_TIMEOUT, MAX_NODE_TIMEOUT].map(millis);
+            return Err(format!("nodeTimeoutMs is {time}: it takes {least} to {most}"));
+        }
+        let settings = ClientSettings {
+            urls: self.urls,
+            global_prefix: self.global_prefix,
+            identity: self.identity,
+            // JavaScript makes the note, as it does for the HTTP client.
+            process_note: Some(false),
+            node_timeout,
+            patience: self.patience_ms.map(Duration::from_millis),
+            password_file: self.password_file,
+            ca: read("caFile", self.ca_file)?,
+            certificate: read("certFile", self.cert_file)?.zip(read("keyFile", self.key_file)?),
+            spelling: |setting, value| format!("{}: {value:?}", setting.replace("_p", "P")),
+        };
+        settings.check().map_err(|error| error.to_string())?;
+        Ok(settings)
+    }
+}
+
+fn read(option: &str, path: Option<PathBuf>) -> Result<Option<File>, String> {
+    let read = |path: PathBuf| match std::fs::read(&path) {
+        Ok(content) => Ok((path, content)),
+        Err(error) => Err(format!("{option} can't be read: {}: {error}", path.display())),
+    };
+    path.map(read).transpose()
+}
+
+/// A client that has started in an outage does not know it yet. The library then checks the lease later.
+pub(crate) fn max_lease(redlock: &Redlock) -> Duration {
+    redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE)
+}
+
+/// Writes the warnings of one client to its own subscriber.
+struct Warnings(Dispatch, TracingObserver);
+
+impl Observer for Warnings {
+    fn event(&self, event: &observer::Event<'_>) {
+        // The signal of a lock tells of its loss, and a revocation is what the caller has asked for.
+        if !matches!(event, observer::Event::LockLost { .. } | observer::Event::Revoking { .. }) {
+            tracing::dispatcher::with_default(&self.0, || self.1.event(event));
+        }
+    }
+}
+
+/// A client, which connects at its first call. Its connections end when JavaScript collects it.
+#[napi]
+pub struct Client {
+    pub(crate) connection: Arc<Connection>,
+    runtime: Handle,
+}
+
+impl Client {
+    /// The error is the message for the user.
+    pub(crate) fn new(
+        runtime: &Handle,
+        queue: &Arc<Queue>,
+        number: u32,
+        options: &str,
+    ) -> Result<Self, String> {
+        let settings = parse::<Options>(options).map_err(|invalid| invalid.message)?.settings()?;
+        let queue = Arc::clone(queue);
+        let warn = move |line| queue.push(Event::Warning(number, line));
+        let observer = Arc::new(Warnings(warnings_to(warn.clone()), TracingObserver::new()));
+        let connection =
+            Connection::new(Arc::new(settings), Arc::default(), observer, move |line| {
+                warn(line.to_owned())
+            });
+        Ok(Self { connection, runtime: runtime.clone() })
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        let connection = Arc::clone(&self.connection);
+        self.runtime.spawn(async move { connection.drain().await });
+    }
+}

@@ -1,0 +1,98 @@
+//! How a call has ended. Its JSON is the body that the HTTP API would send.
+
+use everlock::{ConfigError, Error, Held};
+use everlock_api::{Code, Invalid, free_in};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::lock::Uncollected;
+
+pub(crate) type Outcome = Result<Success, Failure>;
+
+pub(crate) enum Success {
+    Body(String),
+    /// A body with a validity. That must count from the time at which JavaScript gets it.
+    Timed(Box<dyn FnOnce() -> String + Send>),
+    /// A new lock, which gets the number of its call.
+    Locked(Uncollected, String),
+    /// The lock with this number has a new term.
+    Converted(u32, Held, String),
+}
+
+impl Success {
+    pub(crate) fn of(body: &impl Serialize) -> Self {
+        Self::Body(text(body))
+    }
+
+    pub(crate) fn empty() -> Self {
+        Self::Body("null".to_owned())
+    }
+}
+
+/// A body with a `code` and a `message`.
+pub(crate) struct Failure(pub(crate) Value);
+
+impl Failure {
+    pub(crate) fn new(code: &str, message: &str) -> Self {
+        Self(json!({ "code": code, "message": message }))
+    }
+}
+
+impl From<Invalid> for Failure {
+    fn from(invalid: Invalid) -> Self {
+        Self::new(Code::InvalidRequest.name(), &invalid.message)
+    }
+}
+
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Self {
+        match error {
+            ConfigError::Unreachable { .. } => {
+                Self::new(Code::Unavailable.name(), &error.to_string())
+            }
+            ConfigError::CannotInitialise { problem } => Self::new("configuration", &problem),
+            _ => Self::new(error.code(), &error.to_string()),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        if let Error::Config(error) = error {
+            return error.into();
+        }
+        let mut failure = Self::new(Code::of(&error).name(), &error.to_string());
+        if let Some(millis) = free_in(&error) {
+            failure.0["retryAfter"] = millis.into();
+        }
+        if let Error::StepOutdated { step } = error {
+            failure.0["step"] = step.to_string().into();
+        }
+        failure
+    }
+}
+
+pub(crate) fn text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("the keys of all bodies are strings")
+}
+
+/// Reads the options of a call or of a client. The error names the option.
+pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Invalid> {
+    serde_json::from_str(json).map_err(|error| {
+        // Only invalid options pay for the search.
+        let found =
+            serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json));
+        let option = found.err().map(|it| it.path().to_string()).unwrap_or_default();
+        let error = error.to_string();
+        // The parser quotes a value of the wrong type, which may be a secret.
+        let message = match error
+            .rsplit_once(", expected ")
+            .and_then(|(_, end)| end.split(" at line ").next())
+        {
+            Some(kind) => format!("{option} has the wrong type: it takes {kind}"),
+            None => format!("{option} is not valid Unicode: it has half of a surrogate pair"),
+        };
+        Invalid { message: message.into(), max_wait: None }
+    })
+}

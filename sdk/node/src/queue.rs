@@ -1,0 +1,74 @@
+//! Takes events from the library's threads to the event loop.
+//!
+//! Invariant: while the queue has events, JavaScript has been woken, or is about to be.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::outcome::{Failure, Outcome};
+
+/// While the event loop is blocked, warnings beyond this number of events are dropped.
+const MOST_WITH_WARNINGS: usize = 100_000;
+
+pub(crate) enum Event {
+    /// The call with this number has ended. Each call has one such event.
+    Ended(u32, Outcome),
+    /// The lock with this number is lost.
+    Lost(u32),
+    /// For the client with this number.
+    Warning(u32, String),
+}
+
+pub(crate) struct Queue {
+    events: Mutex<Vec<Event>>,
+    wake: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Queue {
+    pub(crate) fn new(wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self { events: Mutex::default(), wake: Box::new(wake) })
+    }
+
+    pub(crate) fn push(&self, event: Event) {
+        let mut events = self.events.lock();
+        let length = events.len();
+        if length < MOST_WITH_WARNINGS || !matches!(event, Event::Warning(..)) {
+            events.push(event);
+        }
+        drop(events);
+        if length == 0 {
+            (self.wake)();
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<Event> {
+        std::mem::take(&mut self.events.lock())
+    }
+}
+
+/// Ends a call when it is dropped, so also after a cancellation or a panic.
+pub(crate) struct Completion {
+    queue: Arc<Queue>,
+    call: u32,
+    outcome: Option<Outcome>,
+}
+
+impl Completion {
+    pub(crate) const fn new(queue: Arc<Queue>, call: u32) -> Self {
+        Self { queue, call, outcome: None }
+    }
+
+    pub(crate) fn finish(mut self, outcome: Outcome) {
+        self.outcome = Some(outcome);
+    }
+}
+
+impl Drop for Completion {
+    fn drop(&mut self) {
+        // JavaScript knows which calls it has cancelled, and shows the reason of their signal instead.
+        let panicked =
+            || Err(Failure::new("panic", "everlock has panicked: see the standard error output"));
+        self.queue.push(Event::Ended(self.call, self.outcome.take().unwrap_or_else(panicked)));
+    }
+}
