@@ -1,15 +1,17 @@
-// Compares locks per second with node-redlock, on one server and on three.
+// Compares locks per second with node-redlock and redis-semaphore, on one server and on three.
 //
-//   cargo build --release -p everlock-proxy && npm run bench [-- PROGRAM]
+//   npm run bench -- addon     @everlock/node, which sdk/node/scripts/build has built
+//   npm run bench -- memory    its memory over a million locks
+//   npm run bench -- http      this package, with the proxy of `cargo build --release -p everlock-proxy`
 //
-// The clients take turns in each round, and each task has its own name. Both run a routine under a renewed lock.
+// The clients take turns in each round, and each task has its own name. All run a routine under a renewed lock.
 
 /* oxlint-disable no-await-in-loop -- Turns must not overlap. */
 
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { Everlock } from "@everlock/client";
-import { proxyOver } from "../test/servers.js";
+import { type Cluster, built, proxyOver } from "../test/servers.js";
 
 const ROUNDS = 15;
 const TURN_MS = 300;
@@ -27,10 +29,22 @@ interface Peer {
   using(keys: string[], lease: number, routine: () => Promise<void>): Promise<void>;
 }
 
-// The peer is not installed where this file is only checked.
+interface Mutex {
+  acquire(): Promise<void>;
+  release(): Promise<void>;
+}
+
+type Mutexes<Servers> = new (servers: Servers, key: string, options: { lockTimeout: number }) => Mutex;
+
+// The peers are not installed where this file is only checked, and the addon may not be built.
 const load = createRequire(new URL("../../benches/peer/", import.meta.url));
 const { Redis } = load("ioredis") as { Redis: new (url: string) => Connection };
 const { default: Redlock } = load("redlock") as { default: new (servers: Connection[]) => Peer };
+const semaphores = load("redis-semaphore") as { Mutex: Mutexes<Connection>; RedlockMutex: Mutexes<Connection[]> };
+
+function addonOver({ nodes }: Cluster): Everlock {
+  return new (load("../../../node") as { Everlock: new (urls: string[]) => Everlock }).Everlock(nodes);
+}
 
 async function routine(): Promise<void> {}
 
@@ -66,32 +80,67 @@ async function compare(clients: Readonly<Record<string, Pass>>, tasks: number): 
     turns.reverse();
   }
   for (const name of Object.keys(clients)) {
-    const ratio = (other: string): string => summary(rounds.map((round) => round.get(name)! / round.get(other)!), 2);
+    const ratio = (other: string): string => `${summary(rounds.map((round) => round.get(name)! / round.get(other)!), 2)} times ${other}`;
+    const others = Object.keys(clients).filter((other) => other !== name);
     const own = summary(rounds.map((round) => round.get(name)!), 0);
-    console.log(`  ${name}: ${own} locks/s, ${ratio("fetch")} times fetch, ${ratio("node-redlock")} times node-redlock`);
+    console.log(`  ${name}: ${own} locks/s, ${others.map(ratio).join(", ")}`);
   }
 }
 
-async function measure(servers: number, program: string): Promise<void> {
+function passOf(everlock: Everlock): Pass {
+  return (key) => everlock.withLock({ key, lease: LEASE }, routine);
+}
+
+function semaphoreOver(connections: Connection[]): Pass {
+  const options = { lockTimeout: LEASE };
+  return async (key) => {
+    const mutex = connections.length > 1 ? new semaphores.RedlockMutex(connections, key, options) : new semaphores.Mutex(connections[0]!, key, options);
+    await mutex.acquire();
+    await routine();
+    await mutex.release();
+  };
+}
+
+async function measure(servers: number, isAddon: boolean): Promise<void> {
+  // For the addon, the proxy only initialises the servers, and lists their locks at the end.
+  const program = isAddon ? built("everlock") : `${process.env["CARGO_TARGET_DIR"] ?? "../../target"}/release/everlock`;
   const proxy = await proxyOver(servers, program);
   const connections = proxy.nodes.map((url) => new Redis(url));
   const peer = new Redlock(connections);
   const withFetch = new Everlock({ endpoint: proxy.url });
-  const withNodeHttp = new Everlock({ endpoint: proxy.url, nodeHttp: true });
-  const clients: Record<string, Pass> = {
-    fetch: (key) => withFetch.withLock({ key, lease: LEASE }, routine),
-    nodeHttp: (key) => withNodeHttp.withLock({ key, lease: LEASE }, routine),
-    "node-redlock": (key) => peer.using([key], LEASE, routine),
-  };
+  const own = isAddon
+    ? { addon: passOf(addonOver(proxy)), "redis-semaphore": semaphoreOver(connections) }
+    : { fetch: passOf(withFetch), nodeHttp: passOf(new Everlock({ endpoint: proxy.url, nodeHttp: true })) };
   for (const tasks of [64, 1]) {
     console.log(`servers: ${servers}, tasks: ${tasks}`);
-    await compare(clients, tasks);
+    await compare({ ...own, "node-redlock": (key) => peer.using([key], LEASE, routine) }, tasks);
   }
   assert.deepEqual((await withFetch.list()).locks, [], "locks are left");
   connections.forEach((connection) => connection.disconnect());
   await proxy.stop();
 }
 
-for (const servers of [1, 3]) {
-  await measure(servers, process.argv[2] ?? `${process.env["CARGO_TARGET_DIR"] ?? "../../target"}/release/everlock`);
+// Each lock has a new name, and its routine looks at its signal.
+async function measureMemory(): Promise<void> {
+  const proxy = await proxyOver(1, built("everlock"));
+  const everlock = addonOver(proxy);
+  let locks = 0;
+  for (let end = 100_000; end <= 1_000_000; end += 100_000) {
+    await Promise.all(Array.from({ length: 64 }, async () => {
+      for (let own = locks++; own < end; own = locks++) {
+        await everlock.withLock({ key: `name${own}` }, (lock) => lock.signal.aborted);
+      }
+    }));
+    console.log(`${end} locks: ${Math.round(process.memoryUsage.rss() / 2 ** 20)} MiB`);
+  }
+  await proxy.stop();
+}
+
+const [part = ""] = process.argv.slice(2);
+assert(["addon", "memory", "http"].includes(part), "name one of addon, memory and http");
+if (part === "memory") {
+  await measureMemory();
+} else {
+  await measure(1, part === "addon");
+  await measure(3, part === "addon");
 }
