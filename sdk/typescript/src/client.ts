@@ -323,18 +323,17 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
 
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold, timeLimit }: LockOptions): void {
-  const times = [
-    ["lease", minHold || isGiven(timeLimit) ? lease : undefined, MIN_LEASE],
-    ["minHold", minHold, 0],
-    ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
-  ] as const;
-  for (const [name, value, least] of times) {
-    if (isGiven(value) && !(Number.isInteger(value) && Number(value) >= least)) {
-      throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
-    }
-  }
+  checkTime("lease", minHold || isGiven(timeLimit) ? lease : undefined, MIN_LEASE);
+  checkTime("minHold", minHold, 0);
+  checkTime("maxHold", maxHold === Infinity ? undefined : maxHold, 1);
   if (isGiven(timeLimit)) {
     checkTimeLimit(timeLimit as number, { minHold, maxHold }, "minHold");
+  }
+}
+
+function checkTime(name: string, value: number | undefined, least: number): void {
+  if (isGiven(value) && !(Number.isInteger(value) && value >= least)) {
+    throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
   }
 }
 

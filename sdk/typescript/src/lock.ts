@@ -6,7 +6,8 @@ import { brand } from "./brand.js";
 import type { Acquisition, Granted } from "./service.js";
 import type { Abortable } from "./types.js";
 
-const holds = new WeakMap<Lock, Acquisition>();
+/** Undefined for the `Lock` of a subclass that has made its own. */
+let holdOf: (lock: Lock) => Acquisition | undefined;
 
 /** A held lock. `await using` releases it at the end of the block. */
 export class Lock implements AsyncDisposable {
@@ -31,6 +32,7 @@ export class Lock implements AsyncDisposable {
 
   readonly #hold: Acquisition;
   readonly #term: Granted;
+  static { holdOf = (lock) => (#hold in lock ? lock.#hold : undefined); }
 
   /** @internal */
   constructor(hold: Acquisition, term: Granted) {
@@ -44,7 +46,6 @@ export class Lock implements AsyncDisposable {
     this.attempts = lockAcquisitionAttempts;
     this.#hold = hold;
     this.#term = term;
-    holds.set(this, hold);
   }
 
   /**
@@ -138,10 +139,10 @@ export class Lock implements AsyncDisposable {
 
 /** Like {@link releaseAcquisition}, but never rejects. */
 export function disposeAcquisition(lock: Lock): Promise<void> {
-  return holds.get(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
+  return holdOf(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
 }
 
 /** Releases a lock, or the one that has replaced it. */
 export function releaseAcquisition(lock: Lock): Promise<void> {
-  return (holds.get(lock) ?? lock).release();
+  return (holdOf(lock) ?? lock).release();
 }

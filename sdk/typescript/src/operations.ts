@@ -365,7 +365,8 @@ export function endsWithin(millis: number): string {
 
 /** Throws unless all numbers are finite. JSON would turn the others into `null`, and the server `null` into the default. */
 export function checkFinite(fields: object): void {
-  for (const [name, value] of Object.entries(fields)) {
+  for (const name in fields) {
+    const value: unknown = fields[name as keyof object];
     if (typeof value === "number" && !Number.isFinite(value)) {
       throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
     }

@@ -261,18 +261,16 @@ function proxyService(options, warnings) {
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold, timeLimit }) {
-    const times = [
-        ["lease", minHold || (0, names_js_1.isGiven)(timeLimit) ? lease : undefined, schedule_js_1.MIN_LEASE],
-        ["minHold", minHold, 0],
-        ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
-    ];
-    for (const [name, value, least] of times) {
-        if ((0, names_js_1.isGiven)(value) && !(Number.isInteger(value) && Number(value) >= least)) {
-            throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
-        }
-    }
+    checkTime("lease", minHold || (0, names_js_1.isGiven)(timeLimit) ? lease : undefined, schedule_js_1.MIN_LEASE);
+    checkTime("minHold", minHold, 0);
+    checkTime("maxHold", maxHold === Infinity ? undefined : maxHold, 1);
     if ((0, names_js_1.isGiven)(timeLimit)) {
         (0, time_limit_js_1.checkTimeLimit)(timeLimit, { minHold, maxHold }, "minHold");
+    }
+}
+function checkTime(name, value, least) {
+    if ((0, names_js_1.isGiven)(value) && !(Number.isInteger(value) && value >= least)) {
+        throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
     }
 }
 /** Returns the response of the server if the error is a result with `softFail`; else throws it. */

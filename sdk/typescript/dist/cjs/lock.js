@@ -6,7 +6,8 @@ exports.disposeAcquisition = disposeAcquisition;
 exports.releaseAcquisition = releaseAcquisition;
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
 const brand_js_1 = require("./brand.js");
-const holds = new WeakMap();
+/** Undefined for the `Lock` of a subclass that has made its own. */
+let holdOf;
 /** A held lock. `await using` releases it at the end of the block. */
 class Lock {
     static { (0, brand_js_1.brand)(this, "Lock"); }
@@ -29,6 +30,7 @@ class Lock {
     attempts;
     #hold;
     #term;
+    static { holdOf = (lock) => (#hold in lock ? lock.#hold : undefined); }
     /** @internal */
     constructor(hold, term) {
         const { config, fencingToken, fencingTokens, permit, permitNumbers, lockAcquisitionAttempts } = term.grant;
@@ -41,7 +43,6 @@ class Lock {
         this.attempts = lockAcquisitionAttempts;
         this.#hold = hold;
         this.#term = term;
-        holds.set(this, hold);
     }
     /**
      * Aborted when the lock is lost, with a `LockLostError` as the reason. It stays the same through upgrades and
@@ -124,9 +125,9 @@ class Lock {
 exports.Lock = Lock;
 /** Like {@link releaseAcquisition}, but never rejects. */
 function disposeAcquisition(lock) {
-    return holds.get(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
+    return holdOf(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
 }
 /** Releases a lock, or the one that has replaced it. */
 function releaseAcquisition(lock) {
-    return (holds.get(lock) ?? lock).release();
+    return (holdOf(lock) ?? lock).release();
 }

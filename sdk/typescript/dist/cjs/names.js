@@ -7,6 +7,7 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.checkNames = checkNames;
+exports.keysOf = keysOf;
 exports.namesOf = namesOf;
 exports.ownerOf = ownerOf;
 exports.isGiven = isGiven;
@@ -29,15 +30,16 @@ function checkNames(options) {
     else if (isGiven(also)) {
         throw invalid(`also is ${describe(also)}: it takes an array of strings`);
     }
-    for (const [name, value] of Object.entries({ uuid, note })) {
-        if (isGiven(value)) {
-            checkText(name, value);
-        }
-    }
+    checkText("uuid", uuid ?? "");
+    checkText("note", note ?? "");
+}
+/** The keys of a lock, as text. */
+function keysOf({ key, also }) {
+    return isGiven(also) ? [key, ...also].map(String) : [String(key)];
 }
 /** One text for each key of a lock, together with its owner. */
-function namesOf({ key, also, uuid }) {
-    return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
+function namesOf(lock) {
+    return keysOf(lock).map((key) => JSON.stringify([key, String(lock.uuid)]));
 }
 /** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
 function ownerOf(options, defaultNote) {

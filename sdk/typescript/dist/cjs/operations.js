@@ -305,7 +305,8 @@ function endsWithin(millis) {
 }
 /** Throws unless all numbers are finite. JSON would turn the others into `null`, and the server `null` into the default. */
 function checkFinite(fields) {
-    for (const [name, value] of Object.entries(fields)) {
+    for (const name in fields) {
+        const value = fields[name];
         if (typeof value === "number" && !Number.isFinite(value)) {
             throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
         }

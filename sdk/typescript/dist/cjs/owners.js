@@ -23,14 +23,13 @@ function withOneLockPerOwner(service) {
         ...service,
         acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
         async hold(options, defaultNote, onReleaseFailure) {
-            const { key, also, uuid } = options;
-            if (!(0, names_js_1.isGiven)(uuid)) {
+            if (!(0, names_js_1.isGiven)(options.uuid)) {
                 // No other call can have a new uuid before its grant.
                 const hold = await service.hold(options, defaultNote, onReleaseFailure);
-                return claims.grant(claims.add((0, names_js_1.namesOf)({ key, also, uuid: hold.term.grant.config.uuid })), hold);
+                return claims.grant(claims.add(options, hold.term.grant.config.uuid), hold);
             }
             const earlier = claims.before(options);
-            const claim = claims.add((0, names_js_1.namesOf)({ key, also, uuid: (0, names_js_1.ownerOf)(options) }));
+            const claim = claims.add(options, (0, names_js_1.ownerOf)(options));
             try {
                 return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, defaultNote, onReleaseFailure)));
             }
@@ -39,7 +38,7 @@ function withOneLockPerOwner(service) {
                 throw error;
             }
         },
-        release: (options) => releasing(claims.of((0, names_js_1.namesOf)(options)), options, () => service.release(options)),
+        release: (options) => releasing(claims.of(options, options.uuid), options, () => service.release(options)),
     };
 }
 /** Ends the earlier locks, and then acquires. They stay lost if that fails, since the server may have executed it. */
@@ -84,22 +83,26 @@ async function releasing(claims, options, release) {
     tell();
     return released;
 }
-/** The claims of one client, by their names. */
+/** The claims of one client. */
 class Claims {
-    #byName = new Map();
-    /** The claims with one of these names. */
-    of(names) {
-        return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
+    /** Most uuids have one claim. One that the caller has chosen may have thousands, so those are also found by key. */
+    #byUuid = new Map();
+    /** The claims of this owner with one of these keys. */
+    of(lock, uuid) {
+        const byKey = this.#byUuid.has(String(uuid)) ? this.#byKey(String(uuid)) : undefined;
+        return [...new Set((0, names_js_1.keysOf)(lock).flatMap((key) => Array.from(byKey?.get(key) ?? [])))];
     }
     /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
     before(options) {
-        const { key, also, uuid, signal } = options;
-        return (0, names_js_1.isGiven)(uuid) && signal?.aborted !== true ? this.of((0, names_js_1.namesOf)({ key, also, uuid: (0, names_js_1.ownerOf)(options) })) : [];
+        return (0, names_js_1.isGiven)(options.uuid) && options.signal?.aborted !== true ? this.of(options, (0, names_js_1.ownerOf)(options)) : [];
     }
-    add(names) {
-        const claim = { names, hold: undefined, laterCalls: 0 };
-        for (const name of names) {
-            this.#byName.set(name, (this.#byName.get(name) ?? new Set()).add(claim));
+    add(lock, uuid) {
+        const claim = { uuid: String(uuid), keys: (0, names_js_1.keysOf)(lock), hold: undefined, laterCalls: 0 };
+        if (this.#byUuid.has(claim.uuid)) {
+            index(this.#byKey(claim.uuid), claim);
+        }
+        else {
+            this.#byUuid.set(claim.uuid, claim);
         }
         return claim;
     }
@@ -115,11 +118,30 @@ class Claims {
         return hold;
     }
     delete(claim) {
-        for (const name of claim.names) {
-            const claims = this.#byName.get(name);
-            if (claims?.delete(claim) === true && claims.size === 0) {
-                this.#byName.delete(name);
+        const found = this.#byUuid.get(claim.uuid);
+        if (found instanceof Map) {
+            for (const key of claim.keys) {
+                const claims = found.get(key);
+                if (claims?.delete(claim) === true && claims.size === 0) {
+                    found.delete(key);
+                }
             }
         }
+        if (found === claim || (found instanceof Map && found.size === 0)) {
+            this.#byUuid.delete(claim.uuid);
+        }
     }
+    /** The claims of a uuid that has some. */
+    #byKey(uuid) {
+        const found = this.#byUuid.get(uuid);
+        const byKey = found instanceof Map ? found : index(new Map(), found);
+        this.#byUuid.set(uuid, byKey);
+        return byKey;
+    }
+}
+function index(byKey, claim) {
+    for (const key of claim.keys) {
+        byKey.set(key, (byKey.get(key) ?? new Set()).add(claim));
+    }
+    return byKey;
 }

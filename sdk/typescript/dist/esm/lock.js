@@ -1,7 +1,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
 import { brand } from "./brand.js";
-const holds = new WeakMap();
+/** Undefined for the `Lock` of a subclass that has made its own. */
+let holdOf;
 /** A held lock. `await using` releases it at the end of the block. */
 export class Lock {
     static { brand(this, "Lock"); }
@@ -24,6 +25,7 @@ export class Lock {
     attempts;
     #hold;
     #term;
+    static { holdOf = (lock) => (#hold in lock ? lock.#hold : undefined); }
     /** @internal */
     constructor(hold, term) {
         const { config, fencingToken, fencingTokens, permit, permitNumbers, lockAcquisitionAttempts } = term.grant;
@@ -36,7 +38,6 @@ export class Lock {
         this.attempts = lockAcquisitionAttempts;
         this.#hold = hold;
         this.#term = term;
-        holds.set(this, hold);
     }
     /**
      * Aborted when the lock is lost, with a `LockLostError` as the reason. It stays the same through upgrades and
@@ -118,9 +119,9 @@ export class Lock {
 }
 /** Like {@link releaseAcquisition}, but never rejects. */
 export function disposeAcquisition(lock) {
-    return holds.get(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
+    return holdOf(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
 }
 /** Releases a lock, or the one that has replaced it. */
 export function releaseAcquisition(lock) {
-    return (holds.get(lock) ?? lock).release();
+    return (holdOf(lock) ?? lock).release();
 }

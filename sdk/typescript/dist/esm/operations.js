@@ -297,7 +297,8 @@ export function endsWithin(millis) {
 }
 /** Throws unless all numbers are finite. JSON would turn the others into `null`, and the server `null` into the default. */
 export function checkFinite(fields) {
-    for (const [name, value] of Object.entries(fields)) {
+    for (const name in fields) {
+        const value = fields[name];
         if (typeof value === "number" && !Number.isFinite(value)) {
             throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
         }

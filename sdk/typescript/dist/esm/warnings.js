@@ -104,9 +104,9 @@ export class Warnings {
     }
     /** Warns of each option that the call does not take. Another package may have its own `known` options. */
     checkOptions(call, options, known = CALLS[call]) {
-        for (const [name, value] of Object.entries(options)) {
-            const isPassedOn = LATER_CALLS.has(call) && PASSED_ON.has(name);
-            if (value !== undefined && !Object.hasOwn(known, name) && !isPassedOn) {
+        for (const name of Object.keys(options)) {
+            const isTaken = Object.hasOwn(known, name) || (LATER_CALLS.has(call) && PASSED_ON.has(name));
+            if (!isTaken && options[name] !== undefined) {
                 this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name, known)}`);
             }
         }
