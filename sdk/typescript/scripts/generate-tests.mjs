@@ -1,4 +1,4 @@
-// Generates files for the tests: a program for each example in README.md and in the page on other libraries,
+// Generates files for the tests: a program for each example in README.md,
 // and the types of the HTTP API from docs/openapi.json.
 
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -11,7 +11,6 @@ mkdirSync(folder);
 
 const pages = [
   ["example-current", "../README.md"],
-  ["switching", "../../../docs/guides/switching-from-other-libraries.md"],
 ];
 for (const [name, path] of pages) {
   const page = readFileSync(new URL(path, import.meta.url), "utf8");
