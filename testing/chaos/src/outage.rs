@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::pauses::{Cause, Pause, Shares, Wait};
+use crate::pauses::{Cause, Pause, Shares, Target, Wait};
+use crate::processes::PROXIES;
 
 /// The ways in which the locks can fail their users without being unsafe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -41,6 +42,21 @@ impl Outage {
             pauses.iter().filter(counts).flat_map(|it| it.delays(self.client, &self.waits));
         Shares::of(&(self.from..self.until), &delays.collect::<Vec<_>>())
     }
+
+    /// The outage with its shares. A late node also gets the pauses of each proxy. They excuse nothing, but show
+    /// whether those that rebuild it had a CPU.
+    pub(crate) fn describe(&self, pauses: &[Pause]) -> String {
+        let mut parts = vec![self.to_string(), self.shares(pauses).to_string()];
+        if self.kind == OutageKind::Late {
+            parts.extend((0..PROXIES).map(|proxy| {
+                let own = pauses.iter().filter(|pause| pause.target == Target::Proxy(proxy));
+                let shares =
+                    Shares::of(&(self.from..self.until), &own.cloned().collect::<Vec<_>>());
+                format!("not counted: proxy {proxy} was {shares}")
+            }));
+        }
+        parts.join("; ")
+    }
 }
 
 impl fmt::Display for Outage {
@@ -58,8 +74,6 @@ impl fmt::Display for Outage {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    use crate::pauses::Target;
 
     /// Client 1 has an outage from 100 to 200, and waits for proxy 0 from 100 to 160.
     fn is_excused(kind: OutageKind, pauses: &[(Cause, Target, u64, u64)]) -> bool {
@@ -93,6 +107,17 @@ mod tests {
         assert!(!excuses(Target::Proxy(0), 140), "the wait ended at 160");
         assert!(!excuses(Target::Proxy(1), 100));
         assert!(!excuses(Target::Restart, 100));
+    }
+
+    #[test]
+    fn the_pauses_of_the_proxies_are_shown_for_a_late_node_and_do_not_excuse_it() {
+        let (kind, detail) = (OutageKind::Late, String::new());
+        let late = Outage { kind, from: 100, until: 200, client: None, waits: Vec::new(), detail };
+        let pauses = [Pause { cause: Cause::BusyMachine, target: Target::Proxy(1), time: 0..180 }];
+        assert!(!late.shares(&pauses).excuse());
+        let text = late.describe(&pauses);
+        assert!(text.contains("proxy 0 was paused for 0 %"), "{text}");
+        assert!(text.contains("proxy 1 was paused for 80 %"), "{text}");
     }
 
     #[test]

@@ -98,7 +98,7 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
         if counted.len() as u64 > allowed {
             faults.push(format!("{} locks were lost, and {allowed} are allowed", counted.len()));
         }
-        let with_shares = |outage: &&Outage| format!("{outage}; {}", outage.shares(&facts.pauses));
+        let with_shares = |outage: &&Outage| outage.describe(&facts.pauses);
         faults.extend(failed.iter().filter(|_| !facts.allows_outages).map(with_shares));
         faults.extend(violations.iter().take(MOST_VIOLATIONS).map(Finding::to_string));
         faults.extend(facts.journal.missing.iter().cloned());
