@@ -73,6 +73,7 @@ function serviceOf(options: ClientOptions): Service {
   // The options of a Redis client would each get a warning before the error.
   const native = nativeOptions(options);
   warnings.checkOptions("the client", options, OPTIONS);
+  warnings.checkOptions("retry", options.retry || {});
   const settings = { prefix: prefixOf(options), isPatient: options.retry !== false && !isGiven(options.patienceMs), warnings };
   if (native.urls !== null) {
     checkPrefixVariable(options);

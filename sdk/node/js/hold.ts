@@ -4,18 +4,20 @@
  * Invariants:
  * - `signal` is aborted if the lock is lost, and only then.
  * - The port keeps this object while the lock is held, so a program may keep only its signal.
+ * - The port gives its number to no other lock until this one is released or collected.
  */
 
 import { untilAborted } from "../../typescript/src/clock.js";
-import { EverlockError, InvalidRequestError, type LockLostError, NotHeldError } from "../../typescript/src/errors.js";
+import { EverlockError, InvalidRequestError, type LockLostError, NotHeldError, UnavailableError } from "../../typescript/src/errors.js";
 import { describe } from "../../typescript/src/names.js";
 import { endsWithin } from "../../typescript/src/operations.js";
+import type { Releases } from "../../typescript/src/releases.js";
 import type { Acquisition, Granted, OnReleaseFailure } from "../../typescript/src/service.js";
 import { REACHED, checkTimeLimit, lossOf, unconfirmed } from "../../typescript/src/time-limit.js";
-import type { Abortable, AcquireOptions, Acquired, LockOptions } from "../../typescript/src/types.js";
+import type { Abortable, AcquireOptions, Acquired, HeldLock, LockOptions, Released } from "../../typescript/src/types.js";
 import { longestWaitOf } from "../../typescript/src/waiting.js";
 import { errorOf } from "./errors.js";
-import type { LossCause, NativeClient } from "./native.js";
+import type { Change, LossCause } from "./native.js";
 import { type Outcome, type Port, port } from "./port.js";
 
 /** The number of permits in the `config` of a reader. */
@@ -24,14 +26,27 @@ const GONE: ReadonlySet<string> = new Set(["not_held", "held_by_another", "revok
 
 const REASONS: Readonly<Record<LossCause, string>> = {
   expired: "it could not be renewed before its lease ended",
-  gone: "the servers no longer have it: it was released by others, or has expired",
+  gone: "it does not exist any more: it has expired, or another call has released it or taken it over with its uuid",
   revoked: "it was revoked: end the work, and then release it",
   time_limit: REACHED,
   max_hold: "it was held for longer than maxHold",
 };
 
-/** A lock that is revoked stays until its release. If the program forgets it instead, it ends with its lease. */
-const revoked = new FinalizationRegistry<number>((lock) => port().native.disown(lock));
+/** The locks that are lost, until their release. One that is revoked stays that long, or else ends with its lease. */
+const unreleased = new FinalizationRegistry<number>((lock) => {
+  port().native.disown(lock);
+  port().locks.delete(lock);
+});
+
+/** What a lock needs from its client. */
+export interface Source {
+  /** A client closes its connections, and reports no more warnings, when nothing refers to these. */
+  readonly settings: object;
+  /** The releases for which an acquire with the same uuid waits. */
+  readonly releases: Releases;
+  /** Releases a lock by its uuid. */
+  release(lock: HeldLock): Promise<Released>;
+}
 
 /** The fields in which the grant of a conversion differs from the last one. */
 type Converted = Pick<Acquired, "fencingToken" | "lockAcquisitionAttempts"> & { readonly permit: number | null };
@@ -39,8 +54,7 @@ type Converted = Pick<Acquired, "fencingToken" | "lockAcquisitionAttempts"> & { 
 /** See the top of this file. */
 export class NativeHold implements Acquisition {
   term: Granted;
-  /** A client closes its connections when nothing refers to it. */
-  readonly client: NativeClient;
+  readonly #source: Source;
   readonly #port: Port = port();
   readonly #number: number;
   readonly #options: LockOptions;
@@ -52,15 +66,19 @@ export class NativeHold implements Acquisition {
   /** The term that may still be used. */
   #present: Granted | undefined;
   #mayUpgrade: boolean;
-  /** The calls of the upgrades that wait. */
-  #upgrades: Set<number> | undefined;
+  /** The calls that the end of the lock cancels. */
+  #calls: Set<number> | undefined;
+  /** Resolves when all upgrades and downgrades so far have ended. */
+  #converted: Promise<unknown> | undefined;
+  /** For a lock that `lose` has taken from the library: whether its owner has asked for it again since. */
+  #isAcquiredAgain: (() => boolean) | undefined;
   #releasing: Promise<void> | undefined;
   #isEnded = false;
   #onEnd: (() => void) | undefined;
 
-  constructor(client: NativeClient, number: number, grant: Acquired, options: LockOptions, onReleaseFailure: OnReleaseFailure) {
+  constructor(source: Source, number: number, grant: Acquired, options: LockOptions, onReleaseFailure: OnReleaseFailure) {
     this.term = this.#present = { grant };
-    this.client = client;
+    this.#source = source;
     this.#number = number;
     this.#options = options;
     this.#onReleaseFailure = onReleaseFailure;
@@ -92,14 +110,14 @@ export class NativeHold implements Acquisition {
     this.#require(term);
     checkMillis("lease", lease);
     signal?.throwIfAborted();
-    this.#bodyOf(await untilAborted(this.#port.change(this.#number, "extend", lease).outcome, signal), term);
+    this.#bodyOf(await untilAborted(this.#change("extend", lease), signal), term);
   }
 
   async setTimeLimit(term: Granted, time: number, { signal }: Abortable): Promise<void> {
     checkTimeLimit(time, { minHold: this.#staysUntil - performance.now(), maxHold: this.#options.maxHold }, "the rest of minHold");
     signal?.throwIfAborted();
     this.#require(term);
-    const outcome = await untilAborted(this.#port.change(this.#number, "setTimeLimit", time).outcome, signal);
+    const outcome = await untilAborted(this.#change("setTimeLimit", time), signal);
     try {
       this.#bodyOf(outcome, term);
     } catch (error) {
@@ -107,45 +125,21 @@ export class NativeHold implements Acquisition {
     }
   }
 
-  async upgrade(term: Granted, { wait, signal }: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted> {
-    this.#require(term);
-    signal?.throwIfAborted();
-    if (!this.#mayUpgrade) {
-      const cause = "it was acquired without that option, or was downgraded";
-      throw new NotHeldError("not_held", `the lock to upgrade is no read lock with \`upgradable\`: ${cause}`);
-    }
-    if (wait !== Infinity) {
-      checkMillis("wait", wait ?? 0);
-    }
-    const call = this.#port.change<Converted>(this.#number, "upgrade", longestWaitOf({ key: "", wait }));
-    (this.#upgrades ??= new Set()).add(call.number);
-    const waiting = signal === undefined ? call.outcome : this.#port.cancellable(call, signal);
-    const outcome = await waiting.finally(() => this.#upgrades?.delete(call.number));
-    const writer = this.#convert(this.#bodyOf(outcome, term));
-    this.#mayUpgrade = false;
-    return writer;
+  upgrade(term: Granted, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted> {
+    const upgrade = (): Promise<Granted> => this.#upgrade(term, options);
+    return this.#converting(this.#converted === undefined ? upgrade() : untilAborted(this.#converted, options.signal).then(upgrade));
   }
 
-  async downgrade(term: Granted): Promise<Granted> {
-    this.#require(term);
-    if (term.grant.permit !== undefined || term.grant.config.also !== undefined) {
-      throw new TypeError("only a lock with one key and one holder can be downgraded");
-    }
-    // Readers may get the lock as soon as the request is sent.
-    this.#present = undefined;
-    const outcome = await this.#port.change<Converted>(this.#number, "downgrade").outcome;
-    try {
-      return this.#convert(this.#bodyOf(outcome));
-    } catch (error) {
-      await this.release().catch(() => {});
-      throw error;
-    }
+  downgrade(term: Granted): Promise<Granted> {
+    return this.#converting(this.#downgrade(term));
   }
 
   release(): Promise<void> {
     // A listener of the signal may call this, too.
     this.#check();
-    return (this.#releasing ??= this.#release());
+    // After a conversion or `lose`, the library may get to the release only when a later acquire has been sent.
+    const mayBeLate = this.#converted !== undefined || this.#isAcquiredAgain !== undefined;
+    return (this.#releasing ??= mayBeLate ? this.#source.releases.track(this.term.grant.config, () => this.#release()) : this.#release());
   }
 
   async dispose(): Promise<void> {
@@ -161,13 +155,17 @@ export class NativeHold implements Acquisition {
   lose(reason: string): void {
     this.#check();
     if (!this.#isEnded) {
-      this.#port.native.disown(this.#number);
-      this.#lose(reason);
+      this.#isAcquiredAgain = this.#source.releases.watch(this.term.grant.config);
+      this.abandon(reason);
     }
   }
 
   abandon(reason: string): void {
-    this.lose(reason);
+    this.#check();
+    if (!this.#isEnded) {
+      this.#port.native.disown(this.#number);
+      this.#lose(reason);
+    }
   }
 
   onEnd(callback: () => void): void {
@@ -175,6 +173,51 @@ export class NativeHold implements Acquisition {
     if (this.#isEnded) {
       callback();
     }
+  }
+
+  #converting(conversion: Promise<Granted>): Promise<Granted> {
+    this.#converted = Promise.allSettled([this.#converted, conversion]).then(() => {});
+    return conversion;
+  }
+
+  async #upgrade(term: Granted, { wait, signal }: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted> {
+    this.#require(term);
+    signal?.throwIfAborted();
+    if (!this.#mayUpgrade) {
+      const cause = "it was acquired without that option, or was downgraded";
+      throw new NotHeldError("not_held", `the lock to upgrade is no read lock with \`upgradable\`: ${cause}`);
+    }
+    if (wait !== Infinity) {
+      checkMillis("wait", wait ?? 0);
+    }
+    const outcome = await this.#change<Converted>("upgrade", longestWaitOf({ key: "", wait }), signal);
+    const writer = this.#convert(this.#bodyOf(outcome, term));
+    this.#mayUpgrade = false;
+    return writer;
+  }
+
+  async #downgrade(term: Granted): Promise<Granted> {
+    this.#require(term);
+    if (term.grant.permit !== undefined || term.grant.config.also !== undefined) {
+      throw new TypeError("only a lock with one key and one holder can be downgraded");
+    }
+    // Readers may get the lock as soon as the request is sent.
+    this.#present = undefined;
+    const outcome = await this.#port.change<Converted>(this.#number, "downgrade").outcome;
+    try {
+      return this.#convert(this.#bodyOf(outcome));
+    } catch (error) {
+      await this.release().catch(() => {});
+      throw error;
+    }
+  }
+
+  /** Makes a call that the end of the lock cancels, and so does this signal. */
+  #change<T>(operation: Change, millis: number, signal?: AbortSignal): Promise<Outcome<T>> {
+    const call = this.#port.change<T>(this.#number, operation, millis);
+    (this.#calls ??= new Set()).add(call.number);
+    const outcome = signal === undefined ? call.outcome : this.#port.cancellable(call, signal);
+    return outcome.finally(() => this.#calls?.delete(call.number));
   }
 
   #convert({ permit, ...fields }: Converted): Granted {
@@ -185,7 +228,15 @@ export class NativeHold implements Acquisition {
 
   async #release(): Promise<void> {
     this.#end();
-    const outcome = await this.#port.change(this.#number, "release").outcome;
+    this.#port.locks.delete(this.#number);
+    if (this.#loss !== undefined) {
+      unreleased.unregister(this);
+    }
+    const released = this.#port.change(this.#number, "release").outcome;
+    if (this.#isAcquiredAgain?.() === false) {
+      await this.#releaseRest();
+    }
+    const outcome = await released;
     if (this.#loss === undefined && outcome[0] === "failed") {
       const { key, lease } = this.term.grant.config;
       const error = errorOf(outcome[2], key);
@@ -197,6 +248,16 @@ export class NativeHold implements Acquisition {
     }
     if (this.#loss !== undefined) {
       throw this.#loss;
+    }
+  }
+
+  /** Frees the keys that a release by the uuid has left. */
+  async #releaseRest(): Promise<void> {
+    const { key, uuid, also, permits, minHold } = this.term.grant.config;
+    const lock = { key, uuid, also, permits, minHold: permits === undefined ? minHold : undefined };
+    // Only its lease covers a minimum that the servers don't keep.
+    if (lock.minHold !== undefined || performance.now() >= this.#staysUntil) {
+      await this.#source.release(lock).catch(() => {});
     }
   }
 
@@ -228,13 +289,18 @@ export class NativeHold implements Acquisition {
   }
 
   #loseFor(cause: LossCause): void {
-    if (cause === "revoked") {
-      revoked.register(this, this.#number);
+    if (cause === "expired" && this.#options.renew === false) {
+      this.#lose("its lease ended");
+    } else {
+      this.#lose(REASONS[cause], causeOf(cause));
     }
-    this.#lose(cause === "expired" && this.#options.renew === false ? "its lease ended" : REASONS[cause], causeOf(cause));
   }
 
   #lose(reason: string, cause?: unknown): void {
+    if (!this.#isEnded) {
+      this.#port.locks.set(this.#number, ignore);
+      unreleased.register(this, this.#number, this);
+    }
     this.#end();
     this.#loss = lossOf(reason, String(this.term.grant.config.key), cause);
     this.#lost?.abort(this.#loss);
@@ -242,16 +308,20 @@ export class NativeHold implements Acquisition {
 
   #end(): void {
     this.#isEnded = true;
-    this.#upgrades?.forEach((call) => this.#port.native.cancel(call));
-    this.#port.locks.delete(this.#number);
+    this.#calls?.forEach((call) => this.#port.native.cancel(call));
     this.#onEnd?.();
   }
 }
 
 /** The error that a renewal over HTTP would have got. */
-function causeOf(cause: LossCause): NotHeldError | undefined {
+function causeOf(cause: LossCause): EverlockError | undefined {
+  if (cause === "expired") {
+    return new UnavailableError("unavailable", "no quorum of the servers has confirmed a renewal in time", { ambiguous: true });
+  }
   return cause === "revoked" || cause === "gone" ? new NotHeldError(cause === "gone" ? "not_held" : cause, REASONS[cause]) : undefined;
 }
+
+function ignore(): void {}
 
 function checkMillis(name: string, value: unknown): void {
   if (!(Number.isInteger(value) && Number(value) >= 0)) {

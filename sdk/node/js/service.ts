@@ -2,17 +2,18 @@
 
 import { untilAborted } from "../../typescript/src/clock.js";
 import type { ListResponse, RevokeResponse } from "../../typescript/src/listing.js";
-import { isGiven, ownerOf } from "../../typescript/src/names.js";
+import { isGiven, namesOf, ownerOf } from "../../typescript/src/names.js";
 import { checkFinite, heldLock, stepOf } from "../../typescript/src/operations.js";
 import { Releases } from "../../typescript/src/releases.js";
 import type { Service } from "../../typescript/src/service.js";
-import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock, LockOptions, Released, StatusResponse } from "../../typescript/src/types.js";
+import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock, LockOptions, StatusResponse } from "../../typescript/src/types.js";
 import { longestWaitOf } from "../../typescript/src/waiting.js";
 import type { Warnings } from "../../typescript/src/warnings.js";
 import { bodyOf } from "./errors.js";
-import { NativeHold } from "./hold.js";
+import { NativeHold, type Source } from "./hold.js";
 import type { NativeClient, Operation } from "./native.js";
-import { type Outcome, port } from "./port.js";
+import { type Call, type Outcome, port } from "./port.js";
+import { Rivals } from "./rivals.js";
 
 /** A hundred years, which is the addon's longest wait. JSON has no `Infinity`. */
 const FOREVER = 100 * 365 * 86_400_000;
@@ -31,7 +32,8 @@ export interface Settings {
 /** The operations of the client with these settings. */
 export function nativeService(settings: Settings): Service {
   const { client, prefix } = settings;
-  const releases = new Releases();
+  const [releases, rivals] = [new Releases(), new Rivals()];
+  const source: Source = { settings, releases, release: (lock) => ask("release", withPrefix(lock, prefix), { key: lock.key }) };
 
   async function ask<T>(operation: Operation, request: { readonly key: string }, { key, signal }: Abortable & { key: string }): Promise<T> {
     checkFinite(request);
@@ -42,20 +44,25 @@ export function nativeService(settings: Settings): Service {
   async function wait(operation: "acquire" | "lock", options: LockOptions, defaultNote?: string): Promise<Outcome<Acquired>> {
     const { key, also, uuid, signal } = options;
     const request = requestOf(options, settings, defaultNote);
-    if (isGiven(uuid)) {
-      // A release by the uuid could otherwise end the new lock.
-      await untilAborted(releases.beforeAcquire({ key, also, uuid: ownerOf(options) }), signal);
+    const send = (): Call<Acquired> => {
+      signal?.throwIfAborted();
+      const call = port().call<Acquired>(client, operation, request);
+      return signal === undefined ? call : { number: call.number, outcome: port().cancellable(call, signal) };
+    };
+    if (!isGiven(uuid)) {
+      return await send().outcome;
     }
-    signal?.throwIfAborted();
-    const call = port().call<Acquired>(client, operation, request);
-    return await (signal === undefined ? call.outcome : port().cancellable(call, signal));
+    const lock = { key, also, uuid: ownerOf(options) };
+    // A release by the uuid could otherwise end the new lock.
+    const ready = untilAborted(releases.beforeAcquire(lock), signal);
+    return await (operation === "lock" ? rivals.lock(namesOf(lock), ready, send) : ready.then(() => send().outcome));
   }
 
   return {
     acquire: async (options) => grantOf(await wait("acquire", options), options, prefix),
     async hold(options, defaultNote, onReleaseFailure) {
       const outcome = await wait("lock", options, defaultNote);
-      return new NativeHold(client, outcome[1], grantOf(outcome, options, prefix), options, onReleaseFailure);
+      return new NativeHold(source, outcome[1], grantOf(outcome, options, prefix), options, onReleaseFailure);
     },
     extend(options) {
       const { lease, extendBy, validFor, receipt } = options;
@@ -64,8 +71,7 @@ export function nativeService(settings: Settings): Service {
     },
     async release(options) {
       // The signal ends only the wait for the response.
-      const send = (): Promise<Released> => ask("release", withPrefix(options, prefix), { key: options.key });
-      return await untilAborted(releases.track(options, send), options.signal);
+      return await untilAborted(releases.track(options, () => source.release(options)), options.signal);
     },
     status: (options) => ask<StatusResponse>("status", { key: prefix + options.key }, options),
     async list({ prefix: start, cursor, leftovers, signal }) {
@@ -79,7 +85,7 @@ export function nativeService(settings: Settings): Service {
       return ask<RevokeResponse>("revoke", request, options);
     },
     async settled() {
-      await port().releases();
+      await Promise.all([port().releases(), releases.settled()]);
       await port().call(client, "settle", {}).outcome;
     },
   };
@@ -96,7 +102,7 @@ function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }:
   const request = {
     key: prefix + key,
     also: also?.map((other) => prefix + other),
-    uuid: isGiven(uuid) ? String(ownerOf(options)) : undefined,
+    uuid: isGiven(uuid) ? ownerOf(options) : undefined,
     note: isGiven(note) ? String(note) : undefined,
     lease: options.lease,
     leaseUpTo: options.leaseUpTo,
@@ -134,8 +140,10 @@ function grantOf(outcome: Outcome<Acquired>, { key, also, wait }: AcquireOptions
   if (wait !== undefined && grant.config.wait !== undefined) {
     grant.config.wait = wait;
   }
-  if (grant.fencingTokens !== undefined && also !== undefined) {
+  if (Array.isArray(also)) {
     grant.config.also = also;
+  }
+  if (grant.fencingTokens !== undefined) {
     grant.fencingTokens = Object.fromEntries(Object.entries(grant.fencingTokens).map(([name, token]) => [name.slice(prefix.length), token]));
   }
   return grant;
