@@ -147,6 +147,14 @@ check_sdk() {
     return 1
 }
 
+check_addon() {
+    if ! have_node; then
+        skip "node 20.16 with npm"
+        return
+    fi
+    logged timeout 600 sdk/node/scripts/check
+}
+
 # Tests the console in a browser.
 check_console() {
     if ! { have_node && have chromium; }; then

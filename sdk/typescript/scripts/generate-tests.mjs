@@ -1,27 +1,67 @@
 // Generates files for the tests: a program for each example in README.md,
 // and the types of the HTTP API from docs/openapi.json.
+//
+// With the argument `node`, it writes the suite for @everlock/node to sdk/node/build/test instead: the tests that
+// import test/client.ts, those in sdk/node/test/typed, and the README's examples with that package and its address.
 
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import openapiTS, { astToString } from "openapi-typescript";
+import { copyFileSync, mkdirSync, readFileSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
 
-const folder = new URL("../test/generated/", import.meta.url);
-rmSync(new URL("../build/", import.meta.url), { recursive: true, force: true });
-rmSync(folder, { recursive: true, force: true });
-mkdirSync(folder);
+const at = (path) => new URL(path, import.meta.url);
 
-const pages = [
-  ["example-current", "../README.md"],
-];
-for (const [name, path] of pages) {
-  const page = readFileSync(new URL(path, import.meta.url), "utf8");
+function writeExamples(folder, client) {
+  const page = readFileSync(at("../README.md"), "utf8");
   [...page.matchAll(/^```ts\n(.*?)^```$/gms)].forEach(([, code], index) => {
-    const program = code.replaceAll('"http://127.0.0.1:8080"', 'process.env["EVERLOCK_ENDPOINT"]!');
-    writeFileSync(new URL(`${name}-${index + 1}.ts`, folder), program);
+    // The example that starts a proxy is for the HTTP client alone.
+    if (client === "@everlock/client" || !code.includes('"serve"')) {
+      const program = code.replaceAll('"http://127.0.0.1:8080"', 'process.env["EVERLOCK_ENDPOINT"]!');
+      writeFileSync(new URL(`example-current-${index + 1}.ts`, folder), program.replaceAll("@everlock/client", client));
+    }
   });
 }
 
-const schema = await openapiTS(new URL("../../../docs/openapi.json", import.meta.url), {
-  defaultNonNullable: false,
-  immutable: true,
-});
-writeFileSync(new URL("schema.ts", folder), astToString(schema));
+async function generateForHttp() {
+  const folder = at("../test/generated/");
+  rmSync(at("../build/"), { recursive: true, force: true });
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder);
+  writeExamples(folder, "@everlock/client");
+
+  const { default: openapiTS, astToString } = await import("openapi-typescript");
+  const schema = await openapiTS(at("../../../docs/openapi.json"), { defaultNonNullable: false, immutable: true });
+  writeFileSync(new URL("schema.ts", folder), astToString(schema));
+}
+
+function generateForAddon() {
+  // The tests find the repository from a folder that is as deep as sdk/typescript/build/test.
+  const folder = at("../../node/build/test/");
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(new URL("generated/", folder), { recursive: true });
+  writeExamples(new URL("generated/", folder), "@everlock/node");
+
+  const copy = (source, isWanted) => {
+    for (const name of readdirSync(source).filter((one) => one.endsWith(".ts") && isWanted(one))) {
+      copyFileSync(new URL(name, source), new URL(name, folder));
+    }
+  };
+  const isShared = (name) => readFileSync(at(`../test/${name}`), "utf8").includes('from "./client.js"');
+  copy(at("../test/"), (name) => !name.endsWith(".test.ts") || isShared(name));
+  copy(at("../../node/test/typed/"), () => true);
+
+  mkdirSync(new URL("node_modules/@everlock/", folder), { recursive: true });
+  for (const [name, path] of [["client", ".."], ["node", "../../node"]]) {
+    symlinkSync(fileURLToPath(at(path)), new URL(`node_modules/@everlock/${name}`, folder), "junction");
+  }
+  const compilerOptions = {
+    types: ["node"],
+    typeRoots: ["../../../typescript/node_modules/@types"],
+    rootDir: ".",
+    outDir: ".",
+    declaration: false,
+  };
+  const config = { extends: "../../../typescript/tsconfig.json", compilerOptions, include: ["."], exclude: ["node_modules"] };
+  writeFileSync(new URL("tsconfig.json", folder), JSON.stringify(config));
+  writeFileSync(new URL("package.json", folder), JSON.stringify({ type: "module" }));
+}
+
+await (process.argv[2] === "node" ? generateForAddon() : generateForHttp());

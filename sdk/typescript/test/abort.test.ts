@@ -3,21 +3,22 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock, LockLostError } from "@everlock/client";
-import { type FaultProxy, PASS, faultProxy, refuse } from "./faults.js";
+import { LockLostError } from "@everlock/client";
+import { Everlock, type Link, httpTest, isHttp, linkTo } from "./client.js";
+import { PASS, refuse } from "./faults.js";
 import { type Server, SOON, clusterProxy, eventually, isFree } from "./servers.js";
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 let everlock: Everlock;
 before(async () => {
-  server = await clusterProxy();
+  server = await clusterProxy(...(isHttp ? [] : ["--node-timeout=10s"]));
 });
 after(async () => {
   await server.stop();
 });
 beforeEach(async () => {
-  proxy = await faultProxy(server.url);
+  proxy = await linkTo(server);
   everlock = new Everlock({ endpoint: proxy.url, retry: { baseDelayMs: 10 } });
 });
 afterEach(async () => {
@@ -63,7 +64,9 @@ test("after the signal was aborted, only releases are sent", async () => {
   await assert.rejects(everlock.withLock({ key: "k", signal }, () => assert.fail("it runs")), GivenUp);
   await assert.rejects(everlock.release({ ...config, signal }), GivenUp);
   await everlock.settled();
-  assert.deepEqual(proxy.seen.map(({ path }) => path), ["/lock/release"]);
+  if (isHttp) {
+    assert.deepEqual(proxy.seen.map(({ path }) => path), ["/lock/release"]);
+  }
   assert.ok(await isFree(server.url, "k"));
 });
 
@@ -79,7 +82,8 @@ test("a release that is aborted at any moment releases the lock", async () => {
       assert.ok(await isFree(server.url, config.key), config.key);
     }
   }
-  assert.ok(ended > 4, `only ${ended} were aborted before their end`);
+  // Without the delays of HTTP, only an abort at once is sure to come first.
+  assert.ok(ended > (isHttp ? 4 : 3), `only ${ended} were aborted before their end`);
 });
 
 test("an acquire that is aborted at any moment leaves no lock behind", async () => {
@@ -97,13 +101,13 @@ test("an acquire that is aborted at any moment leaves no lock behind", async () 
     }
   }
   await everlock.settled();
-  assert.ok(ended > 10, `only ${ended} were aborted before their end`);
+  assert.ok(ended > (isHttp ? 10 : 3), `only ${ended} were aborted before their end`);
   for (const key of keys) {
     await eventually(`${key} is free`, () => isFree(server.url, key));
   }
 });
 
-test("an aborted acquire that arrives seconds after its first releases leaves no lock behind", async () => {
+httpTest("an aborted acquire that arrives seconds after its first releases leaves no lock behind", async () => {
   proxy.plan({ late: 4_000 });
   const sent = () => eventually("the request is sent", () => proxy.seen.length > 0);
   assert.ok(await aborted(sent, (signal) => everlock.acquire({ key: "delayed", lease: 60_000, wait: 0, signal })));
@@ -114,7 +118,7 @@ test("an aborted acquire that arrives seconds after its first releases leaves no
 test("a lock is kept if an earlier acquire with the same uuid was aborted", async () => {
   const options = { key: "again", uuid: "mine", lease: 60_000 };
   proxy.plan({ late: 50 });
-  assert.ok(await aborted(20, (signal) => everlock.acquire({ ...options, signal })));
+  assert.ok(await aborted(isHttp ? 20 : 0, (signal) => everlock.acquire({ ...options, signal })));
   await everlock.acquire(options);
   // The undo of the first acquire would take this long.
   await sleep(1_400);
@@ -135,7 +139,7 @@ test("an aborted waiter does not get the lock", async () => {
   await eventually("the lock is free", () => isFree(server.url, "waited"));
 });
 
-test("an aborted waiter leaves no lock behind, even if the server does not notice the disconnect", async () => {
+httpTest("an aborted waiter leaves no lock behind, even if the server does not notice the disconnect", async () => {
   const holder = await everlock.acquire({ key: "unnoticed", lease: 60_000 });
   proxy.always(({ path }) => (path === "/lock/acquire" ? { late: 0 } : PASS));
   // The server must still wait when the first releases are over, also on a busy machine.
@@ -150,7 +154,7 @@ test("an aborted waiter leaves no lock behind, even if the server does not notic
   await eventually("the lock is free", () => isFree(server.url, "unnoticed"));
 });
 
-test("an abort ends the pause before a retry", async () => {
+httpTest("an abort ends the pause before a retry", async () => {
   proxy.always(() => refuse(429, "too_many_requests", { "retry-after": "20" }));
   let refusals = 0;
   const client = new Everlock({

@@ -2,15 +2,16 @@
 
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
-import { Everlock, LockLostError, uuidv7 } from "@everlock/client";
-import { type Server, devProxy, isFree } from "./servers.js";
+import { LockLostError, uuidv7 } from "@everlock/client";
+import { Everlock, anyServer, endpointOf, httpTest } from "./client.js";
+import { type Server, isFree } from "./servers.js";
 
 const YEAR = 365 * 24 * 3_600_000;
 
 let server: Server;
 const realNow = Date.now;
 before(async () => {
-  server = await devProxy();
+  server = await anyServer();
 });
 after(async () => {
   await server.stop();
@@ -24,7 +25,7 @@ function skew(millis: number): void {
 }
 
 test("a clock that is wrong by years has no effect", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   for (const years of [-60, -1, 10, 1_000]) {
     skew(years * YEAR);
     let token = 0;
@@ -40,15 +41,15 @@ test("a clock that is wrong by years has no effect", async () => {
 });
 
 test("a clock that is set back does not prolong a lock", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   const lock = await everlock.lock({ key: "back", lease: 5_000, renew: false });
   skew(-YEAR);
   assert.ok(lock.isHeld && lock.remainingMs <= 5_000);
   await lock.release();
 });
 
-test("a lock ends while the machine is suspended and only the wall clock advances", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+httpTest("a lock ends while the machine is suspended and only the wall clock advances", async () => {
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   const lock = await everlock.lock({ key: "asleep", lease: 5_000 });
   skew(6_000);
   assert.ok(!lock.isHeld && lock.remainingMs === 0);
@@ -58,7 +59,7 @@ test("a lock ends while the machine is suspended and only the wall clock advance
   assert.ok(await isFree(server.url, "asleep"));
 });
 
-test("uuids are unique and of version 7 at any time", () => {
+httpTest("uuids are unique and of version 7 at any time", () => {
   const form = /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/;
   for (const millis of [-1, 0, 1_700_000_000_000, 2 ** 48 - 1, 2 ** 60, Number.NaN, Infinity]) {
     const uuid = uuidv7(millis);

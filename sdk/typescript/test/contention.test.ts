@@ -3,15 +3,15 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock } from "@everlock/client";
-import { type Server, clusterProxy, devProxy, isFree } from "./servers.js";
+import { Everlock, anyServer, endpointOf, isHttp } from "./client.js";
+import { type Server, clusterProxy, isFree } from "./servers.js";
 
 const CLIENTS = 200;
 
 let dev: Server;
 let cluster: Server;
 before(async () => {
-  dev = await devProxy();
+  dev = await anyServer();
   cluster = await clusterProxy();
 });
 after(async () => {
@@ -37,7 +37,7 @@ class Storage {
 }
 
 async function crowd(server: Server, fifo: boolean): Promise<void> {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   const storage = new Storage();
   const key = `crowd-${fifo}`;
   const wait = { retryAttempts: 500, retryDelay: 100, retryJitter: 100, lease: 20_000, fifo };
@@ -47,6 +47,6 @@ async function crowd(server: Server, fifo: boolean): Promise<void> {
   assert.ok(await isFree(server.url, key));
 }
 
-test("200 sections never overlap, in development mode", () => crowd(dev, false));
+test(`200 sections never overlap, ${isHttp ? "in development mode" : "over three nodes"}`, () => crowd(dev, false));
 test("200 sections never overlap, over five nodes", () => crowd(cluster, false));
 test("200 sections never overlap, with fifo over five nodes", () => crowd(cluster, true));

@@ -3,35 +3,41 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock, type Fetch, type Lock, NotHeldError, UnavailableError } from "@everlock/client";
-import { type FaultProxy, PASS, faultProxy } from "./faults.js";
-import { type Server, devProxy, eventually, isFree } from "./servers.js";
+import { type Fetch, type Lock, NotHeldError, UnavailableError } from "@everlock/client";
+import { Everlock, type Link, anyServer, endpointOf, httpTest, isHttp, linkTo } from "./client.js";
+import { PASS } from "./faults.js";
+import { type Server, eventually, isFree } from "./servers.js";
 
 // Long enough for a busy machine to renew the lease in time.
 const LEASE = 3_000;
 const LONG = 120_000;
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 let everlock: Everlock;
 let direct: Everlock;
 before(async () => {
-  server = await devProxy();
-  direct = new Everlock({ endpoint: server.url });
+  server = await anyServer();
+  direct = new Everlock({ endpoint: endpointOf(server) });
 });
 after(() => server.stop());
 beforeEach(async () => {
-  proxy = await faultProxy(server.url);
+  proxy = await linkTo(server);
   everlock = new Everlock({ endpoint: proxy.url, retry: { baseDelayMs: 10 } });
 });
 afterEach(async () => {
-  proxy.always(() => PASS);
+  proxy.mend();
   await everlock.settled();
   await proxy.stop();
 });
 
 const releases = (): number => proxy.seen.filter(({ path }) => path === "/lock/release").length;
 const kindOf = async (key: string): Promise<string | undefined> => (await direct.list({ prefix: key })).locks[0]?.kind;
+
+// The addon's upgrade shows only on the servers.
+function upgradeSent({ key }: Lock, isSeen = (): boolean => proxy.seen.length === 2): Promise<void> {
+  return eventually("the upgrade is sent", async () => (isHttp ? isSeen() : (await direct.status({ key })).writersWaiting === 1));
+}
 
 const withoutHeaders: Fetch = async (url, init) => {
   const response = await fetch(url, init);
@@ -53,8 +59,8 @@ test("an aborted upgrade does not release a later one", async () => {
   const reader = await everlock.lock({ key: "again", upgradable: true, lease: LONG });
   const other = await direct.lock({ key: "again", shared: true, lease: LONG });
   const controller = new AbortController();
-  const aborted = reader.upgrade({ wait: 1_000, signal: controller.signal });
-  await eventually("the upgrade is sent", () => proxy.seen.length === 2);
+  const aborted = reader.upgrade({ wait: isHttp ? 1_000 : LONG, signal: controller.signal });
+  await upgradeSent(reader);
   controller.abort();
   await assert.rejects(aborted, { name: "AbortError" });
   await other.release();
@@ -66,7 +72,7 @@ test("an aborted upgrade does not release a later one", async () => {
   assert.ok(await isFree(server.url, "again"));
 });
 
-test("a reader whose upgrade is aborted after its grant keeps the lock until it releases it", async () => {
+httpTest("a reader whose upgrade is aborted after its grant keeps the lock until it releases it", async () => {
   const reader = await everlock.lock({ key: "granted", upgradable: true, lease: LEASE });
   await abortGrantedUpgrade(reader);
   await everlock.settled();
@@ -78,7 +84,7 @@ test("a reader whose upgrade is aborted after its grant keeps the lock until it 
   assert.ok(await isFree(server.url, "granted"));
 });
 
-test("an upgrade without a response lasts as long as the read lock, and can be repeated", async () => {
+httpTest("an upgrade without a response lasts as long as the read lock, and can be repeated", async () => {
   const reader = await everlock.lock({ key: "lasting", upgradable: true, renew: false });
   await reader.extend(LONG);
   await abortGrantedUpgrade(reader);
@@ -89,7 +95,7 @@ test("an upgrade without a response lasts as long as the read lock, and can be r
   assert.ok(await isFree(server.url, "lasting"));
 });
 
-test("an acquire without a response releases nothing if the caller has chosen the uuid", async () => {
+httpTest("an acquire without a response releases nothing if the caller has chosen the uuid", async () => {
   const held = { key: "chosen", uuid: "mine", lease: LONG };
   await everlock.acquire({ ...held, upgradable: true });
   proxy.always(({ path }) => (path === "/lock/acquire" ? { response: "reset" } : PASS));
@@ -100,7 +106,7 @@ test("an acquire without a response releases nothing if the caller has chosen th
   assert.deepEqual([releases(), await isFree(server.url, "chosen")], [0, false]);
 });
 
-test("a downgrade without a response releases the lock, whether or not it was executed", async () => {
+httpTest("a downgrade without a response releases the lock, whether or not it was executed", async () => {
   await Promise.all([true, false].map(async (drop) => {
     const key = `downgrade-${drop}`;
     const writer = await everlock.lock({ key, lease: LONG });
@@ -110,13 +116,24 @@ test("a downgrade without a response releases the lock, whether or not it was ex
   }));
 });
 
+test("in an outage, a reader that can't upgrade keeps its lock, and a writer that can't downgrade does not", async () => {
+  const reader = await everlock.lock({ key: "outage-1", upgradable: true, lease: LONG });
+  const writer = await everlock.lock({ key: "outage-2", lease: LONG });
+  proxy.cut("acquire");
+  await Promise.all([reader.upgrade({ wait: 0 }), writer.downgrade()].map((call) => assert.rejects(call, UnavailableError)));
+  assert.deepEqual([reader.isHeld, writer.isHeld, reader.signal.aborted, writer.signal.aborted], [true, false, false, false]);
+  proxy.mend();
+  await eventually("the writer's lock is free", () => isFree(server.url, "outage-2"));
+  await (await reader.upgrade({ wait: LONG })).release();
+});
+
 test("a release ends an upgrade that waits", async () => {
   const reader = await everlock.lock({ key: "waiting", upgradable: true, lease: LONG });
   const other = await direct.lock({ key: "waiting", shared: true, lease: LONG });
   const upgrading = assert.rejects(reader.upgrade({ wait: LONG }), (error: Error) => {
     return error instanceof NotHeldError && error.message === "the lock was released";
   });
-  await eventually("the upgrade is sent", () => proxy.seen.length === 2);
+  await upgradeSent(reader);
   await reader.release();
   await other.release();
   await upgrading;
@@ -137,14 +154,14 @@ test("a revocation ends an upgrade that waits, at the next renewal", async () =>
   const reader = await everlock.lock({ key: "revoked", upgradable: true, lease: LEASE });
   await direct.acquire({ key: "revoked", shared: true, lease: LONG });
   const upgrading = reader.upgrade({ wait: 15_000 }).catch((error: unknown) => error);
-  await eventually("the upgrade is sent", () => proxy.seen.some(({ body }) => body["upgrade"]));
+  await upgradeSent(reader, () => proxy.seen.some(({ body }) => body["upgrade"]));
   await direct.revoke({ key: "revoked" });
   await upgrading;
   assert.match(String(reader.signal.reason), /LockLostError: .*revoked/);
 });
 
-test("an upgrade that waits for longer than its lease is valid without `Server-Timing`", async () => {
-  const client = new Everlock({ endpoint: server.url, fetch: withoutHeaders });
+httpTest("an upgrade that waits for longer than its lease is valid without `Server-Timing`", async () => {
+  const client = new Everlock({ endpoint: endpointOf(server), fetch: withoutHeaders });
   const reader = await client.lock({ key: "untimed", upgradable: true, lease: LEASE });
   const other = await direct.lock({ key: "untimed", shared: true, lease: LONG });
   const [writer] = await Promise.all([reader.upgrade({ wait: 25_000 }), sleep(LEASE * 1.2).then(() => other.release())]);

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock } from "@everlock/client";
+import { Everlock, endpointOf, httpTest } from "./client.js";
 import { ignoring } from "./ignoring.js";
 import { type Server, singleProxy } from "./servers.js";
 
@@ -11,7 +11,7 @@ let server: Server;
 let everlock: Everlock;
 before(async () => {
   server = await singleProxy("5m", "--node-timeout", "10s");
-  everlock = new Everlock({ endpoint: server.url });
+  everlock = new Everlock({ endpoint: endpointOf(server) });
 });
 after(() => server.stop());
 
@@ -32,8 +32,8 @@ test("on one primary, only a lock that is renewed has 30 s", async () => {
   await assertLease("acquired", 10_000);
 });
 
-test("a server that ignores leaseUpTo is renewed for 10 s", async () => {
-  const client = new Everlock({ endpoint: server.url, fetch: ignoring(["leaseUpTo"]) });
+httpTest("a server that ignores leaseUpTo is renewed for 10 s", async () => {
+  const client = new Everlock({ endpoint: endpointOf(server), fetch: ignoring(["leaseUpTo"]) });
   await client.withLock({ key: "ignored" }, async (lock) => {
     await lock.setTimeLimit(3_600_000);
     await assertLease("ignored", 10_000);

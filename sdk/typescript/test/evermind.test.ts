@@ -7,22 +7,21 @@ import {
   AuthenticationError,
   ConfigurationError,
   ContendedError,
-  Everlock,
-  Evermind,
   InvalidRequestError,
   NotHeldError,
   RateLimitedError,
   UnavailableError,
   UnexpectedResponseError,
 } from "@everlock/client";
-import { type FaultProxy, faultProxy, refuse, respond } from "./faults.js";
-import { type Server, devProxy, isFree } from "./servers.js";
+import { Everlock, Evermind, type Link, anyServer, endpointOf, httpTest, isHttp, linkTo } from "./client.js";
+import { refuse, respond } from "./faults.js";
+import { type Server, isFree } from "./servers.js";
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 before(async () => {
-  server = await devProxy();
-  proxy = await faultProxy(server.url);
+  server = await anyServer();
+  proxy = await linkTo(server);
 });
 after(async () => {
   await proxy.stop();
@@ -30,7 +29,7 @@ after(async () => {
 });
 
 test("the example of Evermind works", async () => {
-  const evermind = new Evermind({ apiKey: "YOUR_API_KEY", endpoint: server.url });
+  const evermind = new Evermind({ apiKey: "YOUR_API_KEY", endpoint: endpointOf(server), ...(!isHttp && { identity: "anonymous" }) });
   const response = await evermind.acquire({ key: "example", lease: 5000 });
   assert.ok(response.acquired);
   const uuid = response.config.uuid;
@@ -42,7 +41,7 @@ test("the example of Evermind works", async () => {
   assert.equal(result, "done");
 });
 
-test("requests contain the content type, the API key and the caller's headers", async () => {
+httpTest("requests contain the content type, the API key and the caller's headers", async () => {
   const everlock = new Everlock({ endpoint: `${proxy.url}/`, apiKey: "secret-1", headers: { "x-tenant": "t" } });
   await everlock.withLock({ key: "headers" }, () => {});
   const { path, headers } = proxy.seen.at(-1)!;
@@ -52,7 +51,7 @@ test("requests contain the content type, the API key and the caller's headers", 
   assert.equal(headers["x-tenant"], "t");
 });
 
-test("errors and inspected objects contain no secrets", async () => {
+httpTest("errors and inspected objects contain no secrets", async () => {
   const everlock = new Everlock({ endpoint: "http://127.0.0.1:1", apiKey: "secret-2", retry: false });
   const error: unknown = await everlock.extend({ key: "k", uuid: "u", extendBy: 1 }).catch((error: unknown) => error);
   assert.ok(error instanceof UnavailableError);
@@ -70,7 +69,7 @@ test("errors and inspected objects contain no secrets", async () => {
 });
 
 test("a prefix is put before every key, and results contain the key without it", async () => {
-  const billing = new Everlock({ endpoint: server.url, prefix: "billing" });
+  const billing = new Everlock({ endpoint: endpointOf(server), prefix: "billing" });
   const { config } = await billing.acquire({ key: "invoice" });
   assert.equal(config.key, "invoice");
   assert.equal(await isFree(server.url, "billing:invoice"), false);
@@ -82,7 +81,7 @@ test("a prefix is put before every key, and results contain the key without it",
   assert.equal(await isFree(server.url, "billing:invoice"), true);
 });
 
-test("a client uses the environment variables of the command line", async () => {
+httpTest("a client uses the environment variables of the command line", async () => {
   const lockedKey = async (environment: Record<string, string>, options = {}): Promise<unknown> => {
     const everlock = Everlock.fromEnv(options, environment);
     await everlock.release((await everlock.acquire({ key: "k" })).config);
@@ -98,21 +97,21 @@ test("a client uses the environment variables of the command line", async () => 
   await assert.rejects(lockedKey({ ...evermind, EVERLOCK_PREFIX: " a " }), ConfigurationError);
   assert.deepEqual(await lockedKey(everlock, { prefix: undefined, apiKey: "three" }), ["Bearer three", "billing:k"]);
   assert.deepEqual(await lockedKey(everlock, { prefix: "" }), ["Bearer one", "k"]);
-  assert.ok(Evermind.fromEnv({ endpoint: server.url }, {}) instanceof Evermind);
+  assert.ok(Evermind.fromEnv({ endpoint: endpointOf(server) }, {}) instanceof Evermind);
   for (const endpoint of [" ", "unix:/run/everlock.sock"]) {
     assert.throws(() => Everlock.fromEnv({}, { EVERLOCK_ENDPOINT: endpoint }), ConfigurationError);
   }
 });
 
 test("a lock that is not available is an error, or a result with softFail", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   const { config } = await everlock.acquire({ key: "refused", lease: 60_000 });
   const again = { key: "refused", retryAttempts: 1, retryDelay: 1 };
   await assert.rejects(everlock.acquire(again), (error: ContendedError) => {
     assert.ok(error instanceof ContendedError);
-    assert.deepEqual([error.code, error.status, error.attempts], ["contended", 409, 2]);
+    assert.deepEqual([error.code, error.status, error.attempts], ["contended", isHttp ? 409 : undefined, 2]);
     assert.ok(error.retryAfterMs! > 50_000 && error.retryAfterMs! <= 60_000);
-    assert.ok(error.requestId !== undefined);
+    assert.equal(error.requestId !== undefined, isHttp);
     return true;
   });
   const soft = await everlock.acquire({ ...again, softFail: true });
@@ -134,7 +133,7 @@ test("a lock that is not available is an error, or a result with softFail", asyn
 });
 
 test("`wait` sets how long an acquire waits, not the number of retries", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   const holder = await everlock.acquire({ key: "wait", lease: 60_000 });
   const once = await everlock.acquire({ key: "wait", wait: 0, softFail: true });
   assert.ok(!once.acquired && once.lockAcquisitionAttempts === 1);
@@ -145,7 +144,7 @@ test("`wait` sets how long an acquire waits, not the number of retries", async (
 });
 
 test("an invalid request is an error that names the field, also with softFail", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   const names = (field: string) => (error: Error): boolean =>
     error instanceof InvalidRequestError && error.message.startsWith(`${field} `);
   await assert.rejects(everlock.acquire({ key: "" }), names("key"));
@@ -158,13 +157,13 @@ test("an invalid request is an error that names the field, also with softFail", 
 });
 
 test("a key can be any text", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   for (const key of ['"quotes"', "{braces}", "line\nbreak", "nul\0", "co:lon", "ключ 🔒", "x".repeat(512)]) {
     assert.equal(await everlock.withLock({ key }, (lock) => lock.key), key);
   }
 });
 
-test("the class of an error depends on its code, or on its status if it has no code", async () => {
+httpTest("the class of an error depends on its code, or on its status if it has no code", async () => {
   const everlock = new Everlock({ endpoint: proxy.url, retry: false });
   for (const [fault, code, kind] of [
     [refuse(409, "queue_full"), "queue_full", ContendedError],
@@ -186,7 +185,7 @@ test("the class of an error depends on its code, or on its status if it has no c
   }
 });
 
-test("invalid client options are an error", () => {
+httpTest("invalid client options are an error", () => {
   for (const options of [
     { endpoint: "" },
     { endpoint: "127.0.0.1:8080" },

@@ -1,10 +1,10 @@
-// The test double: the same results as a proxy, its controls, and fake timers.
+// The test double: the same results as a server, its controls, and fake timers.
 
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { ContendedError, Everlock, type EverlockError, FakeEverlock, type Lock, LockLostError, UnavailableError } from "@everlock/client";
-import { devProxy } from "./servers.js";
+import { ContendedError, type EverlockError, FakeEverlock, type Lock, LockLostError, UnavailableError } from "@everlock/client";
+import { Everlock, anyServer, endpointOf, httpTest } from "./client.js";
 
 const DAY = 86_400_000;
 const once = { key: "k", wait: 0, lease: 60_000 };
@@ -46,10 +46,10 @@ async function story(everlock: Everlock): Promise<unknown[]> {
   return [...seen, await stateOf(everlock, "k"), await codeOf(everlock.revoke({ key: "k" }))];
 }
 
-test("the double gives the results of a proxy", async (t) => {
-  const server = await devProxy();
+test("the double gives the results of a server", async (t) => {
+  const server = await anyServer();
   t.after(() => server.stop());
-  const [fake, real] = [new FakeEverlock(), new Everlock({ endpoint: server.url })];
+  const [fake, real] = [new FakeEverlock(), new Everlock({ endpoint: endpointOf(server) })];
   // If readers and permits share a key, the result of a proxy depends on its random choice of numbers.
   const families = [[{}, { shared: true }, { upgradable: true }], [{}, { permits: 1 }, { permits: 3 }, { permits: 3, take: 2 }]];
   const cases = families.flatMap((kinds) => kinds.flatMap((first) => kinds.map((second) => ({ first, second }))));
@@ -59,7 +59,7 @@ test("the double gives the results of a proxy", async (t) => {
   assert.deepEqual(await story(fake), await story(real));
 });
 
-test("fifty callers take turns in order, while no timer runs", async (t) => {
+httpTest("fifty callers take turns in order, while no timer runs", async (t) => {
   const everlock = withFakeTimers(t);
   let count = 0;
   const tokens: number[] = [];
@@ -73,7 +73,7 @@ test("fifty callers take turns in order, while no timer runs", async (t) => {
   assert.equal(count, 50);
 });
 
-test("a wait for a busy key ends with its time, its signal, or the lock", async (t) => {
+httpTest("a wait for a busy key ends with its time, its signal, or the lock", async (t) => {
   const [everlock, controller] = [withFakeTimers(t), new AbortController()];
   everlock.setBusy("k");
   const short = everlock.lock({ key: "k", wait: DAY });
@@ -88,7 +88,7 @@ test("a wait for a busy key ends with its time, its signal, or the lock", async 
   assert.ok((await long).isHeld);
 });
 
-test("no timer ends a wait without a limit", async (t) => {
+httpTest("no timer ends a wait without a limit", async (t) => {
   const everlock = withFakeTimers(t);
   everlock.setBusy("k");
   const endless = everlock.lock({ key: "k", wait: Infinity });
@@ -97,7 +97,7 @@ test("no timer ends a wait without a limit", async (t) => {
   assert.ok((await endless).isHeld);
 });
 
-test("a jump of the time ends only the locks that are not renewed", async (t) => {
+httpTest("a jump of the time ends only the locks that are not renewed", async (t) => {
   const everlock = withFakeTimers(t);
   const kinds = [{}, { renew: false }, { maxHold: DAY }, { maxHold: 3 * DAY }];
   const signals = await Promise.all(kinds.map(async (kind, index) => (await everlock.lock({ key: `${index}`, ...kind })).signal));
@@ -105,7 +105,7 @@ test("a jump of the time ends only the locks that are not renewed", async (t) =>
   assert.deepEqual(signals.map(({ aborted }) => aborted), [false, true, true, false]);
 });
 
-test("a minimum hold lasts for its time, or until it is lost", async (t) => {
+httpTest("a minimum hold lasts for its time, or until it is lost", async (t) => {
   const everlock = withFakeTimers(t);
   const run = (): Promise<void> => everlock.withLock({ ...once, minHold: 31 * DAY }, () => {});
   await run();
@@ -117,7 +117,7 @@ test("a minimum hold lasts for its time, or until it is lost", async (t) => {
   await run();
 });
 
-test("a loss is signalled at once, and the late release spares the next holder", async () => {
+httpTest("a loss is signalled at once, and the late release spares the next holder", async () => {
   const everlock = new FakeEverlock();
   const lost = await everlock.lock(once);
   everlock.lose("k");
@@ -127,7 +127,7 @@ test("a loss is signalled at once, and the late release spares the next holder",
   await assert.rejects(everlock.lock(once), ContendedError);
 });
 
-test("an outage ends waits, and a failed release leaves the lock for its lease", async (t) => {
+httpTest("an outage ends waits, and a failed release leaves the lock for its lease", async (t) => {
   t.mock.timers.enable({ apis: ["Date", "setTimeout"] });
   const failures: string[] = [];
   const everlock = FakeEverlock.fromEnv({ onReleaseFailure: ({ code }) => failures.push(code) });

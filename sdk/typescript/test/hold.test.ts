@@ -5,7 +5,6 @@ import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   ContendedError,
-  Everlock,
   EverlockError,
   InvalidRequestError,
   Lock,
@@ -13,19 +12,20 @@ import {
   NotHeldError,
   UnavailableError,
 } from "@everlock/client";
-import { type Fault, type FaultProxy, PASS, faultProxy, refuse, respond } from "./faults.js";
-import { type Server, devProxy, eventually, isFree } from "./servers.js";
+import { Everlock, type Link, anyServer, endpointOf, httpTest, isHttp, linkTo } from "./client.js";
+import { type Fault, PASS, respond } from "./faults.js";
+import { type Server, eventually, isFree } from "./servers.js";
 
 // Long enough for a busy machine to renew the lease in time.
 const LEASE = 3_000;
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 let everlock: Everlock;
 let failures: EverlockError[] = [];
 before(async () => {
-  server = await devProxy();
-  proxy = await faultProxy(server.url);
+  server = await anyServer();
+  proxy = await linkTo(server);
 });
 after(async () => {
   await proxy.stop();
@@ -33,11 +33,11 @@ after(async () => {
 });
 afterEach(async () => {
   // Releases in the background are not requests of the next test.
-  proxy.always(() => PASS);
+  proxy.mend();
   await everlock.settled();
 });
 beforeEach(() => {
-  proxy.always(() => PASS);
+  proxy.mend();
   proxy.seen.length = 0;
   failures = [];
   everlock = new Everlock({
@@ -47,9 +47,15 @@ beforeEach(() => {
   });
 });
 
-const UNAVAILABLE = refuse(503, "unavailable");
 const onVerb = (verb: string, fault: Fault) => (seen: { path: string }) => (seen.path === `/lock/${verb}` ? fault : PASS);
 const times = (verb: string): number => proxy.seen.filter((seen) => seen.path === `/lock/${verb}`).length;
+
+// Only requests over HTTP are counted.
+function assertTimes(verb: string, expected: number, message?: string): void {
+  if (isHttp) {
+    assert.equal(times(verb), expected, message);
+  }
+}
 
 test("withLock returns the result of its routine and releases the lock", async () => {
   const result = await everlock.withLock({ key: "result" }, async (lock) => {
@@ -78,27 +84,32 @@ test("withLock rejects with the error of its routine, even if the release fails"
   await assert.rejects(everlock.withLock({ key: "throws" }, async () => fail()), error);
   assert.ok(await isFree(server.url, "throws"));
   assert.equal(failures.length, 0);
-  proxy.always(onVerb("release", UNAVAILABLE));
-  await assert.rejects(everlock.withLock({ key: "throws" }, fail), error);
+  await assert.rejects(everlock.withLock({ key: "throws" }, () => {
+    proxy.cut("release");
+    fail();
+  }), error);
   assert.ok(failures[0] instanceof UnavailableError);
 });
 
 test("withLock returns the result of its routine even if the release fails", async () => {
-  proxy.always(onVerb("release", UNAVAILABLE));
-  assert.equal(await everlock.withLock({ key: "unreleased" }, () => "done"), "done");
+  const result = await everlock.withLock({ key: "unreleased" }, () => {
+    proxy.cut("release");
+    return "done";
+  });
+  assert.equal(result, "done");
   assert.equal(failures.length, 1);
 });
 
 test("await using releases the lock, and does not replace an error of its block", async () => {
   const error = new Error("the block's own");
-  proxy.always(onVerb("release", UNAVAILABLE));
   await assert.rejects(async () => {
     await using lock = await everlock.lock({ key: "block" });
+    proxy.cut("release");
     assert.ok(lock.isHeld);
     throw error;
   }, error);
   assert.equal(failures.length, 1);
-  proxy.always(() => PASS);
+  proxy.mend();
   let outside: Lock;
   {
     await using lock = await everlock.lock({ key: "block-2" });
@@ -112,7 +123,7 @@ test("release may be called twice, also at once", async () => {
   const lock = await everlock.lock({ key: "twice" });
   await Promise.all([lock.release(), lock.release()]);
   await lock.release();
-  assert.equal(times("release"), 1);
+  assertTimes("release", 1);
 });
 
 test("a lock is renewed as long as it is held, even if responses are lost", async () => {
@@ -123,28 +134,28 @@ test("a lock is renewed as long as it is held, even if responses are lost", asyn
     assert.equal(await isFree(server.url, "renewed"), false);
   });
   const extensions = times("extend");
-  assert.ok(extensions >= 3, `${extensions} extensions`);
+  assert.ok(!isHttp || extensions >= 3, `${extensions} extensions`);
   await sleep(LEASE / 2);
-  assert.equal(times("extend"), extensions, "no extension after the release");
+  assertTimes("extend", extensions, "no extension after the release");
   assert.ok(await isFree(server.url, "renewed"));
 });
 
-test("renewals whose responses are lost do not add up", async () => {
+httpTest("renewals whose responses are lost do not add up", async () => {
   proxy.always(onVerb("extend", { response: "reset" }));
   const lock = await everlock.lock({ key: "once", lease: LEASE });
   await sleep(LEASE * 0.8);
   assert.ok(times("extend") >= 2);
   // Simulates a holder that was killed.
   proxy.always(() => respond(503));
-  const other = await new Everlock({ endpoint: server.url }).acquire({ key: "once", wait: 0, softFail: true });
+  const other = await new Everlock({ endpoint: endpointOf(server) }).acquire({ key: "once", wait: 0, softFail: true });
   assert.ok(!other.acquired && other.retryAfter! <= LEASE, `${JSON.stringify(other)}`);
   await assert.rejects(lock.release(), EverlockError);
 });
 
 test("a lock that can't be renewed is lost before another client acquires it", async () => {
-  proxy.always(onVerb("extend", UNAVAILABLE));
   const lock = await everlock.lock({ key: "cut", lease: 1_000 });
-  const direct = new Everlock({ endpoint: server.url });
+  proxy.cut("extend");
+  const direct = new Everlock({ endpoint: endpointOf(server) });
   const next = direct.acquire({ key: "cut", retryAttempts: 400, retryDelay: 50 });
   const lost = new Promise<void>((resolve) => lock.signal.addEventListener("abort", () => resolve()));
   // After a stall of this process, the response may be read before the timers that were due earlier.
@@ -160,12 +171,22 @@ test("a lock that can't be renewed is lost before another client acquires it", a
   await direct.release(config);
 });
 
+test("a time limit that is moved in an outage takes effect afterwards", async () => {
+  const lock = await everlock.lock({ key: "moved", lease: 120_000, timeLimit: 15_000 });
+  proxy.cut("extend");
+  await assert.rejects(lock.setTimeLimit(3_600_000), { name: "UnavailableError", message: /the time limit has moved/ });
+  proxy.mend();
+  await eventually("a renewal follows the new limit", () => lock.remainingMs > 60_000);
+  await lock.release();
+});
+
 test("withLock reports a lock that was lost during its routine, with the result", async () => {
-  const thief = new Everlock({ endpoint: server.url });
+  const thief = new Everlock({ endpoint: endpointOf(server) });
   const run = everlock.withLock({ key: "stolen", lease: LEASE }, async (lock) => {
+    const lost = new Promise((resolve) => lock.signal.addEventListener("abort", resolve));
     await thief.release({ key: lock.key, uuid: lock.uuid });
     await thief.acquire({ key: lock.key, lease: 60_000, uuid: "thief" });
-    await new Promise((resolve) => lock.signal.addEventListener("abort", resolve));
+    await lost;
     return "done all the same";
   });
   await assert.rejects(run, (error: LockLostError) => {
@@ -177,7 +198,7 @@ test("withLock reports a lock that was lost during its routine, with the result"
 
 test("withLock reports a loss that only the release notices", async () => {
   const run = everlock.withLock({ key: "found", lease: 60_000 }, async (lock) => {
-    await new Everlock({ endpoint: server.url }).release({ key: lock.key, uuid: lock.uuid });
+    await new Everlock({ endpoint: endpointOf(server) }).release({ key: lock.key, uuid: lock.uuid });
   });
   await assert.rejects(run, LockLostError);
 });
@@ -186,15 +207,15 @@ test("without renewal, a lock ends unless it is extended", async () => {
   const lock = await everlock.lock({ key: "by-hand", lease: 2_000, renew: false });
   await lock.extend(60_000);
   assert.ok(lock.remainingMs > 55_000);
-  assert.equal(times("extend"), 1);
+  assertTimes("extend", 1);
   await lock.release();
   const short = await everlock.lock({ key: "short", lease: 2_000, renew: false });
   await eventually("it is lost", () => short.signal.aborted);
   await assert.rejects(short.extend(1_000), LockLostError);
-  assert.equal(times("extend"), 1);
+  assertTimes("extend", 1);
 });
 
-test("the validity is not counted from the arrival of a late response", async () => {
+httpTest("the validity is not counted from the arrival of a late response", async () => {
   proxy.plan({ slow: 1_500 });
   const lock = await everlock.lock({ key: "slow", lease: 2_000, renew: false });
   // Little of the lease was left, so the client acquired the same lock again.
@@ -213,7 +234,7 @@ test("waiting for the lock does not shorten its lease", async () => {
   const holder = await everlock.acquire({ key: "queue", lease: 60_000 });
   setTimeout(() => void everlock.release(holder.config), 1_500);
   const lock = await everlock.lock({ key: "queue", lease: 2_000, retryAttempts: 200, retryDelay: 100, renew: false });
-  assert.equal(times("acquire"), 2, "one by the holder, one by the waiter");
+  assertTimes("acquire", 2, "one by the holder, one by the waiter");
   assert.ok(lock.isHeld);
   await lock.release();
 });
@@ -243,15 +264,16 @@ test("a lock that is held for longer than `minHold` is renewed by its lease, and
   await everlock.withLock({ key: "longer", lease: LEASE, minHold: LEASE + 500 }, async (lock) => {
     await sleep(LEASE * 1.5);
     lock.throwIfLost();
+    assert.ok(lock.remainingMs <= LEASE);
   });
   const leases = proxy.seen.filter(({ path }) => path === "/lock/extend").map(({ body }) => body["lease"]);
-  assert.deepEqual(new Set(leases), new Set([LEASE]));
+  assert.deepEqual(new Set(leases), new Set(isHttp ? [LEASE] : []));
   const left = proxy.seen.filter(({ path }) => path === "/lock/extend").map(({ body }) => Number(body["validFor"]));
   assert.ok(left.every((time) => time > 0 && time < LEASE), `renewals state the rest of the validity: ${left.join()}`);
   assert.ok(await isFree(server.url, "longer"));
 });
 
-test("the lease covers `minHold` if the server ignores that", async () => {
+httpTest("the lease covers `minHold` if the server ignores that", async () => {
   const earlier = new Everlock({
     endpoint: proxy.url,
     fetch: (url, init) => fetch(url, { ...init, body: String(init.body).replace(/,"minHold":\d+/, "") }),

@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { ContendedError, Everlock, InvalidRequestError } from "@everlock/client";
+import { ContendedError, InvalidRequestError } from "@everlock/client";
+import { BESIDE_HUNG_NODES, Everlock, endpointOf } from "./client.js";
 import { type Cluster, clusterProxy } from "./servers.js";
 
 let server: Cluster;
@@ -11,7 +12,7 @@ before(async () => {
   server = await clusterProxy();
   // All kinds work while two of five nodes hang.
   server.pause(2);
-  everlock = new Everlock({ endpoint: server.url, prefix: "billing" });
+  everlock = new Everlock({ endpoint: endpointOf(server), prefix: "billing", ...BESIDE_HUNG_NODES });
 });
 after(() => server.stop());
 

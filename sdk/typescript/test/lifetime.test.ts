@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { Everlock, type Fetch, LockLostError } from "@everlock/client";
-import { type Server, devProxy, eventually, isFree } from "./servers.js";
+import { type Fetch, LockLostError } from "@everlock/client";
+import { Everlock, anyServer, endpointOf, httpTest } from "./client.js";
+import { type Server, eventually, isFree } from "./servers.js";
 
 const LEASE = 3_000;
 const LONG = 120_000;
@@ -18,13 +19,13 @@ const KINDS = Object.entries({
 
 let server: Server;
 before(async () => {
-  server = await devProxy();
+  server = await anyServer();
 });
 after(() => server.stop());
 
 function forEachKind(name: string, check: (everlock: Everlock, options: { key: string }) => Promise<void>): void {
   test(name, async () => {
-    const everlock = new Everlock({ endpoint: server.url, prefix: name });
+    const everlock = new Everlock({ endpoint: endpointOf(server), prefix: name });
     await Promise.all(KINDS.map(([key, kind]) => check(everlock, { key, ...kind })));
   });
 }
@@ -38,20 +39,20 @@ forEachKind("a revocation that only the release meets ends `minHold`", async (ev
   await everlock.acquire({ ...options, permits: undefined, shared: undefined, wait: 0 });
 });
 
-test("a slow response does not use up a lease that covers `minHold`", async () => {
+httpTest("a slow response does not use up a lease that covers `minHold`", async () => {
   const slow: Fetch = (url, init) => sleep(LEASE).then(() => fetch(url, init));
   const options = { key: "slow", permits: 2, lease: LEASE, minHold: LONG, maxHold: 1 };
-  assert.ok((await new Everlock({ endpoint: server.url, fetch: slow }).lock(options)).isHeld);
+  assert.ok((await new Everlock({ endpoint: endpointOf(server), fetch: slow }).lock(options)).isHeld);
 });
 
 test("without renewal, `minHold` can exceed the maximum lease", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   await everlock.withLock({ key: "days", minHold: 86_400_000, renew: false }, () => {});
   assert.ok((await everlock.status({ key: "days" })).remaining! > 80_000_000);
 });
 
 test("the release of a lost lock does not end a later one with its uuid", async () => {
-  const everlock = new Everlock({ endpoint: server.url });
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
   const options = { key: "successor", uuid: "mine" };
   const lost = await everlock.lock({ ...options, lease: 1_000, renew: false });
   await eventually("the lock is lost", () => lost.signal.aborted);
@@ -68,5 +69,5 @@ test("a lock is renewed while its routine blocks the event loop for seconds at a
     await nextTurn();
     return turns > 1 ? work(turns - 1) : undefined;
   };
-  await new Everlock({ endpoint: server.url }).withLock({ key: "blocked", lease: 10_000 }, () => work(8));
+  await new Everlock({ endpoint: endpointOf(server) }).withLock({ key: "blocked", lease: 10_000 }, () => work(8));
 });

@@ -4,16 +4,16 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock, InvalidRequestError, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
-import { type FaultProxy, faultProxy } from "./faults.js";
-import { type Server, devProxy } from "./servers.js";
+import { InvalidRequestError, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
+import { Everlock, type Link, anyServer, endpointOf, httpTest, linkTo } from "./client.js";
+import { type Server } from "./servers.js";
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 let everlock: Everlock;
 before(async () => {
-  server = await devProxy();
-  proxy = await faultProxy(server.url);
+  server = await anyServer();
+  proxy = await linkTo(server);
   everlock = new Everlock({ endpoint: proxy.url, prefix: "billing", retry: { baseDelayMs: 10 } });
 });
 after(async () => {
@@ -22,7 +22,7 @@ after(async () => {
 });
 
 test("list returns the locks under the client's prefix, page by page", async () => {
-  const direct = new Everlock({ endpoint: server.url });
+  const direct = new Everlock({ endpoint: endpointOf(server) });
   const keys = Array.from({ length: 600 }, (_, number) => `job:${number}`);
   const all = ["job:outside", ...keys.map((own) => `billing:${own}`)];
   for (let at = 0; at < all.length; at += 50) {
@@ -59,7 +59,7 @@ test("a revoked lock is lost at once, and released when the routine has ended", 
   assert.deepEqual(order, ["stuck", "next"]);
 });
 
-test("a revocation whose response is lost is repeated only with an acquisition", async () => {
+httpTest("a revocation whose response is lost is repeated only with an acquisition", async () => {
   await everlock.acquire({ key: "lost", lease: 60_000 });
   const { acquisition } = (await everlock.list({ prefix: "lost" })).locks[0]!.holders[0]!;
   proxy.plan({ response: "reset" });

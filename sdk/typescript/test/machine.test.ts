@@ -1,13 +1,15 @@
 // Random calls of a held lock, with aborts and with requests and responses that are lost or late.
+// The addon gets the calls without these faults.
 //
 // EVERLOCK_SEEDS sets the number of runs, and EVERLOCK_SEED the first one.
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { Everlock, EverlockError, type Fetch, type Lock } from "@everlock/client";
-import { type Server, devProxy } from "./servers.js";
+import { EverlockError, type Fetch, type Lock } from "@everlock/client";
+import { Everlock, anyServer, endpointOf, isHttp } from "./client.js";
+import type { Server } from "./servers.js";
 
-const SEEDS = Number(process.env["EVERLOCK_SEEDS"] ?? 60);
+const SEEDS = Number(process.env["EVERLOCK_SEEDS"] ?? (isHttp ? 60 : 10));
 const FIRST_SEED = Number(process.env["EVERLOCK_SEED"] ?? 1);
 const CALLS = 8;
 // No lease ends during a run, so only a release frees the lock.
@@ -18,7 +20,7 @@ type Fate = (typeof FATES)[number];
 
 let server: Server;
 before(async () => {
-  server = await devProxy();
+  server = await anyServer();
 });
 after(() => server.stop());
 
@@ -30,7 +32,7 @@ function inTurn<T>(items: readonly T[], action: (item: T) => Promise<unknown>): 
 class Run {
   readonly history: string[] = [];
   readonly #key: string;
-  readonly #rival = new Everlock({ endpoint: server.url });
+  readonly #rival = new Everlock({ endpoint: endpointOf(server) });
   readonly #delayed: (() => Promise<unknown>)[] = [];
   #state: number;
   #hasFaults = false;
@@ -45,7 +47,7 @@ class Run {
   }
 
   async run(): Promise<void> {
-    const everlock = new Everlock({ endpoint: server.url, fetch: this.#fetch, retry: { attempts: 1, baseDelayMs: 0 } });
+    const everlock = new Everlock({ endpoint: endpointOf(server), fetch: this.#fetch, retry: { attempts: 1, baseDelayMs: 0 } });
     // Late requests of the first acquisition meet the second, which needs steps.
     await this.#hold(everlock, true);
     await this.#hold(everlock, false);

@@ -2,21 +2,21 @@
 
 import assert from "node:assert/strict";
 import { after, before, beforeEach, test } from "node:test";
-import { ConfigurationError, Everlock, InvalidRequestError } from "@everlock/client";
-import { type FaultProxy, faultProxy } from "./faults.js";
-import { type Server, devProxy, isFree } from "./servers.js";
+import { ConfigurationError, InvalidRequestError } from "@everlock/client";
+import { Everlock, type Link, anyServer, isHttp, linkTo } from "./client.js";
+import { type Server, isFree } from "./servers.js";
 
 // Passes a value that the types refuse.
 const untyped = (value: unknown): never => value as never;
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 let everlock: Everlock;
 const warnings: string[] = [];
 const onWarning = (message: string): void => void warnings.push(message);
 before(async () => {
-  server = await devProxy();
-  proxy = await faultProxy(server.url);
+  server = await anyServer();
+  proxy = await linkTo(server);
 });
 after(async () => {
   await proxy.stop();
@@ -65,7 +65,10 @@ for (const [key, name] of [[0, "0"], [42n, "42"], [new URL("file:///report"), "f
 test("a prefix may be a number, and headers may be pairs", async () => {
   const client = new Everlock({ endpoint: proxy.url, prefix: untyped(7), headers: [["x-team", "billing"]] });
   await client.status({ key: "k" });
-  assert.deepEqual(proxy.seen.map(({ body, headers }) => [body["key"], headers["x-team"]]), [["7:k", "billing"]]);
+  if (isHttp) {
+    assert.deepEqual(proxy.seen.map(({ body, headers }) => [body["key"], headers["x-team"]]), [["7:k", "billing"]]);
+  }
+  await client.withLock({ key: "k" }, async () => assert.equal(await isFree(server.url, "7:k"), false));
 });
 
 test("an unknown option is ignored, with one warning that names the likely option", async () => {

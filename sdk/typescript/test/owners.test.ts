@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ContendedError, Everlock, FakeEverlock, type Fetch, type Lock, LockLostError, type LockOptions, UnavailableError } from "@everlock/client";
+import { ContendedError, FakeEverlock, type Fetch, type Lock, LockLostError, type LockOptions, UnavailableError } from "@everlock/client";
+import { Everlock, endpointOf, httpTest } from "./client.js";
 import { eventually, isFree, singleProxy } from "./servers.js";
 
 const LONG = 120_000;
@@ -45,8 +46,8 @@ async function assertTakenOver(everlock: Everlock, earlier: Lock, later: Lock): 
 
 function onBoth(title: string, story: (everlock: Everlock, options: { key: string; lease: number }) => Promise<unknown>): void {
   const options = { processNote: true, prefix: title, onWarning: (): void => {} };
-  test(`${title}: on a proxy`, () => story(new Everlock({ endpoint: server.url, ...options }), { key: "k", lease: LONG }).then(() => {}));
-  test(`${title}: on the test double`, () => story(new FakeEverlock(options), { key: "k", lease: LONG }).then(() => {}));
+  test(`${title}: on a server`, () => story(new Everlock({ endpoint: endpointOf(server), ...options }), { key: "k", lease: LONG }).then(() => {}));
+  httpTest(`${title}: on the test double`, () => story(new FakeEverlock(options), { key: "k", lease: LONG }).then(() => {}));
 }
 
 for (const [name, kind] of Object.entries(KINDS)) {
@@ -190,10 +191,10 @@ onBoth("so does a release with the latest step", async (everlock, options) => {
 });
 
 // A client whose requests pass through this function.
-const clientWith = (fetch: Fetch): Everlock => new Everlock({ endpoint: server.url, fetch, retry: false });
+const clientWith = (fetch: Fetch): Everlock => new Everlock({ endpoint: endpointOf(server), fetch, retry: false });
 
 describe("the requests to a proxy", { concurrency: true }, () => {
-  test("the earlier lock is lost before the request is sent, and is not renewed with the later step", async () => {
+  httpTest("the earlier lock is lost before the request is sent, and is not renewed with the later step", async () => {
     const sent: string[] = [];
     let earlier: Lock | undefined;
     const everlock = clientWith((url, init) => {
@@ -211,7 +212,7 @@ describe("the requests to a proxy", { concurrency: true }, () => {
     await later.release();
   });
 
-  test("a renewal that is under way does not give the earlier lock the later step", async () => {
+  httpTest("a renewal that is under way does not give the earlier lock the later step", async () => {
     const [gate, outcomes]: [(() => void)[], Promise<Response>[]] = [[], []];
     const everlock = clientWith((url, init) => {
       if (!url.endsWith("/extend")) {
@@ -230,7 +231,7 @@ describe("the requests to a proxy", { concurrency: true }, () => {
   });
 
   for (const how of ["fails", "is aborted"]) {
-    test(`the earlier lock stays lost if the second call ${how} after its grant, and ends with its lease`, async () => {
+    httpTest(`the earlier lock stays lost if the second call ${how} after its grant, and ends with its lease`, async () => {
       const controller = new AbortController();
       let isSecond = false;
       const everlock = clientWith(async (url, init) => {
@@ -252,7 +253,7 @@ describe("the requests to a proxy", { concurrency: true }, () => {
     });
   }
 
-  test("a grant that arrives after the release of a later lock gives no lock", async () => {
+  httpTest("a grant that arrives after the release of a later lock gives no lock", async () => {
     const gate: (() => void)[] = [];
     const everlock = clientWith(async (url, init) => {
       const response = await fetch(url, init);

@@ -1,8 +1,9 @@
-// Each story runs on a real proxy with the highest limits, and on the test double. Their results must be the same.
+// Each story runs on a real server with the highest limits, and on the test double. Their results must be the same.
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { type AcquireOptions, Everlock, EverlockError, type ExtendOptions, FakeEverlock } from "@everlock/client";
+import { type AcquireOptions, EverlockError, type ExtendOptions, FakeEverlock } from "@everlock/client";
+import { Everlock, endpointOf, isHttp } from "./client.js";
 import { built, eventually, proxyOver } from "./servers.js";
 
 const HOUR = 3_600_000;
@@ -19,7 +20,7 @@ const TIMES = new Set(["remaining", "validity", "retryAfter", "retryAfterMs"]);
 
 function comparable(name: string, value: unknown): unknown {
   if (value instanceof EverlockError) {
-    return [value.name, value.code, value.status];
+    return [value.name, value.code, isHttp && value.status];
   }
   if (TIMES.has(name) && typeof value === "number") {
     return Math.round(value / HOUR);
@@ -47,7 +48,7 @@ function onBoth(title: string, story: (everlock: Everlock, see: See, key: string
     return seen;
   };
   test(title, { timeout: 120_000 }, async () => {
-    const real = await play(new Everlock({ endpoint: server.url, nodeHttp: true, prefix }));
+    const real = await play(new Everlock({ endpoint: endpointOf(server), nodeHttp: true, prefix }));
     assert.deepEqual(await play(new FakeEverlock({ prefix })), real);
   });
 }
@@ -80,7 +81,9 @@ onBoth("the bounds of each option", async (everlock, see, key) => {
     fifo: ["yes"],
   };
   const single = Object.entries(values).flatMap(([name, all]) => all.map((value) => ({ [name]: value })));
-  const combined = [{ retryAttempts: 25, retryDelay: HOUR }, { retryAttempts: 1, wait: 25 * HOUR }, { permits: 2, take: 3 }, { shared: true, minHold: 13 * HOUR }];
+  // Only a proxy has a longest wait.
+  const tooLong = isHttp ? [{ retryAttempts: 25, retryDelay: HOUR }, { retryAttempts: 1, wait: 25 * HOUR }] : [];
+  const combined = [...tooLong, { permits: 2, take: 3 }, { shared: true, minHold: 13 * HOUR }];
   await inTurn<object>([...single, ...combined], (options, index) => see(everlock.acquire({ key: key + index, ...options })));
   await inTurn([{ lease: 5 }, { lease: 10_000 / 3 }, { wait: -3 }, { key: "" }, { maxHold: 0 }], (options) =>
     assert.rejects(everlock.lock({ key, ...options }), { code: "invalid_request" }));

@@ -4,8 +4,9 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, afterEach, before, test } from "node:test";
 import { inspect } from "node:util";
-import { ConfigurationError, Everlock, Evermind, FakeEverlock } from "@everlock/client";
-import { type Server, devProxy } from "./servers.js";
+import { ConfigurationError, FakeEverlock } from "@everlock/client";
+import { Everlock, Evermind, anyServer, endpointOf, isHttp } from "./client.js";
+import { type Server } from "./servers.js";
 
 interface Table {
   readonly accepted: readonly { readonly prefix: string; readonly before_names: string }[];
@@ -19,8 +20,8 @@ let server: Server;
 let endpoint: string;
 let plain: Everlock;
 before(async () => {
-  server = await devProxy();
-  endpoint = server.url;
+  server = await anyServer();
+  endpoint = endpointOf(server);
   plain = new Everlock({ endpoint, prefix: "" });
 });
 afterEach(() => {
@@ -86,7 +87,7 @@ test("a client that does not follow the variable needs an explicit prefix", asyn
   const message = refusalOf(() => new Everlock({ endpoint }));
   assert.match(message, /^EVERLOCK_PREFIX is set.* To keep its locks.* stop all .* leases have ended/);
   assert.equal(refusalOf(() => new Evermind({ endpoint, prefix: undefined })), message);
-  assert.equal(refusalOf(() => Everlock.fromEnv({}, { EVERMIND_BASE_URL: endpoint })), message);
+  assert.equal(refusalOf(() => Everlock.fromEnv({}, { [isHttp ? "EVERMIND_BASE_URL" : "EVERLOCK_NODES"]: endpoint })), message);
   const [keeping, sharing] = quotedIn(message);
   assert.deepEqual(await keysOf(new Everlock({ endpoint, prefix: keeping })), ["k"]);
   assert.deepEqual(await keysOf(new Everlock({ endpoint, prefix: sharing })), ["staging:k"]);

@@ -1,14 +1,15 @@
-// The option `processNote`, with a proxy and with the test double.
+// The option `processNote`, with a server and with the test double.
 
 import assert from "node:assert/strict";
 import { hostname } from "node:os";
 import { after, before, test } from "node:test";
-import { Everlock, FakeEverlock, type LockOptions } from "@everlock/client";
-import { type Server, devProxy } from "./servers.js";
+import { FakeEverlock, type LockOptions } from "@everlock/client";
+import { Everlock, anyServer, endpointOf } from "./client.js";
+import { type Server } from "./servers.js";
 
 let server: Server;
 before(async () => {
-  server = await devProxy();
+  server = await anyServer();
 });
 after(() => server.stop());
 
@@ -21,7 +22,7 @@ function clientIn(runtime: object | undefined): Everlock {
   const own = Object.getOwnPropertyDescriptor(globalThis, "process")!;
   Object.defineProperty(globalThis, "process", { value: runtime, configurable: true });
   try {
-    return new Everlock({ endpoint: server.url, processNote: true });
+    return new Everlock({ endpoint: endpointOf(server), processNote: true });
   } finally {
     Object.defineProperty(globalThis, "process", own);
   }
@@ -29,8 +30,8 @@ function clientIn(runtime: object | undefined): Everlock {
 
 for (const Client of [Everlock, FakeEverlock]) {
   test(`${Client.name} names the process only on request, and in no owner that the caller chose`, async () => {
-    assert.equal(await noteOf(new Client({ endpoint: server.url })), null);
-    const everlock = new Client({ endpoint: server.url, processNote: true, onWarning: assert.fail });
+    assert.equal(await noteOf(new Client({ endpoint: endpointOf(server) })), null);
+    const everlock = new Client({ endpoint: endpointOf(server), processNote: true, onWarning: assert.fail });
     assert.equal(await noteOf(everlock), `${hostname()} pid ${process.pid}`);
     assert.equal(await noteOf(everlock, { note: "mine" }), "mine");
     assert.equal(await noteOf(everlock, { uuid: "mine" }), null);

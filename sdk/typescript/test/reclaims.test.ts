@@ -2,13 +2,14 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ContendedError, Everlock } from "@everlock/client";
+import { ContendedError } from "@everlock/client";
+import { Everlock, endpointOf, isAboutNodes } from "./client.js";
 import { eventually, singleProxy } from "./servers.js";
 
 test("each kind of lock outlives a restart", async (context) => {
   const server = await singleProxy("9s");
   context.after(() => server.stop());
-  const everlock = new Everlock({ endpoint: server.url, onWarning: (warning) => assert.fail(warning) });
+  const everlock = new Everlock({ endpoint: endpointOf(server), onWarning: (warning) => assert.ok(isAboutNodes(warning), warning) });
   const lease = 9_000;
   const locks = [
     await everlock.lock({ key: "whole", lease }),
@@ -31,7 +32,7 @@ test("each kind of lock outlives a restart", async (context) => {
 test("work that ends within its validity succeeds, although the server has lost its lock", async (context) => {
   const server = await singleProxy("5m");
   context.after(() => server.stop());
-  const everlock = new Everlock({ endpoint: server.url, onReleaseFailure: (error) => assert.fail(error) });
+  const everlock = new Everlock({ endpoint: endpointOf(server), onReleaseFailure: (error) => assert.fail(error) });
   const waits = async (): Promise<boolean> =>
     (await fetch(`${server.url}/readyz?for=holders`)).ok && !(await fetch(`${server.url}/readyz`)).ok;
   const result = await everlock.withLock({ key: "k", lease: 300_000 }, async () => {

@@ -5,7 +5,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
-import { Everlock } from "@everlock/client";
+import { Everlock, endpointOf } from "./client.js";
 import { type Cluster, built, clusterProxy } from "./servers.js";
 
 const NAME = "invoices:2026-11";
@@ -24,7 +24,7 @@ after(async () => {
 // if another client holds it.
 const clients: Readonly<Record<string, () => Promise<Release | undefined>>> = {
   "this package": async () => {
-    const everlock = new Everlock({ endpoint: cluster.url });
+    const everlock = new Everlock({ endpoint: endpointOf(cluster) });
     const response = await everlock.acquire({ key: NAME, retryAttempts: 0, softFail: true });
     return response.acquired ? () => everlock.release(response.config) : undefined;
   },

@@ -6,7 +6,8 @@ import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ContendedError, Everlock, type Lock, LockLostError, type LockOptions } from "@everlock/client";
+import { ContendedError, type Lock, LockLostError, type LockOptions } from "@everlock/client";
+import { Everlock, endpointOf, isHttp } from "./client.js";
 import { type Cluster, type Server, clusterProxy, proxyBeside } from "./servers.js";
 
 type Request = Pick<LockOptions, "permits" | "take" | "shared" | "exclusive" | "upgradable">;
@@ -44,13 +45,17 @@ const FLAGS = ["--node-timeout", "10s"];
 
 let cluster: Cluster;
 let rival: Everlock;
+// Each client of the addon has its own connections to all nodes, so the scenarios share one.
+let addon: Everlock | undefined;
 before(async () => {
   cluster = await clusterProxy(...FLAGS);
-  rival = new Everlock({ endpoint: cluster.url, timeoutMs: times.patience });
+  rival = new Everlock({ endpoint: endpointOf(cluster), timeoutMs: times.patience });
+  addon = isHttp ? undefined : new Everlock({ endpoint: endpointOf(cluster) });
+  await Promise.all([rival.status({ key: "k" }), addon?.status({ key: "k" })]);
 });
 after(() => cluster.stop());
 
-// One scenario, with its own client.
+// One scenario, over HTTP with its own client.
 class Play {
   readonly name: string;
   readonly #scenario: Scenario;
@@ -73,9 +78,9 @@ class Play {
   }
 
   async run(): Promise<void> {
-    this.#ownProxy = this.#has("restart") ? await proxyBeside(cluster, ...FLAGS) : undefined;
-    const everlock = new Everlock({
-      endpoint: cluster.url,
+    this.#ownProxy = isHttp && this.#has("restart") ? await proxyBeside(cluster, ...FLAGS) : undefined;
+    const everlock = addon ?? new Everlock({
+      endpoint: endpointOf(cluster),
       // The proxy gets a new port when it restarts, since another process may take the old one.
       fetch: (url, init) => fetch(url.replace(cluster.url, (this.#ownProxy ?? cluster).url), init),
       timeoutMs: times.patience,
@@ -163,7 +168,11 @@ class Play {
   }
 
   // On a busy machine, a start may take longer than the lease. So the next proxy is ready before the first one stops.
+  // The addon has no proxy, so its lock only outlasts its lease.
   async #restartProxy(): Promise<void> {
+    if (!isHttp) {
+      return;
+    }
     const next = await proxyBeside(cluster, ...FLAGS);
     await this.#ownProxy!.stop();
     await sleep(times.shortWait);

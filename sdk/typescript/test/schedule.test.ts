@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { readFileSync, readdirSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock, FakeEverlock, type Lock, type LockOptions } from "@everlock/client";
+import { FakeEverlock, type Lock, type LockOptions } from "@everlock/client";
+import { Everlock, endpointOf } from "./client.js";
 import { type Server, singleProxy } from "./servers.js";
 
 const HOUR = 250;
@@ -20,7 +21,7 @@ describe("the nightly job", { concurrency: true }, () => {
   let runNightly: (everlock: Everlock, job: () => void, minHold?: number) => Promise<boolean>;
   before(async () => {
     server = await singleProxy("30s");
-    process.env["EVERLOCK_ENDPOINT"] = server.url;
+    process.env["EVERLOCK_ENDPOINT"] = endpointOf(server);
     const folder = new URL("./generated/", import.meta.url);
     const examples = readdirSync(folder).filter((name) => /^example-current-.*\.js$/.test(name)).map((name) => new URL(name, folder));
     ({ runNightly } = await import(String(examples.find((file) => readFileSync(file, "utf8").includes("runNightly")))));
@@ -28,7 +29,7 @@ describe("the nightly job", { concurrency: true }, () => {
   after(() => server.stop());
 
   const start = (prefix: string, minHold?: number): Promise<boolean> =>
-    runNightly(new Scaled({ endpoint: server.url, prefix }), () => {}, minHold);
+    runNightly(new Scaled({ endpoint: endpointOf(server), prefix }), () => {}, minHold);
 
   // Three machines start the job. It resolves so many hours after the first one has run it.
   async function night(prefix: string, hours: number = 0): Promise<void> {
@@ -58,7 +59,7 @@ describe("the nightly job", { concurrency: true }, () => {
   });
 
   test("runs again within its minimum only on request, or after a loss", async () => {
-    const [real, fake] = [new Everlock({ endpoint: server.url, prefix: "unscaled" }), new FakeEverlock()];
+    const [real, fake] = [new Everlock({ endpoint: endpointOf(server), prefix: "unscaled" }), new FakeEverlock()];
     const both = (): Promise<boolean[]> => Promise.all([real, fake].map((everlock) => runNightly(everlock, () => {})));
     assert.deepEqual([await both(), await both()], [[true, true], [false, false]]);
     await real.revoke({ key: "nightly" });

@@ -27,6 +27,8 @@ for (const signal of ["SIGHUP", "SIGINT", "SIGTERM"]) {
 
 export interface Server {
   readonly url: string;
+  // The URLs of the nodes, unless they are in the proxy's memory.
+  readonly nodes: string[];
   stop(): Promise<void>;
 }
 
@@ -52,8 +54,6 @@ export async function devProxy(...flags: string[]): Promise<Server> {
 }
 
 export interface Cluster extends Server {
-  // The URLs of the nodes.
-  readonly nodes: string[];
   // Suspends this many nodes.
   pause(nodes: number): void;
   resume(): void;
@@ -103,6 +103,7 @@ export async function singleProxy(
   const served = await proxy([...flags, ...proxyFlags]);
   return {
     url: served.url,
+    nodes: served.nodes,
     freeze: served.freeze,
     restart: async () => {
       await end(node, "SIGKILL");
@@ -122,6 +123,7 @@ export async function pausedProxy(): Promise<Server> {
   const served = await proxy(["--node", `redis://127.0.0.1:${port}?init=30s`], built("everlock"), "healthz");
   return {
     url: served.url,
+    nodes: served.nodes,
     stop: async () => {
       await served.stop();
       await end(node, "SIGKILL");
@@ -159,7 +161,8 @@ async function proxy(args: string[], program: string = built("everlock"), probe:
     const response = await fetch(`${url}/${probe}`).catch(() => undefined);
     if (response?.ok) {
       const freeze = (isFrozen: boolean): void => void process.kill(isFrozen ? "SIGSTOP" : "SIGCONT");
-      return { url, freeze, stop: () => end(process, "SIGTERM") };
+      const nodes = args.filter((_, index) => args[index - 1] === "--node");
+      return { url, nodes, freeze, stop: () => end(process, "SIGTERM") };
     }
     if (process.exitCode !== null && tries > 1) {
       return proxy(args, program, probe, tries - 1);

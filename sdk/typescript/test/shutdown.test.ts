@@ -4,14 +4,15 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync, readdirSync } from "node:fs";
 import { after, test } from "node:test";
-import { Everlock, type Lock, LockLostError } from "@everlock/client";
+import { type Lock, LockLostError } from "@everlock/client";
+import { Everlock, endpointOf } from "./client.js";
 import { singleProxy } from "./servers.js";
 
 type Work = (lock: Lock) => Promise<unknown>;
 
 const server = await singleProxy("30s");
 after(() => server.stop());
-process.env["EVERLOCK_ENDPOINT"] = server.url;
+process.env["EVERLOCK_ENDPOINT"] = endpointOf(server);
 const folder = new URL("./generated/", import.meta.url);
 const examples = readdirSync(folder).filter((name) => /^example-current-.*\.js$/.test(name)).map((name) => new URL(name, folder));
 const example = examples.find((file) => readFileSync(file, "utf8").includes("runWorker"));
@@ -19,7 +20,7 @@ const { runWorker }: { runWorker(everlock: Everlock, shutdown: AbortSignal, work
 
 const SHUTDOWN = new Error("shutdown");
 const isShutdown = (error: unknown): boolean => error === SHUTDOWN;
-const clientOf = (prefix: string): Everlock => new Everlock({ endpoint: server.url, prefix, onReleaseFailure: () => {} });
+const clientOf = (prefix: string): Everlock => new Everlock({ endpoint: endpointOf(server), prefix, onReleaseFailure: () => {} });
 
 async function lose(everlock: Everlock, lock: Lock): Promise<void> {
   const lost = once(lock.signal, "abort");

@@ -2,25 +2,26 @@
 
 import assert from "node:assert/strict";
 import { after, before, beforeEach, test } from "node:test";
-import { Everlock, InvalidRequestError, UnavailableError, UnexpectedResponseError } from "@everlock/client";
-import { type FaultProxy, PASS, faultProxy, refuse, respond } from "./faults.js";
+import { InvalidRequestError, UnavailableError, UnexpectedResponseError } from "@everlock/client";
+import { Everlock, type Link, endpointOf, httpTest, linkTo } from "./client.js";
+import { refuse, respond } from "./faults.js";
 import { type Server, clusterProxy, eventually, pausedProxy } from "./servers.js";
 
 const FREE = { locked: false, note: null, heldFor: null, remaining: null, queueLength: 0, permitsHeld: 0 };
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 let everlock: Everlock;
 before(async () => {
   server = await clusterProxy();
-  proxy = await faultProxy(server.url);
+  proxy = await linkTo(server);
 });
 after(async () => {
   await proxy.stop();
   await server.stop();
 });
 beforeEach(() => {
-  proxy.always(() => PASS);
+  proxy.mend();
   proxy.seen.length = 0;
   everlock = new Everlock({ endpoint: proxy.url, prefix: "billing", retry: { baseDelayMs: 10 } });
 });
@@ -57,15 +58,15 @@ test("status shows the note of the holder", async () => {
 test("status shows the pause", async (t) => {
   const paused = await pausedProxy();
   t.after(() => paused.stop());
-  const client = new Everlock({ endpoint: paused.url });
-  await eventually("the proxy reaches its node", () => client.status({ key: "k" }).then(() => true, () => false));
+  const client = new Everlock({ endpoint: endpointOf(paused) });
+  await eventually("the node is reached", () => client.status({ key: "k" }).then(() => true, () => false));
   const { pausedFor, warning, ...rest } = await client.status({ key: "k" });
   assert.deepEqual(rest, FREE);
   assert.ok(pausedFor! > 1_000 && pausedFor! < 60_000, String(pausedFor));
   assert.match(warning!, /paused/);
 });
 
-test("status is retried after a lost response or an outage", async () => {
+httpTest("status is retried after a lost response or an outage", async () => {
   for (const fault of [{ response: "reset" }, { response: "cut" }, respond(502, {}, "<html>"), refuse(503)] as const) {
     proxy.seen.length = 0;
     proxy.plan(fault);
@@ -74,7 +75,13 @@ test("status is retried after a lost response or an outage", async () => {
   }
 });
 
-test("status rejects with the errors of the server", async () => {
+test("status rejects a bad key, and in an outage", async () => {
+  await assert.rejects(everlock.status({ key: "x".repeat(600) }), InvalidRequestError);
+  proxy.cut("status");
+  await assert.rejects(everlock.status({ key: "k" }), UnavailableError);
+});
+
+httpTest("status rejects with the errors of the server", async () => {
   const problem = (status: number, code: string) => respond(status, {}, JSON.stringify({ code, message: "refused" }));
   await assert.rejects(everlock.status({ key: "x".repeat(600) }), InvalidRequestError);
   proxy.plan(problem(404, "not_found"));

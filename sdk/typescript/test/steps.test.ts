@@ -2,21 +2,21 @@
 
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
-import { type Acquired, Everlock, EverlockError, NotHeldError, UnavailableError } from "@everlock/client";
-import { type FaultProxy, faultProxy } from "./faults.js";
-import { type Server, devProxy, eventually, isFree } from "./servers.js";
+import { type Acquired, EverlockError, NotHeldError, UnavailableError } from "@everlock/client";
+import { Everlock, type Link, anyServer, endpointOf, httpTest, linkTo } from "./client.js";
+import { type Server, eventually, isFree } from "./servers.js";
 
 const LONG = 120_000;
 
 let server: Server;
-let proxy: FaultProxy;
+let proxy: Link;
 let everlock: Everlock;
 before(async () => {
-  server = await devProxy();
+  server = await anyServer();
 });
 after(() => server.stop());
 beforeEach(async () => {
-  proxy = await faultProxy(server.url);
+  proxy = await linkTo(server);
   everlock = new Everlock({ endpoint: proxy.url, retry: false });
 });
 afterEach(() => proxy.stop());
@@ -50,7 +50,7 @@ test("a single release with an outdated step reports the present one, and the lo
 });
 
 for (const [name, kind] of Object.entries({ plain: {}, also: { also: ["second"] }, permits: { permits: 2 } })) {
-  test(`a lock follows a step whose response was lost, and its late release is harmless: ${name}`, async () => {
+  httpTest(`a lock follows a step whose response was lost, and its late release is harmless: ${name}`, async () => {
     const options = { key: name, uuid: "mine", lease: LONG, ...kind };
     const lock = await everlock.lock(options);
     proxy.plan({ response: "reset" });
@@ -66,7 +66,7 @@ for (const [name, kind] of Object.entries({ plain: {}, also: { also: ["second"] 
   });
 }
 
-test("a downgrade follows a step whose response was lost", async () => {
+httpTest("a downgrade follows a step whose response was lost", async () => {
   const writer = await everlock.lock({ key: "downgrade", lease: LONG });
   proxy.plan({ response: "reset" });
   await assert.rejects(writer.extend(LONG), UnavailableError);
@@ -75,7 +75,7 @@ test("a downgrade follows a step whose response was lost", async () => {
   assert.ok(await isFree(server.url, "downgrade"));
 });
 
-test("a release waits for a renewal in progress, and names its step", async () => {
+httpTest("a release waits for a renewal in progress, and names its step", async () => {
   const { promise: isReleased, resolve } = deferred();
   let renewed: string | undefined;
   const client = new Everlock({
@@ -104,7 +104,7 @@ function deferred(): { promise: Promise<void>; resolve: () => void } {
 }
 
 test("a program that passes on the whole response to its acquire names no step", async () => {
-  const client = new Everlock({ endpoint: server.url, onWarning: () => {} });
+  const client = new Everlock({ endpoint: endpointOf(server), onWarning: () => {} });
   const extended = async (key: string): Promise<Acquired & Acquired["config"]> => {
     const granted = await client.acquire({ key, lease: LONG });
     const merged = { ...granted, ...granted.config };

@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock, FakeEverlock, type Lock, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
+import { FakeEverlock, type Lock, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
+import { BESIDE_HUNG_NODES, Everlock, endpointOf, httpTest, isHttp } from "./client.js";
 import { type Cluster, SOON, built, eventually, proxyBeside, proxyOver, singleProxy } from "./servers.js";
 
 const [MINUTE, HOUR] = [60_000, 3_600_000];
@@ -18,8 +19,8 @@ before(async () => {
 after(() => server.stop());
 
 function onBoth(name: string, play: (everlock: Everlock) => Promise<unknown>): void {
-  test(`${name}, on a proxy and on the double`, async () => {
-    await Promise.all([play(new Everlock({ endpoint: server.url })), play(new FakeEverlock())]);
+  test(`${name}, on a server and on the double`, async () => {
+    await Promise.all([play(new Everlock({ endpoint: endpointOf(server) })), play(new FakeEverlock())]);
   });
 }
 
@@ -27,7 +28,7 @@ function onBoth(name: string, play: (everlock: Everlock) => Promise<unknown>): v
 function recording(): { everlock: Everlock; leases: number[] } {
   const leases: number[] = [];
   const everlock = new Everlock({
-    endpoint: server.url,
+    endpoint: endpointOf(server),
     fetch: (url, init) => {
       leases.push((JSON.parse(String(init.body)) as { lease: number }).lease);
       return fetch(url, init);
@@ -122,13 +123,18 @@ test("a bad limit sends nothing", async () => {
 test("no request reaches beyond the limit", async () => {
   const { everlock, leases } = recording();
   await using lock = await everlock.lock({ key: "leases", lease: HOUR, timeLimit: MINUTE });
+  // The addon's requests are not recorded, but the server shows their leases.
+  const note = async (): Promise<unknown> => isHttp || leases.push((await everlock.status({ key: "leases" })).remaining!);
+  await note();
   await lock.setTimeLimit(2 * MINUTE);
+  await note();
   await lock.setTimeLimit(2 * HOUR);
+  await note();
   assert.deepEqual(leases.map((lease) => Math.ceil(lease / MINUTE)), [1, 2, 60]);
 });
 
 // A server that has lost the lock stores it again for the lease of the renewal, and its clock may be fast.
-test("a renewal beyond a closer limit keeps the reserve for clock drift", async () => {
+httpTest("a renewal beyond a closer limit keeps the reserve for clock drift", async () => {
   const { everlock, leases } = recording();
   const lease = 10 * HOUR;
   await using lock = await everlock.lock({ key: "reserve", lease });
@@ -145,8 +151,8 @@ function fetchLengthened(url: string, init: RequestInit): Promise<Response> {
   return fetch(url, url.endsWith("extend") ? { ...init, body: String(init.body).replace(/"lease":\d+/, `"lease":${HOUR}`) } : init);
 }
 
-test("a late renewal keeps no kind of lock beyond its limit", async () => {
-  const everlock = new Everlock({ endpoint: server.url, fetch: fetchLengthened });
+httpTest("a late renewal keeps no kind of lock beyond its limit", async () => {
+  const everlock = new Everlock({ endpoint: endpointOf(server), fetch: fetchLengthened });
   const kinds = [{}, { also: ["also late"] }, { shared: true }, { permits: 3 }, { minHold: 6_000 }, { uuid: "given" }];
   await Promise.all(kinds.map(async (kind, index) => {
     const [key, asked] = [`late ${index}`, performance.now()];
@@ -156,11 +162,11 @@ test("a late renewal keeps no kind of lock beyond its limit", async () => {
   }));
 });
 
-test("the release at the limit spares a later acquisition with the same uuid", async () => {
+httpTest("the release at the limit spares a later acquisition with the same uuid", async () => {
   const releases: Promise<Response>[] = [];
-  const [other, options] = [new Everlock({ endpoint: server.url }), { key: "successor", uuid: "host" }];
+  const [other, options] = [new Everlock({ endpoint: endpointOf(server) }), { key: "successor", uuid: "host" }];
   const everlock = new Everlock({
-    endpoint: server.url,
+    endpoint: endpointOf(server),
     fetch: (url, init) => {
       if (!url.endsWith("release")) {
         return fetch(url, init);
@@ -185,14 +191,14 @@ test("many reports of progress at once share their renewals, and cause no warnin
 });
 
 test("the response to an earlier move does not outlast a later limit", async () => {
-  await using lock = await new Everlock({ endpoint: server.url }).lock({ key: "overtaken", lease: HOUR, timeLimit: MINUTE });
+  await using lock = await new Everlock({ endpoint: endpointOf(server) }).lock({ key: "overtaken", lease: HOUR, timeLimit: MINUTE });
   await Promise.all([lock.setTimeLimit(HOUR), lock.setTimeLimit(20 * MINUTE)]);
   assert.equal(minutesOf(lock), 20);
 });
 
 test("a release ends the wait for a move", async () => {
   const everlock = new Everlock({
-    endpoint: server.url,
+    endpoint: endpointOf(server),
     timeoutMs: HOUR,
     fetch: async (url, init) => (url.endsWith("extend") ? sleep(HOUR, undefined as never, { signal: init.signal! }) : fetch(url, init)),
   });
@@ -200,13 +206,13 @@ test("a release ends the wait for a move", async () => {
   await Promise.all([assert.rejects(lock.setTimeLimit(HOUR), { name: "NotHeldError", message: /released/ }), lock.release()]);
 });
 
-test("a grant that takes longer than the limit names the limit as its cause", async () => {
-  const locking = new Everlock({ endpoint: server.url, fetch: fetchSlowly }).lock({ key: "slow", timeLimit: 1_500, wait: 0 });
+httpTest("a grant that takes longer than the limit names the limit as its cause", async () => {
+  const locking = new Everlock({ endpoint: endpointOf(server), fetch: fetchSlowly }).lock({ key: "slow", timeLimit: 1_500, wait: 0 });
   await assert.rejects(locking, { name: "UnavailableError", message: /longer than the time limit/ });
 });
 
 test("the wait does not count if a gateway removes Server-Timing", async () => {
-  const everlock = new Everlock({ endpoint: server.url, fetch: fetchWithoutTiming });
+  const everlock = new Everlock({ endpoint: endpointOf(server), fetch: fetchWithoutTiming });
   const { config } = await everlock.acquire({ key: "untimed", lease: HOUR });
   const waiting = everlock.lock({ key: "untimed", wait, lease: 9_000, timeLimit: 9_000 });
   await sleep(3_000);
@@ -219,7 +225,7 @@ test("the wait does not count if a gateway removes Server-Timing", async () => {
 test("it works with a low maximum lease", async (t) => {
   const low = await singleProxy("6s", "--node-timeout=10s");
   t.after(() => low.stop());
-  const everlock = new Everlock({ endpoint: low.url });
+  const everlock = new Everlock({ endpoint: endpointOf(low) });
   const above = await everlock.lock({ key: "above", timeLimit: 8_000 });
   const below = await everlock.lock({ key: "below", timeLimit: 5_000 });
   const unrenewed = await everlock.lock({ key: "unrenewed", timeLimit: 5_000, renew: false });
@@ -227,7 +233,7 @@ test("it works with a low maximum lease", async (t) => {
   await Promise.all([awaitLimit(above), awaitLimit(below)]);
 });
 
-test("it is moved on another proxy, and in an outage", async () => {
+httpTest("it is moved on another proxy, and in an outage", async () => {
   const first = await proxyBeside(server);
   let isDown = false;
   const everlock = new Everlock({
@@ -256,7 +262,8 @@ test("fifty unequal clients take turns beside a dead node, with each request on 
   const last = new Map<string, Lock>();
   await Promise.all(Array.from({ length: 50 }, async (_, index) => {
     const [key, timeLimit] = [`turn ${index % 5}`, 2_000 + index * 20];
-    const lock = await new Everlock({ endpoint: cluster.url, fetch: rotating }).lock({ key, wait: 2 * wait, lease: 2_000 + index * 5_000, timeLimit });
+    const everlock = new Everlock({ endpoint: endpointOf(cluster), fetch: rotating, ...BESIDE_HUNG_NODES });
+    const lock = await everlock.lock({ key, wait: 2 * wait, lease: 2_000 + index * 5_000, timeLimit });
     assert.ok(!(last.get(key)?.isHeld === true && lock.isHeld), "the lock has two holders");
     last.set(key, lock);
     // On a busy machine, a holder may lose its lock. It must not keep it.
@@ -264,7 +271,7 @@ test("fifty unequal clients take turns beside a dead node, with each request on 
   }));
 });
 
-test("the double follows fake timers, also in an outage", async (t) => {
+httpTest("the double follows fake timers, also in an outage", async (t) => {
   t.mock.timers.enable({ apis: ["Date", "setTimeout"] });
   const everlock = new FakeEverlock();
   const lock = await everlock.lock({ key: "k", timeLimit: 2 * HOUR });
