@@ -25,6 +25,7 @@ use super::acquire::Acquirer;
 use super::group::Group;
 use super::hold::Holds;
 use super::spec::{CallState, Locks, Spec};
+use crate::config::QueuePlace;
 use crate::error::Error;
 use crate::runtime::alarms::Alarms;
 
@@ -129,14 +130,25 @@ impl Renewer {
 
     /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
     /// owner id.
-    pub(crate) async fn acquire_guard(
+    pub(crate) fn acquire_guard(
+        self: &Arc<Self>,
+        locks: Locks,
+        spec: Spec,
+    ) -> impl Future<Output = Result<Guard, Error>> {
+        self.acquire_guard_in(locks, spec, None)
+    }
+
+    /// Like [`Self::acquire_guard`], in the place that an earlier request has kept.
+    pub(crate) async fn acquire_guard_in(
         self: &Arc<Self>,
         locks: Locks,
         mut spec: Spec,
+        place: Option<QueuePlace>,
     ) -> Result<Guard, Error> {
         let claim = self.owners.claim(locks.names(), &spec);
         let mut tenure = self.prepare_guard(&mut spec)?;
-        let grant = self.acquirer.enter(locks, spec, CallState::default()).await?.take();
+        let state = CallState { place, ..CallState::default() };
+        let grant = self.acquirer.enter(locks, spec, state).await?.take();
         tenure.follow_default(self);
         let (hold, first) = Holding::begin(self, grant, tenure);
         if !claim.grant(&hold, &first.grant) {

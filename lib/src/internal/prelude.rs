@@ -18,8 +18,8 @@ use crate::client::inspect::revoke::Revocation;
 use crate::client::spec::{CallState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
 use crate::cluster::{Cluster, NodeStatus, Placement};
-use crate::config::NodeTls;
 use crate::config::scope::Spelling;
+use crate::config::{NodeTls, QueuePlace};
 use crate::error::{ConfigError, Error};
 use crate::names::{NodeId, OwnerId, Resource};
 use crate::node::Node;
@@ -113,6 +113,8 @@ methods! {
     fn acquire_tentatively(self: &Self, locks: Locks, spec: Spec, state: CallState)
         -> impl Future<Output = Result<Tentative, Error>>;
     fn acquire_guard(self: &Self, locks: Locks, spec: Spec) -> impl Future<Output = Result<Guard, Error>>;
+    fn acquire_guard_in(self: &Self, locks: Locks, spec: Spec, place: Option<QueuePlace>)
+        -> impl Future<Output = Result<Guard, Error>>;
     fn release_in_background(self: &Self, grant: &Grant);
     fn release_step(self: &Self, held: LockRef)
         -> impl Future<Output = Result<(Released, Option<Step>), Error>>;

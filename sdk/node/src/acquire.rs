@@ -105,7 +105,7 @@ pub(crate) async fn lock(
     (spec.max_hold, spec.time_limit) =
         (extras.max_hold.map(duration), extras.time_limit.map(duration));
     spec.is_renewed = extras.renew != Some(false);
-    let guard = match redlock.acquire_guard(locks, spec).await {
+    let guard = match redlock.acquire_guard_in(locks, spec, config.place.clone()).await {
         Ok(guard) => guard,
         Err(Error::Lost) if extras.uuid.is_some() => {
             let message = "the lock is busy: another call of this client has asked for it with the same uuid. Leave out \
@@ -117,7 +117,8 @@ pub(crate) async fn lock(
     guard.on_lost(move |_| queue.push(Event::Lost(call)));
     config.lease = millis(guard.lease());
     let body = text(&granted(redlock, &guard, config));
-    Ok(Success::Locked(Uncollected::new(guard), body))
+    // The caller's own owner may hold the lock from another call, too.
+    Ok(Success::Locked(Uncollected::new(guard, extras.uuid.is_none()), body))
 }
 
 fn granted(redlock: &Redlock, grant: &Grant, mut config: AcquireConfig) -> AcquireResponse {

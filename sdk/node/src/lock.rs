@@ -11,24 +11,30 @@ use tokio::sync::Mutex;
 use crate::outcome::{Outcome, Success};
 
 /// A guard that JavaScript has not collected yet. No work has run under it, so dropping it also ends its minimum hold.
-pub(crate) struct Uncollected(Option<Guard>);
+pub(crate) struct Uncollected {
+    guard: Option<Guard>,
+    /// Whether dropping it releases the lock. Otherwise that ends with its lease.
+    is_released: bool,
+}
 
 impl Uncollected {
-    pub(crate) const fn new(guard: Guard) -> Self {
-        Self(Some(guard))
+    pub(crate) const fn new(guard: Guard, is_released: bool) -> Self {
+        Self { guard: Some(guard), is_released }
     }
 
     /// Fails if the lock has ended while it waited for the event loop.
     pub(crate) fn collect(mut self) -> Result<Lock, Self> {
-        let Some(guard) = self.0.take_if(|guard| guard.is_valid()) else { return Err(self) };
+        let Some(guard) = self.guard.take_if(|guard| guard.is_valid()) else { return Err(self) };
         Ok(Lock { held: guard.held(), guard: Arc::new(Mutex::new(Some(guard))) })
     }
 }
 
 impl Drop for Uncollected {
     fn drop(&mut self) {
-        if let Some(guard) = self.0.take() {
-            guard.undo();
+        match self.guard.take() {
+            Some(guard) if self.is_released => guard.undo(),
+            Some(guard) => guard.disown(),
+            None => {}
         }
     }
 }

@@ -38,6 +38,17 @@ test("a later call with the uuid gets the lock while an earlier one still waits"
   await later.release();
 });
 
+test("an aborted lock releases nothing that its uuid holds", withEachGap(async (key, gap) => {
+  const [mine, controller] = [{ key, uuid: "mine", lease }, new AbortController()];
+  await everlock.acquire(mine);
+  const locking = everlock.lock({ ...mine, signal: controller.signal });
+  await gap();
+  controller.abort();
+  await assert.rejects(locking, { name: "AbortError" });
+  await everlock.settled();
+  assert.equal(await isFree(server.url, key), false);
+}));
+
 test("an aborted lock with a new uuid leaves nothing behind, also no minimum hold", withEachGap(async (key, gap) => {
   const controller = new AbortController();
   const locking = everlock.lock({ key, lease, minHold: lease, signal: controller.signal });
@@ -117,6 +128,16 @@ test("a release during an extension spares the next lock of its uuid", withEachG
   assert.deepEqual([next.isHeld, await isFree(server.url, key)], [true, false]);
   await next.release();
 }));
+
+test("a lock is granted in the place that an acquire has kept", async () => {
+  const holder = await everlock.lock({ key: "place", lease });
+  const options = { key: "place", fifo: true, keepPlace: true, wait: 0 } as const;
+  const first = await everlock.acquire({ ...options, softFail: true });
+  assert.ok(!first.acquired);
+  await holder.release();
+  await assert.rejects(everlock.lock({ key: "place", fifo: true, wait: 0 }), ContendedError);
+  await everlock.withLock({ ...options, place: first.place }, () => {});
+});
 
 test("the lease of an extension has the bounds of the server", async () => {
   await using lock = await everlock.lock({ key: "bounds", lease });

@@ -16,6 +16,7 @@ use crate::client::inspect::presence::Presence;
 use crate::client::inspect::revoke::Revocation;
 use crate::client::spec::{CallState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
+use crate::config::QueuePlace;
 use crate::error::Error;
 use crate::names::Resource;
 use crate::node::redis::DataNode;
@@ -47,6 +48,16 @@ impl Redlock {
             Ok(spec) => Either::Left(self.client.renewer.acquire_guard(locks, spec)),
             Err(error) => Either::Right(ready(Err(error))),
         }
+    }
+
+    /// Like [`Self::acquire_guard`], in the place that an earlier request has kept.
+    pub(crate) async fn acquire_guard_in(
+        &self,
+        locks: Locks,
+        spec: Spec,
+        place: Option<QueuePlace>,
+    ) -> Result<Guard, Error> {
+        self.client.renewer.acquire_guard_in(locks, self.checked(spec)?, place).await
     }
 
     /// Releases a lock whose grant the caller will never see. It does not stay for its minimum hold.
