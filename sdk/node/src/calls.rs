@@ -13,6 +13,7 @@ use everlock::internal::prelude::*;
 use everlock_api::Code;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::Instant;
 
 use crate::lock::Lock;
 use crate::outcome::{Failure, Outcome, Success, text};
@@ -20,6 +21,10 @@ use crate::queue::{Completion, Event, Queue};
 
 /// How long an exit waits for the releases that are under way. Each client then has its own time to drain.
 const CALLS_END_WITHIN: Duration = Duration::from_secs(2);
+/// How long an exit waits in all, however many releases the listeners of `exit` begin one after another.
+const EXIT_WITHIN: Duration = Duration::from_secs(6);
+/// After that time, each further release still has this long, which is enough for a server that works.
+const LAST_CHANCE: Duration = Duration::from_millis(5);
 
 const TOO_LATE: &str =
     "the lock has ended before the event loop had time for it: choose a longer lease or time limit";
@@ -37,11 +42,14 @@ pub(crate) struct Calls {
     running: HashMap<u32, Call>,
     locks: HashMap<u32, Lock>,
     clients: Vec<Weak<Connection>>,
+    /// For how long the exit has waited so far. It is `None` before the exit.
+    exit_took: Option<Duration>,
 }
 
 impl Calls {
     pub(crate) fn new(runtime: Handle, queue: Arc<Queue>) -> Self {
-        Self { runtime, queue, running: HashMap::new(), locks: HashMap::new(), clients: Vec::new() }
+        let (running, locks) = (HashMap::new(), HashMap::new());
+        Self { runtime, queue, running, locks, clients: Vec::new(), exit_took: None }
     }
 
     /// Remembers a client for the exit.
@@ -153,10 +161,13 @@ impl Calls {
     pub(crate) fn finish(&mut self) {
         let calls: Vec<_> = self.running.drain().map(|(_, call)| call).collect();
         calls.iter().filter(|call| call.is_wait).for_each(|call| call.task.abort());
-        let (queue, clients) = (Arc::clone(&self.queue), self.clients.clone());
+        // Once the clients have drained, only a wait leaves new work in the background.
+        let drains = self.exit_took.is_none() || calls.iter().any(|call| call.is_wait);
+        let clients = if drains { self.clients.clone() } else { Vec::new() };
+        let queue = Arc::clone(&self.queue);
         let (sender, finished) = mpsc::channel::<()>();
         self.runtime.spawn(async move {
-            let deadline = tokio::time::Instant::now() + CALLS_END_WITHIN;
+            let deadline = Instant::now() + CALLS_END_WITHIN;
             for call in calls {
                 let _ = tokio::time::timeout_at(deadline, call.task).await;
             }
@@ -166,7 +177,9 @@ impl Calls {
             drains.collect::<JoinSet<()>>().join_all().await;
             drop(sender);
         });
-        let _ = finished.recv();
+        let (began, took) = (Instant::now(), self.exit_took.unwrap_or_default());
+        let _ = finished.recv_timeout(EXIT_WITHIN.saturating_sub(took).max(LAST_CHANCE));
+        self.exit_took = Some(took + began.elapsed());
     }
 
     /// The event loop has ended. The process may go on, but nothing works under these locks any more.
