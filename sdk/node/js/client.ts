@@ -3,14 +3,19 @@
 import { brand } from "../../typescript/src/brand.js";
 import { Everlock as Base, type Environment, variableOf } from "../../typescript/src/client.js";
 import { ConfigurationError } from "../../typescript/src/errors.js";
+import type { Lock } from "../../typescript/src/lock.js";
 import { isGiven } from "../../typescript/src/names.js";
 import { checkPrefixVariable, prefixOf } from "../../typescript/src/prefix.js";
 import { SERVICE, type Service } from "../../typescript/src/service.js";
+import type { LockOptions } from "../../typescript/src/types.js";
 import { Warnings } from "../../typescript/src/warnings.js";
+import { errorOf } from "./errors.js";
 import type { NativeClient } from "./native.js";
-import { type ClientOptions, OPTIONS, type Urls, isUrls, nativeOptions } from "./options.js";
+import { type ClientOptions, OPTIONS, type Urls, nativeOptions, optionsOf } from "./options.js";
 import { port } from "./port.js";
 import { nativeService } from "./service.js";
+
+const TOO_LATE = "the lock has ended before the event loop had time for it: choose a longer lease or time limit";
 
 /** The clients of `memory://` by their options, so that those of one thread share their locks. */
 const inMemory = new Map<string, NativeClient>();
@@ -34,11 +39,8 @@ export class Everlock extends Base {
   /** Throws a `ConfigurationError` if a URL or an option is invalid, or if this system has no addon. */
   constructor(urls: Urls, options?: Omit<ClientOptions, "endpoint">);
   constructor(options: ClientOptions);
-  constructor(first: Urls | ClientOptions, rest: Omit<ClientOptions, "endpoint"> = {}) {
-    if (typeof rest !== "object") {
-      throw new ConfigurationError("the second argument takes the options: pass several URLs as an array");
-    }
-    const options = isUrls(first) ? { ...rest, endpoint: first } : first;
+  constructor(first: Urls | ClientOptions, rest?: Omit<ClientOptions, "endpoint">) {
+    const options = optionsOf(first, rest);
     const { processNote, onWarning, onReleaseFailure } = options;
     const own = { endpoint: "", processNote, onWarning, onReleaseFailure, [SERVICE]: serviceOf(options) };
     super(own);
@@ -61,6 +63,27 @@ export class Everlock extends Base {
     const prefix = options.prefix ?? (environment["EVERLOCK_PREFIX"] as string | undefined);
     return new this({ ...options, endpoint, apiKey, prefix });
   }
+
+  /**
+   * Runs a routine while a lock is held. The lock is renewed during the routine, also while that blocks the event loop,
+   * and released afterwards. The signal in the options ends only the wait for the lock.
+   *
+   * Resolves with the result of the routine. Rejects
+   * - like `acquire` if the lock was not acquired, or has ended before the routine could begin: the routine did not run;
+   * - with the error of the routine;
+   * - with a `LockLostError` if the lock was lost during the routine. Its `result` is the result of the routine.
+   *
+   * A release that fails is not an error: it is reported to the client's `onReleaseFailure`.
+   */
+  override withLock<T>(options: LockOptions, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
+    return super.withLock(options, (lock) => {
+      // Grants arrive in batches, and the routine of an earlier one may have blocked the event loop since.
+      if (!lock.isHeld) {
+        throw errorOf({ acquired: false, code: "unavailable", message: TOO_LATE }, lock.key);
+      }
+      return routine(lock);
+    });
+  }
 }
 
 /** {@link Everlock} under the name of Evermind's client. */
@@ -79,7 +102,7 @@ function serviceOf(options: ClientOptions): Service {
     checkPrefixVariable(options);
     return nativeService({ ...settings, client: port().client(native, warnings) });
   }
-  const scope = JSON.stringify([options.globalPrefix, options.identity]);
+  const scope = JSON.stringify([options.globalPrefix ?? "Evermind", options.globalPrefix === "" || (options.identity ?? "anonymous")]);
   const client = inMemory.get(scope) ?? port().client(native, warnings);
   inMemory.set(scope, client);
   return nativeService({ ...settings, client });

@@ -56,15 +56,46 @@ export const OPTIONS: Synonyms<ClientOptions> = {
 const BETWEEN_URLS = /[,\s]+(?=[a-z+]+:\/\/)/i;
 const MEMORY = "memory://";
 const EXAMPLE = "redis://127.0.0.1:6379?init=30s";
+const OWN_CONNECTIONS = "The client opens its own connections";
+/** A worker thread has a `process.env` of its own, which the library can't read. */
+const VARIABLES = ["EVERLOCK_API_KEY", "EVERMIND_API_KEY", "EVERLOCK_GLOBAL_PREFIX"];
+/** Options of Redis clients. To ignore one would choose other locks or another login, or drop the encryption. */
+const IN_THE_URL = {
+  username: "redis://USER:PASSWORD@HOST",
+  password: "redis://USER:PASSWORD@HOST, or use passwordFile",
+  db: "redis://HOST:PORT/DB",
+  database: "redis://HOST:PORT/DB",
+  tls: "rediss://HOST:PORT, and see caFile, certFile and keyFile",
+};
 
-/** Whether the first argument of the constructor is not the options. */
-export function isUrls(value: Urls | ClientOptions): value is Urls {
+/** The options that the two arguments of the constructor stand for. */
+export function optionsOf(first: Urls | ClientOptions, rest: Partial<ClientOptions> | null | undefined): ClientOptions {
+  if (isGiven(rest) && isUrls(rest)) {
+    throw new ConfigurationError("the second argument takes the options: pass several URLs as an array in the first one");
+  }
+  if (!isUrls(first)) {
+    if (!isGiven(first.endpoint)) {
+      // This may be a Redis client, or its options.
+      throw new ConfigurationError(`the option endpoint is missing: it takes a string such as ${EXAMPLE}. ${OWN_CONNECTIONS}`);
+    }
+    if (isGiven(rest)) {
+      throw new ConfigurationError("both arguments are options: put all options into one object");
+    }
+    return first;
+  }
+  if (isGiven(rest?.endpoint)) {
+    throw new ConfigurationError("the client has both a URL and the option endpoint: remove one of the two");
+  }
+  return { ...rest, endpoint: first };
+}
+
+function isUrls(value: unknown): value is Urls {
   return typeof value !== "object" || value === null || Array.isArray(value) || value instanceof URL;
 }
 
 /** The fields of `Options` in `src/client.rs`. For locks in memory, `urls` is null. */
 export function nativeOptions(options: ClientOptions): { readonly urls: string[] | null } {
-  const { globalPrefix, identity, nodeTimeoutMs, patienceMs, certFile, keyFile } = options;
+  const { globalPrefix, identity, nodeTimeoutMs, patienceMs, certFile, keyFile, onWarning, onReleaseFailure } = options;
   const urls = urlsOf(options.endpoint);
   for (const [name, value] of Object.entries({ nodeTimeoutMs, patienceMs })) {
     if (isGiven(value) && !(Number.isSafeInteger(value) && value >= 0)) {
@@ -76,6 +107,16 @@ export function nativeOptions(options: ClientOptions): { readonly urls: string[]
       throw new ConfigurationError(`${name} is ${describe(value)}: it takes a string`);
     }
   }
+  for (const [name, value] of Object.entries({ onWarning, onReleaseFailure })) {
+    if (isGiven(value) && typeof value !== "function") {
+      throw new ConfigurationError(`${name} is ${describe(value)}: it takes a function`);
+    }
+  }
+  for (const [name, form] of Object.entries(IN_THE_URL)) {
+    if (Reflect.get(options, name)) {
+      throw new ConfigurationError(`${name} is not an option of the client, but a part of the URL: write ${form}`);
+    }
+  }
   if (globalPrefix === ":none") {
     throw new ConfigurationError('globalPrefix must be "" for keys without a prefix: only the command takes ":none"');
   }
@@ -84,18 +125,22 @@ export function nativeOptions(options: ClientOptions): { readonly urls: string[]
   }
   checkIdentity(options, urls);
   const files = (["passwordFile", "caFile", "certFile", "keyFile"] as const).map((name) => [name, pathOf(name, options[name])]);
-  return { urls, globalPrefix, identity, nodeTimeoutMs, patienceMs, ...Object.fromEntries(files) };
+  const variables = Object.fromEntries(VARIABLES.map((name) => [name, process.env[name]]));
+  return { urls, globalPrefix, identity, nodeTimeoutMs, patienceMs, variables, ...Object.fromEntries(files) };
 }
 
 /** No error shows a URL, since it may contain a password. */
 function urlsOf(given: unknown): string[] | null {
   const urls = [given].flat().flatMap((text: unknown) => {
     if (typeof text !== "string" && !(text instanceof URL)) {
-      const remedy = typeof text === "object" && text !== null ? ". The client opens its own connections" : "";
+      const remedy = typeof text === "object" && text !== null ? `. ${OWN_CONNECTIONS}` : "";
       throw new ConfigurationError(`the URL of Redis is ${describe(text)}: it takes a string such as ${EXAMPLE}${remedy}`);
     }
     return String(text).trim().split(BETWEEN_URLS);
   });
+  if (urls.length === 0) {
+    throw new ConfigurationError(`the array has no URL: it takes one for each Redis server, such as ${EXAMPLE}`);
+  }
   if (urls.some((url) => /^https?:/i.test(url))) {
     throw new ConfigurationError(`@everlock/node takes the URL of Redis, such as ${EXAMPLE}. For that of a proxy, use @everlock/client`);
   }
@@ -108,7 +153,7 @@ function urlsOf(given: unknown): string[] | null {
   return null;
 }
 
-/** Over HTTP, the API key selects the identity. The library itself looks for a key in the variables of the process. */
+/** Over HTTP, the API key selects the identity. The library itself looks for a key in the variables. */
 function checkIdentity({ apiKey, identity, globalPrefix }: ClientOptions, urls: readonly string[] | null): void {
   if (apiKey && !isGiven(identity) && globalPrefix !== "" && urls?.some((url) => /[?&]identity=/.test(url)) === false) {
     throw new ConfigurationError(

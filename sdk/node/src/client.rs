@@ -1,5 +1,6 @@
 //! A client: its settings, and the way of its warnings to JavaScript.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,9 @@ struct Options {
     ca_file: Option<PathBuf>,
     cert_file: Option<PathBuf>,
     key_file: Option<PathBuf>,
+    /// Those of `process.env` that name other locks.
+    #[serde(default)]
+    variables: HashMap<String, String>,
 }
 
 impl Options {
@@ -56,6 +60,8 @@ impl Options {
             spelling: |setting, value| format!("{}: {value:?}", setting.replace("_p", "P")),
         };
         settings.check().map_err(|error| error.to_string())?;
+        let variable = |name: &str| self.variables.get(name).cloned();
+        settings.check_scope(variable).map_err(|error| error.to_string())?;
         Ok(settings)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::api::{Redlock, RedlockBuilder};
 use crate::config::NodeTls;
-use crate::config::scope::Spelling;
+use crate::config::scope::{Scope, Spelling};
 use crate::error::ConfigError;
 use crate::node::redis::not_initialised;
 
@@ -37,6 +37,24 @@ impl ClientSettings {
         let builder = self.builder();
         let problem = builder.node_problems().into_iter().next();
         problem.or_else(|| builder.scope_problem()).map_or(Ok(()), Err)
+    }
+
+    /// Finds a global prefix or an identity that can't be part of a key, or that one of these variables contradicts. They
+    /// may differ from those of the process, as in a worker thread of Node.js.
+    pub fn check_scope(
+        &self,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<(), ConfigError> {
+        let of_url = || self.builder().identity_of_url().map(str::to_owned);
+        let scope = Scope {
+            global_prefix: self.global_prefix.clone(),
+            identity: self.identity.clone().or_else(of_url),
+            prefix: Some(String::new()),
+            spelling: self.spelling,
+            ignores_sign: false,
+        };
+        scope.namespace()?;
+        self.urls.as_ref().map_or(Ok(()), |_| scope.check_variables(variable))
     }
 
     pub(super) fn builder(&self) -> RedlockBuilder {
