@@ -1,0 +1,99 @@
+// Waits and locks while servers fail. testing/scenarios has the situations that all clients share.
+
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { LONG, client, isFree } from "./programs.mjs";
+import { EVERLOCK, SOON, eventually, nodes, redis, run } from "./servers.mjs";
+
+/** The URL of a server that is down, and has no pause when it returns. */
+async function outage() {
+  const server = await redis();
+  await server.kill();
+  return { server, url: `${server.url}?init=test` };
+}
+
+/** Asserts that a request gives up by itself, and returns its time. */
+async function givesUp(everlock, options) {
+  const began = performance.now();
+  await assert.rejects(everlock.lock({ key: "job", signal: AbortSignal.timeout(SOON), ...options }), { name: "UnavailableError" });
+  return performance.now() - began;
+}
+
+describe("in an outage", { concurrency: true }, () => {
+  test("a wait lasts until the server is back, and through the pause", async () => {
+    const { server } = await outage();
+    const warnings = [];
+    const everlock = client(`${server.url}?init=2s`, { onWarning: (text) => warnings.push(text) });
+    const waiting = everlock.lock({ key: "job", lease: 2_000, wait: 2 * SOON });
+    assert.equal(await Promise.race([waiting, sleep(2_000, "waits")]), "waits");
+    await server.start();
+    await waiting;
+    assert.match(warnings.join(), /new locks are paused/);
+  });
+
+  test("a wait lasts until a quorum is back", async () => {
+    const servers = await nodes(3);
+    const everlock = client(servers.map(({ url }) => url), { nodeTimeoutMs: 500 });
+    assert.ok(await isFree(everlock, "job", SOON));
+    servers.slice(1).forEach((server) => server.freeze());
+    const waiting = everlock.lock({ key: "job", wait: Infinity });
+    assert.equal(await Promise.race([waiting, sleep(4_000, "waits")]), "waits");
+    servers.forEach((server) => server.thaw());
+    await (await waiting).release();
+  });
+
+  test("a request reports the outage at the end of its wait", async () => {
+    const { url } = await outage();
+    const [, waited] = await Promise.all([givesUp(client(url), { wait: 0 }), givesUp(client(url), { wait: 3_000 })]);
+    assert.ok(waited > 2_900, `it has given up after ${waited} ms`);
+  });
+
+  test("retry: false ends a wait without a limit", async () => {
+    await givesUp(client((await outage()).url, { retry: false }), { wait: Infinity });
+  });
+
+  test("patienceMs decides how long a request tries, also one that does not wait", async () => {
+    const { server, url } = await outage();
+    const patient = client(url, { patienceMs: 2 * SOON }).lock({ key: "job", wait: 0 });
+    const times = await Promise.all([0, Infinity].map((wait) => givesUp(client(url, { patienceMs: 3_000 }), { wait })));
+    assert.ok(Math.min(...times) > 2_900, `they have given up after ${times} ms`);
+    await server.start();
+    await (await patient).release();
+  });
+
+  test("a holder keeps its lock through a restart of its only server", async () => {
+    const server = await redis();
+    const url = `${server.url}?init=8s`;
+    await run(EVERLOCK, "cluster", "init", "--new", "--wait=1m", `--node=${url}`);
+    const rival = client(url);
+    const lock = await client(url).lock({ key: "job", lease: 8_000, wait: SOON });
+    await server.restart();
+    const next = rival.lock({ key: "job", wait: Infinity });
+    await eventually("the pause ends", () => isFree(rival, "other").catch(() => false));
+    assert.equal(await Promise.race([next, sleep(500, "waits")]), "waits");
+    lock.throwIfLost();
+    await lock.release();
+    assert.ok((await next).fencingToken > lock.fencingToken);
+    await (await next).release();
+  });
+
+  test("50 unequal clients all succeed while one of three servers is dead", async () => {
+    const servers = await nodes(3);
+    await servers[0].kill();
+    const urls = servers.map(({ url }) => url);
+    let [inside, token] = [0, 0];
+    await Promise.all(Array.from({ length: 50 }, async (_, number) => {
+      const options = { key: "job", lease: LONG, wait: 2 * SOON, fifo: number % 5 === 0, retryDelay: [10, 100, 500][number % 3] };
+      const everlock = client([...urls.slice(number % 3), ...urls.slice(0, number % 3)]);
+      await sleep((number * 7) % 50);
+      await everlock.withLock(options, async ({ fencingToken }) => {
+        assert.equal((inside += 1), 1);
+        assert.ok(fencingToken > token);
+        token = fencingToken;
+        await sleep((number % 4) * 5);
+        inside -= 1;
+      });
+    }));
+  });
+});
