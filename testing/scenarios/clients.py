@@ -12,10 +12,10 @@ from pathlib import Path
 from stage import PATIENCE
 
 HERE = Path(__file__).resolve().parent
-ON_NODES = {"rust", "python", "command"}
+ON_NODES = {"rust", "python", "node", "command"}
 OVER_HTTP = {"command-http", "typescript", "java", "go"}
 ALL = ON_NODES | OVER_HTTP
-WITH_BACKLOG = {"rust", "python", "typescript", "java", "go"}
+WITH_BACKLOG = {"rust", "python", "node", "typescript", "java", "go"}
 WITH_TIME_LIMIT = ALL - {"command", "command-http"}
 
 
@@ -25,6 +25,7 @@ def command(name, drivers):
     return {
         "rust": [drivers / "rust"],
         "python": ["env", f"PYTHONPATH={drivers}/python", sys.executable, "-u", HERE / "drivers/python.py"],
+        "node": ["node", sdk / "typescript/scripts/driver.mjs", drivers / "node/dist/node/js/index.js"],
         "command": [HERE / "drivers/command"],
         "command-http": [HERE / "drivers/command"],
         "typescript": ["node", sdk / "typescript/scripts/driver.mjs", drivers / "typescript/index.js"],

@@ -521,7 +521,7 @@ async def an_idle_connection_is_closed(stage, variant):
 
 
 # Only these clients keep connections to the nodes, and check them in the background.
-@situation({"python", "rust"})
+@situation({"node", "python", "rust"})
 async def a_heartbeat_times_out_while_its_client_is_frozen(stage):
     await stage.start(await stage.cluster(1), linked=True)
 
@@ -611,7 +611,7 @@ async def a_minimum_hold_is_lost(stage):
 
 
 # Guards of Rust and promises don't show their caller.
-@situation(ALL - {"rust", "typescript"})
+@situation(ALL - {"rust", "node", "typescript"})
 async def a_holder_waits_for_itself(stage):
     await stage.start(await stage.cluster(1))
 

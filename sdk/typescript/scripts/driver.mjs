@@ -1,12 +1,14 @@
-// The TypeScript client of testing/scenarios, whose README describes its lines.
+// The driver of @everlock/client and @everlock/node in testing/scenarios, whose README describes its lines.
 
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
-const [build, , ...urls] = process.argv.slice(2);
+const [build, patience, ...urls] = process.argv.slice(2);
 const { ContendedError, Everlock, LockLostError, UnavailableError } = await import(build);
-const everlock = new Everlock({ endpoint: urls.join(), apiKey: process.env.API_KEY, prefix: process.env.NAME_PREFIX });
+const { API_KEY, IDENTITY, NAME_PREFIX, NODE_TIMEOUT = 1000 } = process.env;
+const onNodes = { identity: IDENTITY, nodeTimeoutMs: Number(NODE_TIMEOUT), patienceMs: Number(patience) || undefined };
+const everlock = new Everlock({ endpoint: urls.join(), prefix: NAME_PREFIX, ...(urls[0].startsWith("redis") ? onNodes : { apiKey: API_KEY }) });
 const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
 const kinds = { fifo: { fifo: true }, read: { shared: true }, permit: { permits: 2 } };
 const words = Object.entries({ busy: ContendedError, unavailable: UnavailableError, lost: LockLostError, error: Error });
