@@ -53,7 +53,10 @@ impl Fault {
 
     /// Whether waiting is no remedy, since a setting must change.
     pub(crate) fn is_of_settings(&self) -> bool {
-        self.needs_operator() || self.is_of_tls() || self.kind == FaultKind::Unexpected
+        // A client that is short of CPU is too slow to change a marker, and that passes.
+        let is_strange =
+            self.kind == FaultKind::Unexpected && !self.detail.contains("marker keeps changing");
+        self.needs_operator() || self.is_of_tls() || is_strange
     }
 
     fn is_of_tls(&self) -> bool {
