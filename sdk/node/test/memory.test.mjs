@@ -18,8 +18,8 @@ const COLLECT = `
 `;
 
 function collecting(url, code) {
-  // With a small young generation, the size of the process does not depend on the times of the collections.
-  return new Program(source(url, COLLECT + code), "--expose-gc", "--max-semi-space-size=1");
+  // Without optimised code and with a small young generation, the size of the process does not depend on timing.
+  return new Program(source(url, COLLECT + code), "--expose-gc", "--no-opt", "--max-semi-space-size=1");
 }
 
 describe("the addon", { concurrency: true }, () => {
@@ -103,15 +103,18 @@ describe("the addon", { concurrency: true }, () => {
         });
       }
       async function after(rounds) {
-        for (let done = 0; done < rounds; done += 5) await Promise.all(Array.from({ length: 5 }, round));
+        for (let done = 0; done < rounds; done += 20) await Promise.all(Array.from({ length: 20 }, round));
         await collect();
+        // The second collection finishes the sweeping of the first.
+        gc();
+        gc();
         return process.memoryUsage();
       }
-      say(JSON.stringify([await after(600), await after(1_200)]));
+      say(JSON.stringify([await after(400), await after(1_000)]));
     `);
     const [before, after] = JSON.parse(await program.line());
     await program.ends();
-    assert.ok(after.heapUsed - before.heapUsed < 400_000, `the heap has grown from ${before.heapUsed} to ${after.heapUsed}`);
+    assert.ok(after.heapUsed - before.heapUsed < 300_000, `the heap has grown from ${before.heapUsed} to ${after.heapUsed}`);
     assert.ok(after.rss - before.rss < 8_000_000, `the process has grown from ${before.rss} to ${after.rss}`);
   });
 

@@ -68,6 +68,7 @@ describe("in an outage", { concurrency: true }, () => {
     await run(EVERLOCK, "cluster", "init", "--new", "--wait=1m", `--node=${url}`);
     const rival = client(url);
     const lock = await client(url).lock({ key: "job", lease: 8_000, wait: SOON });
+    assert.equal(await isFree(rival, "job"), false);
     await server.restart();
     const next = rival.lock({ key: "job", wait: Infinity });
     await eventually("the pause ends", () => isFree(rival, "other").catch(() => false));
@@ -83,9 +84,9 @@ describe("in an outage", { concurrency: true }, () => {
     await servers[0].kill();
     const urls = servers.map(({ url }) => url);
     let [inside, token] = [0, 0];
-    await Promise.all(Array.from({ length: 50 }, async (_, number) => {
-      const options = { key: "job", lease: LONG, wait: 2 * SOON, fifo: number % 5 === 0, retryDelay: [10, 100, 500][number % 3] };
-      const everlock = client([...urls.slice(number % 3), ...urls.slice(0, number % 3)]);
+    const clients = Array.from({ length: 50 }, (_, number) => client([...urls.slice(number % 3), ...urls.slice(0, number % 3)]));
+    await Promise.all(clients.map(async (everlock, number) => {
+      const options = { key: "job", lease: LONG, wait: 5 * SOON, fifo: number % 5 === 0, retryDelay: [100, 500, 2_000][number % 3] };
       await sleep((number * 7) % 50);
       await everlock.withLock(options, async ({ fencingToken }) => {
         assert.equal((inside += 1), 1);
