@@ -112,7 +112,7 @@ impl Client {
         let observer = Arc::new(Warnings(warnings_to(warn.clone()), TracingObserver::new()));
         let connection =
             Connection::new(Arc::new(settings), Arc::default(), observer, move |line| {
-                warn(line.to_owned())
+                warn(line.to_owned());
             });
         Ok(Self { connection, runtime: runtime.clone() })
     }

@@ -41,7 +41,7 @@ pub struct Port(Rc<RefCell<Calls>>);
 impl Port {
     /// `wake` is called on the event loop when there are events to collect. It does not keep the loop alive.
     #[napi(constructor, catch_unwind)]
-    pub fn new(env: &Env, wake: Function<'_, (), ()>) -> Result<Self> {
+    pub fn new(env: Env, wake: Function<'_, (), ()>) -> Result<Self> {
         let wake = wake.build_threadsafe_function::<()>().weak::<true>().build()?;
         let queue = Queue::new(move || {
             wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
