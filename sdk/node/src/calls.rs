@@ -121,7 +121,7 @@ impl Calls {
             Success::Body(body) => Ok(body),
             Success::Converted(number, held, body) => {
                 if let Some(lock) = self.locks.get_mut(&number) {
-                    lock.held = held;
+                    lock.held = *held;
                 }
                 Ok(body)
             }

@@ -89,5 +89,5 @@ fn converted(number: u32, guard: &Guard) -> Success {
         "permit": guard.permit(),
         "lockAcquisitionAttempts": guard.attempts(),
     });
-    Success::Converted(number, guard.held(), body.to_string())
+    Success::Converted(number, Box::new(guard.held()), body.to_string())
 }

@@ -17,7 +17,7 @@ pub(crate) enum Success {
     /// A new lock, which gets the number of its call.
     Locked(Uncollected, String),
     /// The lock with this number has a new term.
-    Converted(u32, Held, String),
+    Converted(u32, Box<Held>, String),
 }
 
 impl Success {
