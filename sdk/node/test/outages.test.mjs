@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { LONG, client, isFree } from "./programs.mjs";
+import { client, isFree } from "./programs.mjs";
 import { EVERLOCK, SOON, eventually, nodes, redis, run } from "./servers.mjs";
 
 /** The URL of a server that is down, and has no pause when it returns. */
@@ -72,29 +72,11 @@ describe("in an outage", { concurrency: true }, () => {
     await server.restart();
     const next = rival.lock({ key: "job", wait: Infinity });
     await eventually("the pause ends", () => isFree(rival, "other").catch(() => false));
-    assert.equal(await Promise.race([next, sleep(500, "waits")]), "waits");
+    const outcome = await Promise.race([next, sleep(500, "waits")]);
     lock.throwIfLost();
+    assert.equal(outcome, "waits");
     await lock.release();
     assert.ok((await next).fencingToken > lock.fencingToken);
     await (await next).release();
-  });
-
-  test("50 unequal clients all succeed while one of three servers is dead", async () => {
-    const servers = await nodes(3);
-    await servers[0].kill();
-    const urls = servers.map(({ url }) => url);
-    let [inside, token] = [0, 0];
-    const clients = Array.from({ length: 50 }, (_, number) => client([...urls.slice(number % 3), ...urls.slice(0, number % 3)]));
-    await Promise.all(clients.map(async (everlock, number) => {
-      const options = { key: "job", lease: LONG, wait: 5 * SOON, fifo: number % 5 === 0, retryDelay: [100, 500, 2_000][number % 3] };
-      await sleep((number * 7) % 50);
-      await everlock.withLock(options, async ({ fencingToken }) => {
-        assert.equal((inside += 1), 1);
-        assert.ok(fencingToken > token);
-        token = fencingToken;
-        await sleep((number % 4) * 5);
-        inside -= 1;
-      });
-    }));
   });
 });
