@@ -17,6 +17,7 @@ mod retirement;
 pub(crate) mod status;
 pub(crate) mod task;
 mod under_way;
+mod wake_filter;
 mod writes;
 
 use std::time::Duration;
@@ -31,6 +32,7 @@ use self::overlap::{Overlap, after_woken_tasks};
 use self::refusals::Refusals;
 use self::task::{NodeTask, QueuedOp};
 use self::under_way::UnderWay;
+use self::wake_filter::WakeFilter;
 use self::writes::Answered;
 use super::connect::connection::{Connection, FirstAnswers};
 use super::connect::listener::Channels;
@@ -189,6 +191,8 @@ impl<'a> Session<'a> {
         let waking = self.task.waking.clone();
         let mut asked = std::pin::pin!(waking.asked.notified());
         let mut check_is_asked = std::pin::pin!(next_change(self.task.checks.clone()).fuse());
+        let [mut on_asked, mut on_tick, mut on_check, mut on_change] =
+            std::array::from_fn(|_| WakeFilter::new());
         loop {
             if self.connection.listener.is_closed()
                 && self.writes.is_empty()
@@ -205,7 +209,7 @@ impl<'a> Session<'a> {
                     delay = BATCH_DELAY.saturating_sub(now.saturating_since(self.last_sent_at));
                 }
                 if delay.is_zero() && self.is_ready_to_send(now) {
-                    self.send_waiting();
+                    self.send_waiting(now);
                     continue;
                 }
             }
@@ -218,7 +222,7 @@ impl<'a> Session<'a> {
                 }
                 check = &mut self.check => self.checked(check?),
                 progress = &mut self.look_ups.running => self.looked_up(progress)?,
-                () = &mut asked => {
+                () = on_asked.next(|it| asked.poll_unpin(it)) => {
                     asked.set(waking.asked.notified());
                     self.wake();
                 }
@@ -226,19 +230,21 @@ impl<'a> Session<'a> {
                 // A timer costs a system call, so there is none while no command waits.
                 () = async { tokio::time::sleep(delay).await }, if !delay.is_zero() => {}
                 // Before the requests, which may never end.
-                _ = ticks.tick() => {
+                _ = on_tick.next(|it| ticks.poll_tick(it)) => {
                     if let Some(sooner) = self.tick().filter(|time| *time < TICK) {
                         ticks.reset_after(sooner);
                     }
                 }
-                Ok(()) = &mut check_is_asked, if self.check.is_terminated() => {
+                Ok(()) = on_check.next(|it| check_is_asked.poll_unpin(it)), if self.check.is_terminated() => {
                     // Another check may have begun after that request.
                     if self.task.checks.has_changed().unwrap_or(false) {
                         self.begin_check();
                     }
                     check_is_asked.set(next_change(self.task.checks.clone()).fuse());
                 }
-                Some(lock) = self.task.changed.recv(), if has_room => self.subscribe(vec![lock]),
+                Some(lock) = on_change.next(|it| self.task.changed.poll_recv(it)), if has_room => {
+                    self.subscribe(vec![lock]);
+                }
                 request = self.task.requests.recv(), if has_room && !is_waiting => match request {
                     // If the connection breaks, the task answers it.
                     Some(request) => {

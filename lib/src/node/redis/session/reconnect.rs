@@ -8,10 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 
 use super::status::StatusWriter;
 use super::task::{NodeTask, QueuedOp};
+use super::wake_filter::WakeFilter;
 use super::{End, Session};
 use crate::clock::Moment;
 use crate::node::Admission;
@@ -90,12 +92,13 @@ async fn serve(
     signals: &mut Signals,
 ) -> Result<End, Fault> {
     let moved = until_moved(task.look_up.clone(), Arc::clone(&connection.run_id), signals);
+    let (mut moved, mut on_move) = (std::pin::pin!(moved), WakeFilter::new());
     let renewal = connection.renewal.clone().map(LoginRenewal::run);
     let session = Session::new(task, connection, began, first).run();
     tokio::select! {
         biased;
         ended = along_with(session, renewal) => ended,
-        fault = moved => Err(fault),
+        fault = on_move.next(|it| moved.poll_unpin(it)) => Err(fault),
     }
 }
 

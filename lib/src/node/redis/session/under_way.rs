@@ -5,39 +5,51 @@
 
 use std::collections::VecDeque;
 use std::future::{poll_fn, ready};
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::future::{BoxFuture, FutureExt};
 
-pub(super) struct UnderWay<T>(VecDeque<BoxFuture<'static, T>>);
+use super::wake_filter::WakeFilter;
+
+pub(super) struct UnderWay<T> {
+    writes: VecDeque<BoxFuture<'static, T>>,
+    /// Its source is the oldest write.
+    oldest: WakeFilter,
+}
 
 impl<T: Send + 'static> UnderWay<T> {
-    pub(super) const fn new() -> Self {
-        Self(VecDeque::new())
+    pub(super) fn new() -> Self {
+        Self { writes: VecDeque::new(), oldest: WakeFilter::new() }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.writes.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.writes.is_empty()
     }
 
     /// Passes a write to the connection now, and not only when the earlier ones have been answered.
     pub(super) fn begin(&mut self, mut write: BoxFuture<'static, T>) {
-        if let Some(answered) = tokio::task::unconstrained(&mut write).now_or_never() {
+        let mut sending = tokio::task::unconstrained(&mut write);
+        let polled = if self.writes.is_empty() {
+            self.oldest.poll_now(|context| sending.poll_unpin(context))
+        } else {
+            sending.poll_unpin(&mut Context::from_waker(Waker::noop()))
+        };
+        if let Poll::Ready(answered) = polled {
             write = ready(answered).boxed();
         }
-        self.0.push_back(write);
+        self.writes.push_back(write);
     }
 
     /// The answers to the oldest write, or `None` if there is no write. Dropping the future loses nothing.
     pub(super) fn next(&mut self) -> impl Future<Output = Option<T>> {
         poll_fn(|context| {
-            let Some(oldest) = self.0.front_mut() else { return Poll::Ready(None) };
-            let answered = ready!(oldest.poll_unpin(context));
-            self.0.pop_front();
+            let Some(oldest) = self.writes.front_mut() else { return Poll::Ready(None) };
+            let answered = ready!(self.oldest.poll(context, |it| oldest.poll_unpin(it)));
+            self.writes.pop_front();
             Poll::Ready(Some(answered))
         })
     }

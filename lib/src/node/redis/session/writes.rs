@@ -116,9 +116,9 @@ fn details(op: &Op, answers: &[Value], reading: Option<&Reading<'_>>, vote: &Vot
 
 impl Session<'_> {
     /// Sends all waiting commands in one write.
-    pub(super) fn send_waiting(&mut self) {
+    pub(super) fn send_waiting(&mut self, now: Moment) {
         let mut requests = std::mem::take(&mut self.task.waiting);
-        (self.last_sent_at, self.last_count) = (self.now(), requests.len());
+        (self.last_sent_at, self.last_count) = (now, requests.len());
         let own = self.task.context.cluster();
         let mut index = 0;
         while let Some(request) = requests.get(index) {
