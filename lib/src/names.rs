@@ -99,8 +99,8 @@ impl Resource {
 
     /// Whether the key is one of everlock's own, which no lock can have.
     pub(crate) fn is_reserved(&self) -> bool {
-        let first = self.0.split(':').next().unwrap_or_default();
-        first.contains(COMPANION_MARK)
+        let mut first = self.0.bytes().take_while(|byte| *byte != b':');
+        first.any(|byte| char::from(byte) == COMPANION_MARK)
     }
 
     /// The text.

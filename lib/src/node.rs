@@ -75,6 +75,11 @@ pub trait Node: Send + Sync + fmt::Debug {
     /// by each call.
     fn admission(&self) -> Option<Admission>;
 
+    /// Whether the client uses the node, by its [admission](Self::admission). It may still be guarded.
+    fn serves(&self) -> bool {
+        matches!(self.admission(), Some(Admission::Admitted(_)))
+    }
+
     /// Checks now whether the server can be used as a node.
     fn check(&self) -> Pin<Box<dyn Future<Output = Admission> + Send + '_>>;
 
@@ -147,11 +152,6 @@ pub trait Node: Send + Sync + fmt::Debug {
     fn data(&self) -> Option<crate::node::redis::DataNode> {
         None
     }
-}
-
-/// Whether the client uses the node, by the last check. It may still be guarded.
-pub(crate) fn serves(node: &dyn Node) -> bool {
-    matches!(node.admission(), Some(Admission::Admitted(_)))
 }
 
 /// Waits for a node's response. After this time, the result is a timeout of the node.

@@ -85,7 +85,8 @@ pub(crate) fn micros(duration: Duration) -> u64 {
 
 /// A duration in whole milliseconds, rounded up, so that a node keeps a lease no shorter than asked.
 pub(crate) fn millis_ceil(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+    let rest = duration.subsec_nanos().div_ceil(1_000_000);
+    duration.as_secs().saturating_mul(1_000).saturating_add(rest.into())
 }
 
 /// The median, the lower one of an even number. `None` if there are no values.
@@ -109,6 +110,8 @@ mod tests {
         assert_eq!(millis_ceil(Duration::from_micros(1)), 1);
         assert_eq!(millis_ceil(Duration::from_millis(7)), 7);
         assert_eq!(millis_ceil(Duration::from_micros(7_001)), 8);
+        assert_eq!(millis_ceil(Duration::from_nanos(2_999_000_001)), 3_000);
+        assert_eq!(millis_ceil(Duration::MAX), u64::MAX);
     }
 
     #[test]

@@ -9,18 +9,19 @@
 //! - Each command that reaches the node has exactly one event, since its sender is answered exactly once.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::fast::RandomState;
 use parking_lot::ReentrantMutex;
 
 use super::recovery::{RecoveryOp, Response};
 use super::unanswered::{Reporter, Unanswered};
 use super::{
     Checked, Node, NodeFuture, OnRelease, Purpose, RecoveryReply, RecoveryRequest, ReplySender,
-    Subscription, serves,
+    Subscription,
 };
 use crate::clock::Moment;
 use crate::environment::Environment;
@@ -50,7 +51,7 @@ struct Shared {
     ///
     /// It is locked while a deferred attempt is passed to the node, so that later commands don't overtake it. The
     /// node may answer within that call, and the receiver may then submit other commands.
-    deferred: ReentrantMutex<RefCell<Option<BTreeMap<Resource, Deferred>>>>,
+    deferred: ReentrantMutex<RefCell<Option<HashMap<Resource, Deferred, RandomState>>>>,
 }
 
 /// An attempt that was not passed to the node yet.
@@ -83,6 +84,14 @@ impl Shared {
         self.node.submit(op, not_after, sender);
     }
 
+    /// Passes attempts to the node in the order of their locks, so that a simulation can be replayed.
+    fn pass_deferred(&self, mut attempts: Vec<(Resource, Deferred)>) {
+        attempts.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        for (_, Deferred { op, not_after, sender, .. }) in attempts {
+            self.pass(op, not_after, sender);
+        }
+    }
+
     fn has_due(&self, until: Moment) -> bool {
         self.deferred.lock().borrow().iter().flatten().any(|(_, it)| it.since <= until)
     }
@@ -98,14 +107,12 @@ impl Shared {
             }
             let deferred = self.deferred.lock();
             let mut attempts = deferred.take().unwrap_or_default();
-            let due: Vec<_> = attempts.extract_if(.., |_, it| it.since <= until).collect();
+            let due: Vec<_> = attempts.extract_if(|_, it| it.since <= until).collect();
             if attempts.is_empty() && due.is_empty() {
                 return;
             }
             deferred.replace(Some(attempts));
-            for (_, Deferred { op, not_after, sender, .. }) in due {
-                self.pass(op, not_after, sender);
-            }
+            self.pass_deferred(due);
         }
     }
 }
@@ -132,13 +139,11 @@ impl Node for ClientNode {
         if matches!(op, Op::Ping) {
             // The reply to a ping shows that the node has executed all earlier commands.
             let attempts = deferred.borrow_mut().as_mut().map(std::mem::take);
-            for attempt in attempts.unwrap_or_default().into_values() {
-                shared.pass(attempt.op, attempt.not_after, attempt.sender);
-            }
+            shared.pass_deferred(attempts.into_iter().flatten().collect());
         }
         let earlier = |lock: &Resource| deferred.borrow_mut().as_mut()?.remove(lock);
         if let Some(attempt) = op.lock().and_then(earlier) {
-            if serves(&*shared.node) && op.cancels(&attempt.op) {
+            if shared.node.serves() && op.cancels(&attempt.op) {
                 let is_undo = matches!(op, Op::Undo { .. } | Op::UndoShare { .. });
                 let vote = if is_undo { Vote::Undone { deleted: false } } else { Vote::Absent };
                 drop(deferred);
@@ -246,6 +251,10 @@ impl Node for ClientNode {
 
     fn admission(&self) -> Option<Admission> {
         self.0.node.admission()
+    }
+
+    fn serves(&self) -> bool {
+        self.0.node.serves()
     }
 
     fn check(&self) -> Pin<Box<dyn Future<Output = Admission> + Send + '_>> {

@@ -12,7 +12,7 @@ mod simulation;
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 
@@ -32,6 +32,15 @@ use crate::protocol::node_state::NodeState;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::vote::{Reply, Vote};
+
+/// What each in-memory node says of itself, apart from its run id.
+static FACTS: LazyLock<ServerFacts> = LazyLock::new(|| ServerFacts {
+    version: env!("CARGO_PKG_VERSION").to_owned(),
+    product: "memory".to_owned(),
+    eviction: Some("noeviction".to_owned()),
+    durable: Some(false),
+    ..ServerFacts::default()
+});
 
 /// An in-memory node.
 #[derive(derive_more::Debug)]
@@ -160,21 +169,10 @@ impl MemoryNode {
         self.state.lock().mark(change, self.clock.wall())
     }
 
-    fn facts_now(&self) -> ServerFacts {
-        ServerFacts {
-            run_id: self.state.lock().run.id.to_string(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            product: "memory".to_owned(),
-            eviction: Some("noeviction".to_owned()),
-            durable: Some(false),
-            ..ServerFacts::default()
-        }
-    }
-
     fn check_now(&self) -> Admission {
         let state = self.mark_now(Change::READ);
         let nodes = state.marker().map_or(0, |marker| marker.cluster.nodes);
-        let (admission, loss) = admit_marked(&self.facts_now(), &state, None, nodes, None);
+        let (admission, loss) = admit_marked(&FACTS, &state, None, nodes, None);
         if let Some(loss) = loss {
             self.mark_now(Change::Command(MarkerCommand::Guard(loss)));
         }
@@ -228,7 +226,9 @@ impl Node for MemoryNode {
     }
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {
-        Box::pin(async move { Ok(self.facts_now()) })
+        Box::pin(async move {
+            Ok(ServerFacts { run_id: self.state.lock().run.id.to_string(), ..FACTS.clone() })
+        })
     }
 
     fn subscribe(&self, resource: &Resource, on_release: OnRelease) -> Subscription {

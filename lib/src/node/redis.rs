@@ -333,6 +333,10 @@ impl Node for RedisNode {
         self.status.read().admission.clone()
     }
 
+    fn serves(&self) -> bool {
+        matches!(self.status.read().admission, Some(Admission::Admitted(_)))
+    }
+
     fn check(&self) -> Pin<Box<dyn Future<Output = Admission> + Send + '_>> {
         Box::pin(async move {
             let mut number = 0;

@@ -25,6 +25,8 @@ pub(crate) use reading::Reading;
 
 use std::collections::HashMap;
 
+use foldhash::fast::RandomState;
+
 use self::holders::Holders;
 use self::reservations::Reservation;
 use self::ticket_queue::{MAX_QUEUE, Queue, count};
@@ -46,16 +48,19 @@ use crate::time::WallTime;
 /// Expired entries are deleted after this many commands. Until then they are ignored.
 const CLEAN_UP_AFTER: u32 = 1_024;
 
+/// Each command looks up its key several times, so the hash is a fast one.
+type ByKey<T> = HashMap<Resource, T, RandomState>;
+
 /// The state of one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeState {
     /// It is moved for each operation.
     marker: Option<Box<StoredMarker>>,
-    locks: HashMap<Resource, Lock>,
-    queues: HashMap<Resource, Queue>,
+    locks: ByKey<Lock>,
+    queues: ByKey<Queue>,
     /// The readers and permits of shared locks.
-    shares: HashMap<Resource, Holders>,
-    reservations: HashMap<Resource, Vec<Reservation>>,
+    shares: ByKey<Holders>,
+    reservations: ByKey<Vec<Reservation>>,
     /// The highest token of each lock.
     tokens: Tokens,
     /// The highest ticket of each queue.

@@ -11,7 +11,6 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use super::Group;
-use crate::node::serves;
 
 impl Group {
     /// The wait until a quorum of nodes can vote on an acquire, or on a renewal for this lease. `None` if no node needs a
@@ -25,7 +24,7 @@ impl Group {
         for node in &self.nodes {
             match node.due_look_up(now, renews_for) {
                 Some(look_up) => due.push(look_up),
-                None => ready += usize::from(serves(&**node)),
+                None => ready += usize::from(node.serves()),
             }
         }
         let wait = async move {

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use super::Group;
 use crate::error::Error;
 use crate::names::Resource;
-use crate::node::{RecoveryClient, serves};
+use crate::node::RecoveryClient;
 use crate::protocol::inspect::share_state;
 use crate::protocol::inspect::share_state::ShareHolder;
 use crate::protocol::inspect::survey::Seen;
@@ -27,7 +27,7 @@ impl Group {
 
     /// The marker of a node that votes, or else the reason why it does not.
     pub(crate) async fn voter(&self, node: usize, timeout: Duration) -> Result<Marked, Vote> {
-        if !serves(&*self.nodes[node]) {
+        if !self.nodes[node].serves() {
             return Err(Vote::Failed(Fault::unsent(FaultKind::Unreachable, "not in use")));
         }
         let read =

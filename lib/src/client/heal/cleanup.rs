@@ -21,7 +21,7 @@ use crate::client::group::gate::DetachedPass;
 use crate::clock::Moment;
 use crate::entropy::roll;
 use crate::environment::Environment;
-use crate::node::{Node, serves};
+use crate::node::Node;
 use crate::observer::{Event, Trace};
 use crate::protocol::heal::leftover::{
     SuspectedLeftover, Suspicion, Undone, for_all_nodes, is_doubtful, may_be_copied,
@@ -186,7 +186,7 @@ impl Cleanup {
     /// Stores the tombstone of a release on all nodes that are up.
     pub(crate) fn store_tombstone(&self, release: &Op, pass: &Arc<DetachedPass>) {
         let Some(tombstone) = tombstone_for(release) else { return };
-        for queue in self.queues.iter().filter(|queue| serves(&*queue.node)) {
+        for queue in self.queues.iter().filter(|queue| queue.node.serves()) {
             let pass = Some(Arc::clone(pass));
             queue.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), pass);
         }
@@ -215,7 +215,7 @@ impl Cleanup {
 
     /// Waits until no command is pending, except on nodes that are unavailable.
     pub(crate) async fn done(&self) {
-        let is_busy = |queue: &CleanupQueue| !queue.state.lock().is_idle() && serves(&*queue.node);
+        let is_busy = |queue: &CleanupQueue| !queue.state.lock().is_idle() && queue.node.serves();
         // The reply of one node can cause commands for the others.
         while let Some(queue) = self.queues.iter().find(|queue| is_busy(queue)) {
             let changed = queue.changed.notified();
@@ -262,7 +262,7 @@ impl CleanupQueue {
     /// Stores a tombstone on the other nodes that are up.
     fn store_tombstone(&self, tombstone: &Op) {
         let others = self.others.get().into_iter().flatten().filter_map(Weak::upgrade);
-        for other in others.filter(|other| serves(&*other.node)) {
+        for other in others.filter(|other| other.node.serves()) {
             other.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
         }
     }

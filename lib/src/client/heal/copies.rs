@@ -30,7 +30,6 @@ use crate::client::grant::validity::Validity;
 use crate::client::group::broadcast::Broadcast;
 use crate::clock::Moment;
 use crate::names::{OwnerId, Resource};
-use crate::node::serves;
 use crate::protocol::heal::copies::{
     Confirmation, FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
 };
@@ -296,7 +295,7 @@ impl Healer {
 
     /// Whether a node can be reached, and the client's connection is not known to lead to its former server.
     fn takes_copies(&self, node: usize) -> bool {
-        serves(&*self.group.nodes[node])
+        self.group.nodes[node].serves()
             && !self.group.maintenance.servers(|all| all.is_replaced(node))
     }
 }

@@ -11,7 +11,6 @@ use tokio::sync::Semaphore;
 
 use super::cleanup::RETRY_FOR;
 use super::{Chore, Healer};
-use crate::node::serves;
 use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
 use crate::protocol::hold::release::{slow_after, wait_for_release};
 use crate::protocol::op::Hold;
@@ -112,7 +111,7 @@ impl Healer {
         newer: u64,
         awaited: &mut Vec<usize>,
     ) -> bool {
-        if !awaited.is_empty() && !awaited.iter().any(|node| serves(&*self.group.nodes[*node])) {
+        if !awaited.is_empty() && !awaited.iter().any(|node| self.group.nodes[*node].serves()) {
             return false;
         }
         // Most doubts are unfounded, and a cutoff also stops slow requests of other owners.

@@ -12,7 +12,7 @@ use super::list::{ListedLock, LockPage};
 use super::survey::{ListedHolder, SETTLE};
 use crate::cluster::Cluster;
 use crate::names::Resource;
-use crate::node::{Node, RecoveryClient, serves};
+use crate::node::{Node, RecoveryClient};
 use crate::protocol::inspect::survey::{Seen, limit, owners};
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
@@ -109,7 +109,7 @@ fn reader(node: &dyn Node) -> RecoveryClient<'_> {
 
 /// The time until a node votes, and its marker. `None` if that time is not known.
 async fn wait(node: &dyn Node) -> Option<(Duration, Marked)> {
-    if !serves(node) {
+    if !node.serves() {
         return None;
     }
     let marked = reader(node).mark(Change::READ).await.ok()?;

@@ -17,7 +17,7 @@ use super::Waiters;
 use super::queue::{Event, LockQueue};
 use crate::clock::{Clock, Moment};
 use crate::names::Resource;
-use crate::node::{Node, Subscription, serves};
+use crate::node::{Node, Subscription};
 use crate::protocol::wait::list::{Call, Change, Place, head_start};
 use crate::protocol::wait::standing::{Order, Update};
 use crate::time::micros;
@@ -112,7 +112,7 @@ impl List {
             }
             let new = new.filter(|_| on.can_call);
             let is_due = on.place != new || on.lacks_update && new.is_some();
-            if is_due && !on.is_busy && serves(&**node) {
+            if is_due && !on.is_busy && node.serves() {
                 let change = Change { old: on.place, new, order: self.order, permits, roll_call };
                 (on.place, on.lacks_update, on.is_busy) = (new, false, true);
                 let (way, to) = (

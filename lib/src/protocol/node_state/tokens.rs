@@ -2,14 +2,12 @@
 //!
 //! Invariant: a token that has counted is never lowered, nor deleted while lower ones can count.
 
-use std::collections::HashMap;
-
-use super::Reading;
+use super::{ByKey, Reading};
 use crate::names::Resource;
 use crate::protocol::token::FencingToken;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tokens(pub(super) HashMap<Resource, FencingToken>);
+pub(super) struct Tokens(pub(super) ByKey<FencingToken>);
 
 impl Tokens {
     pub(super) fn highest(&self, resource: &Resource) -> FencingToken {

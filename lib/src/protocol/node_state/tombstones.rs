@@ -1,9 +1,8 @@
 //! The tombstones on one node: the same rules as in `tombstone.lua`, `store_tombstone.lua` and `released.lua`.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
-use super::Reading;
+use super::{ByKey, Reading};
 use crate::names::Resource;
 use crate::protocol::members::marker::stored::StoredMarker;
 use crate::protocol::members::settings::TOKEN_LEAD;
@@ -15,7 +14,7 @@ use crate::time::WallTime;
 
 /// The entry and the expiry for each key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tombstones(pub(super) HashMap<Resource, (Entry, WallTime)>);
+pub(super) struct Tombstones(pub(super) ByKey<(Entry, WallTime)>);
 
 impl Tombstones {
     /// Records a release, for `life` at least.

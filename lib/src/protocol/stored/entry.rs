@@ -43,7 +43,7 @@ const fn pairs<const BASE: u64>() -> [[u8; 2]; 256] {
 }
 
 /// Reads 16 digits at most, which can't overflow.
-fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
+pub(crate) fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
     digits.iter().try_fold(0_u64, |number, digit| {
         let digit = char::from(*digit).to_digit(BASE)?;
         Some(number.wrapping_mul(BASE.into()).wrapping_add(digit.into()))

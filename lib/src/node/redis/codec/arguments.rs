@@ -1,5 +1,6 @@
 //! Arguments of Redis commands that are written in place, since most commands are sent to several nodes.
 
+use std::io::Write as _;
 use std::time::Duration;
 
 use redis::{RedisWrite, ToRedisArgs};
@@ -8,23 +9,21 @@ use crate::protocol::op::NewLease;
 use crate::protocol::stored::entry::digits;
 use crate::time::millis_ceil;
 
-/// Arguments up to this length need no allocation.
-const SHORT: usize = 128;
-
 /// One argument that consists of several parts.
 pub(crate) struct Joined<'a, const PARTS: usize>(pub(crate) [&'a [u8]; PARTS]);
 
+impl<const PARTS: usize> Joined<'_, PARTS> {
+    pub(crate) fn len(&self) -> usize {
+        self.0.iter().map(|part| part.len()).sum()
+    }
+}
+
 impl<const PARTS: usize> ToRedisArgs for Joined<'_, PARTS> {
     fn write_redis_args<W: ?Sized + RedisWrite>(&self, out: &mut W) {
-        let (mut short, mut length) = ([0; SHORT], 0);
-        for part in self.0 {
-            let Some(room) = short.get_mut(length..length + part.len()) else {
-                return out.write_arg(&self.0.concat());
-            };
-            room.copy_from_slice(part);
-            length += part.len();
+        let mut argument = out.writer_for_next_arg();
+        for part in self.0.into_iter().filter(|part| !part.is_empty()) {
+            argument.write_all(part).expect("a command is written to memory");
         }
-        out.write_arg(&short[..length]);
     }
 }
 
@@ -71,6 +70,6 @@ mod tests {
     #[test]
     fn the_parts_are_one_argument() {
         assert_eq!(Joined([b"a", b"", "ä".as_bytes()]).to_redis_args(), ["aä".as_bytes()]);
-        assert_eq!(Joined([&[7; SHORT], &[7]]).to_redis_args(), [[7; SHORT + 1]]);
+        assert_eq!(Joined([&[7; 128], &[7]]).to_redis_args(), [[7; 129]]);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redis::{FromRedisValue, Value};
 
 use super::errors::unreadable;
-use crate::protocol::stored::entry::Entry;
+use crate::protocol::stored::entry::{Entry, number_of};
 use crate::protocol::vote::{Fault, Vote};
 use crate::time::WallTime;
 
@@ -38,7 +38,10 @@ pub(crate) fn lock(value: &Value) -> Option<Cow<'_, str>> {
 /// The server's time: seconds and microseconds.
 pub(crate) fn time(value: &Value) -> Option<WallTime> {
     let [seconds, micros] = value.as_sequence()? else { return None };
-    let whole = |part: &Value| number::<u64>(part).or_else(|| text(part)?.parse().ok());
+    let whole = |part: &Value| match bytes(part) {
+        Some(digits) if (1..=16).contains(&digits.len()) => number_of::<10>(digits),
+        _ => number(part),
+    };
     let (seconds, micros) = (whole(seconds)?, whole(micros)?);
     let micros = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
     Some(WallTime::from_micros(micros))

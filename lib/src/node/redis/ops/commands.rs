@@ -31,6 +31,8 @@ use crate::time::{WallTime, micros, millis_ceil};
 const PING_LIFE: Duration = Duration::from_secs(1);
 /// The most old tokens that one call deletes, so that other commands don't wait long.
 const TRIMMED_AT_ONCE: u32 = 1_000;
+/// The bytes of an acquire's `SET` beside its key and its value, with a lease of up to a day.
+const REST_OF_SET: usize = "SETNXPX86400000".len();
 
 /// The number of Redis commands for an operation.
 pub(crate) const fn count(op: &Op) -> usize {
@@ -135,8 +137,12 @@ pub(crate) fn acquire_plainly<'a>(
     for acquire in acquires {
         if let Op::Acquire { lock, owner, lease, min_hold, round_id, token, .. } = acquire {
             let (key, head) = (keys.argument(lock), Entry::Call(*round_id).head_bytes());
-            let set = begin(write, "SET").arg(&key).arg(Joined([&head, owner.as_str().as_bytes()]));
+            let value = Joined([&head, owner.as_str().as_bytes()]);
+            // A write has many of these, and small blocks of memory are the cheapest.
+            let mut set = Cmd::with_capacity(6, key.len() + value.len() + REST_OF_SET);
+            set.arg("SET").arg(&key).arg(value);
             set.arg("NX").arg("PX").arg(millis_ceil(*min_hold.max(lease)));
+            write.add_command(set);
             raise.arg(token.as_u64()).arg(key);
         }
     }
