@@ -25,7 +25,7 @@ pub(crate) use initialising::agree_on_lease;
 pub(crate) use maintenance::Maintenance;
 pub(crate) use maintenance::rebuild::witness::Peers;
 pub use moving::{Move, MovePlan, MoveStep, Moved};
-pub(crate) use opening::{Group, Opener};
+pub(crate) use opening::{OpenedNodes, Opener};
 pub use options::{InitOptions, Limits};
 pub use overview::{NodeOverview, Overview, Recovery};
 pub(crate) use placement::Placement;

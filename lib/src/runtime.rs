@@ -141,8 +141,10 @@ impl Background {
         F: Future<Output = ()> + Send + 'static,
     {
         self.tasks.fetch_add(1, Ordering::SeqCst);
-        let task =
-            Task { background: Arc::clone(self), start: Some(Box::new(move || Box::pin(start()))) };
+        let task = LocalTask {
+            background: Arc::clone(self),
+            start: Some(Box::new(move || Box::pin(start()))),
+        };
         match self.runner.movable() {
             Some(movable) => movable.spawn(Box::pin(task.run())),
             None => drop(self.runtime.spawn(task.run())),
@@ -229,13 +231,13 @@ fn is_current(runtime: Id) -> bool {
 }
 
 /// A task in the client's own runtime.
-struct Task {
+struct LocalTask {
     background: Arc<Background>,
     /// `None` once the task has completed.
     start: Option<Box<dyn Fn() -> BoxFuture<'static, ()> + Send>>,
 }
 
-impl Task {
+impl LocalTask {
     async fn run(mut self) {
         let work = self.start.as_ref().map(|start| start());
         if let Some(work) = work {
@@ -245,7 +247,7 @@ impl Task {
     }
 }
 
-impl Drop for Task {
+impl Drop for LocalTask {
     fn drop(&mut self) {
         if let Some(start) = self.start.take()
             && self.background.survives

@@ -18,11 +18,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::sources::Source;
-use self::thread::Placement;
+use self::sources::NodeSource;
+use self::thread::RuntimeChoice;
 use crate::clock::{Clock, SystemClock};
 use crate::cluster::InitOptions;
-use crate::config::scope::Scope;
+use crate::config::scope::GivenScope;
 use crate::config::{DEFAULT_NODE_TIMEOUT, NodeTls, Provider};
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::observer::Observer;
@@ -35,7 +35,7 @@ use crate::protocol::validity::DEFAULT_DRIFT_FACTOR;
 #[must_use]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct RedlockBuilder {
-    sources: Vec<Source>,
+    sources: Vec<NodeSource>,
     /// The pools that open the connections of URLs, by the index of their source.
     pools: HashMap<usize, deadpool_redis::Pool>,
     node_tls: NodeTls,
@@ -51,13 +51,13 @@ pub struct RedlockBuilder {
     fenced_failover: bool,
     /// The warning if the URLs in a configuration of deadpool-redis have parameters that it does not pass on.
     ignored_parameters: Option<&'static str>,
-    scope: Scope,
+    scope: GivenScope,
     process_note: Option<bool>,
     /// How `connect` initialises new nodes, if it does.
     initialise: Option<InitOptions>,
     clock: Arc<dyn Clock>,
     has_own_clock: bool,
-    placement: Placement,
+    placement: RuntimeChoice,
     entropy: Arc<dyn Entropy>,
     observer: Option<Arc<dyn Observer>>,
 }
@@ -79,11 +79,11 @@ impl Default for RedlockBuilder {
             stores_identities: false,
             fenced_failover: false,
             ignored_parameters: None,
-            scope: Scope::default(),
+            scope: GivenScope::default(),
             initialise: None,
             clock: Arc::new(SystemClock),
             has_own_clock: false,
-            placement: Placement::Automatic,
+            placement: RuntimeChoice::Automatic,
             entropy: Arc::new(SystemEntropy),
             observer: None,
         }

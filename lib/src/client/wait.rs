@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use self::list::Way;
 pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, LockQueue};
-use self::reservation::Reservation;
+use self::reservation::SentReservation;
 use super::attempt::request::Request;
 use super::attempt::ticket::Ticket;
 use super::attempt::{Acquired, Proposer, Tried};
@@ -116,7 +116,7 @@ impl Waiters {
 }
 
 /// A request's place in a queue. When it is dropped, the request leaves the queue.
-struct Place {
+struct PlaceInQueue {
     queue: Arc<LockQueue>,
     position: Position,
 }
@@ -142,7 +142,7 @@ fn with_queue<T>(
     result
 }
 
-impl Place {
+impl PlaceInQueue {
     fn join(waiters: &Arc<Waiters>, request: &Arc<Request>, ticket: Option<&Arc<Ticket>>) -> Self {
         with_queue(waiters, &request.goal.key, |queue| Self {
             queue: Arc::clone(queue),
@@ -151,7 +151,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for PlaceInQueue {
     fn drop(&mut self) {
         self.queue.leave(self.position);
     }
@@ -174,7 +174,7 @@ async fn wait(
     ticket: Option<&Arc<Ticket>>,
 ) -> Option<Result<Acquired, Error>> {
     let _leaving = Leaving(request);
-    let mut place = Place::join(waiters, request, ticket);
+    let mut place = PlaceInQueue::join(waiters, request, ticket);
     let group = request.group();
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
     let longest =
@@ -199,7 +199,7 @@ async fn wait(
             }
             // Both places have the same position, so the old one must end first.
             drop(place);
-            place = Place::join(waiters, request, ticket);
+            place = PlaceInQueue::join(waiters, request, ticket);
             continue;
         }
         if request.is_revoked.load(Ordering::Relaxed) {
@@ -211,7 +211,7 @@ async fn wait(
         if ticket.is_some() {
             time = time.min(RENEW_EVERY);
         }
-        reservation = reservation.or_else(|| Reservation::of(request, place.position.0));
+        reservation = reservation.or_else(|| SentReservation::of(request, place.position.0));
         if let Some(reservation) = &mut reservation {
             reservation.keep().await;
             let due =

@@ -13,7 +13,7 @@ use crate::error::ConfigError;
 use crate::names::Resource;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::recovery::Markers;
-use crate::protocol::rebuild::gaps::{Gap, gaps};
+use crate::protocol::rebuild::gaps::{LackedAcquisition, gaps};
 use crate::protocol::vote::Fault;
 
 /// A request reaches the nodes at different times, so a gap counts only if it is still there after this time.
@@ -88,7 +88,10 @@ impl Cluster {
         Ok(lagging)
     }
 
-    async fn gaps(&self, names: &[Resource]) -> Result<Vec<BTreeSet<Gap>>, ConfigError> {
+    async fn gaps(
+        &self,
+        names: &[Resource],
+    ) -> Result<Vec<BTreeSet<LackedAcquisition>>, ConfigError> {
         let names = &Arc::from(names);
         let read = |node: usize| async move {
             let locks = self.maintenance.client(node).read(names).await;

@@ -16,7 +16,7 @@ use crate::protocol::token::TokenClock;
 use crate::protocol::vote::majority;
 
 /// The nodes of one quorum.
-pub(crate) struct Group {
+pub(crate) struct OpenedNodes {
     pub(crate) environment: Arc<Environment>,
     /// The nodes guard empty servers only while this exists. An operator's commands drop it.
     pub(crate) tokens: Arc<Mutex<TokenClock>>,
@@ -37,7 +37,7 @@ impl Opener {
         &self,
         count: usize,
         mut node: impl FnMut(usize, &Arc<ClientContext>) -> Result<Arc<dyn Node>, ConfigError>,
-    ) -> Result<Group, ConfigError> {
+    ) -> Result<OpenedNodes, ConfigError> {
         let environment =
             Environment { maintenance_due: Arc::default(), ..self.environment.clone() };
         let environment = Arc::new(environment);
@@ -52,7 +52,7 @@ impl Opener {
         cluster.url_init = environment.settings.init;
         cluster.prefix_mistake = environment.settings.prefix_mistake;
         cluster.connect_time = connect_time(environment.settings.node_timeout);
-        Ok(Group { environment, tokens, cluster })
+        Ok(OpenedNodes { environment, tokens, cluster })
     }
 
     /// Tells the observer the nodes of all groups, which have this size.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::OnceCell;
 
-use super::opening::{Group, Opener};
+use super::opening::{OpenedNodes, Opener};
 use super::{Admissions, Cluster, InitOptions, Initialised, NodeUpgrade, Upgrade};
 use crate::clock::Clock;
 use crate::error::ConfigError;
@@ -86,7 +86,7 @@ impl SlotGroups {
     pub(crate) async fn open(
         &self,
         options: Option<InitOptions>,
-    ) -> Result<Vec<Group>, ConfigError> {
+    ) -> Result<Vec<OpenedNodes>, ConfigError> {
         if let Some(options) = options {
             if let Some(format) = options.format.filter(|format| *format != 3) {
                 return Err(ConfigError::out_of_bounds("format", &format, "3 in a Redis Cluster"));

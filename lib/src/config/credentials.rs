@@ -37,13 +37,13 @@ impl Credentials {
     }
 }
 
-type Provided = BoxFuture<'static, Result<Credentials, String>>;
+type Providing = BoxFuture<'static, Result<Credentials, String>>;
 
 /// Gives the present credentials of each node.
 #[derive(Clone)]
 pub(crate) enum Provider {
     PasswordFile(PathBuf),
-    Function(Arc<dyn Fn(NodeId) -> Provided + Send + Sync>),
+    Function(Arc<dyn Fn(NodeId) -> Providing + Send + Sync>),
 }
 
 impl Provider {

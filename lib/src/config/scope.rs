@@ -35,7 +35,7 @@ pub(crate) struct Sign {
 
 /// The parts that the client's code has set.
 #[derive(Clone)]
-pub(crate) struct Scope {
+pub(crate) struct GivenScope {
     pub(crate) global_prefix: Option<String>,
     pub(crate) identity: Option<String>,
     pub(crate) prefix: Option<String>,
@@ -44,14 +44,14 @@ pub(crate) struct Scope {
     pub(crate) ignores_sign: bool,
 }
 
-impl Default for Scope {
+impl Default for GivenScope {
     fn default() -> Self {
         let spelling: Spelling = |setting, value| format!("{setting}({value:?})");
         Self { global_prefix: None, identity: None, prefix: None, spelling, ignores_sign: false }
     }
 }
 
-impl Scope {
+impl GivenScope {
     /// Adds the identities of the client's URLs, which must agree with each other and with its code.
     pub(crate) fn with_identities<'a>(
         mut self,

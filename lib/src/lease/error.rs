@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::error::ConfigError;
 
-type Cause = Arc<dyn std::error::Error + Send + Sync>;
+type BackendError = Arc<dyn std::error::Error + Send + Sync>;
 
 /// Why an operation on a lease failed. If another owner holds the lease, that is a result and not an
 /// error.
@@ -18,14 +18,14 @@ pub enum LeaseError {
     #[error("the lease's backend is unavailable: {cause}")]
     Unavailable {
         /// The failure.
-        cause: Cause,
+        cause: BackendError,
     },
     /// The backend refuses the request, for example because a permission is missing. Do not repeat
     /// it.
     #[error("the lease's backend refuses the request: {cause}")]
     Refused {
         /// The backend's response.
-        cause: Cause,
+        cause: BackendError,
     },
     /// The lease was released while it was being acquired.
     #[error("the lease was released while it was being acquired")]

@@ -15,7 +15,7 @@ pub use kube;
 use kube::api::{Api, PostParams};
 use parking_lot::Mutex;
 
-use self::sighting::Sighting;
+use self::sighting::RecordSighting;
 use super::LeaseError;
 use super::backend::{AcquireResult, Backend, Defaults, Won};
 use super::managed::ManagedLease;
@@ -109,7 +109,7 @@ pub struct KubernetesBackend {
     leases: KubernetesLeases,
     options: LeaseOptions,
     /// `None` unless another owner was the holder at the last attempt.
-    seen: Mutex<Option<Sighting>>,
+    seen: Mutex<Option<RecordSighting>>,
 }
 
 impl KubernetesBackend {
@@ -154,7 +154,7 @@ impl KubernetesBackend {
     /// Notes the object as it was just read. Returns whether another owner's lease may still be valid.
     fn is_held_by_other(&self, object: &Object, asked: Moment) -> bool {
         let (mut seen, clock) = (self.seen.lock(), &self.leases.clock);
-        *seen = Sighting::after(seen.take(), object, &self.options, asked, &**clock);
+        *seen = RecordSighting::after(seen.take(), object, &self.options, asked, &**clock);
         seen.as_ref().is_some_and(|seen| !seen.left(clock.now()).is_zero())
     }
 

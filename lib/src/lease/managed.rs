@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::task::Task;
+use self::task::LeaseTask;
 use super::backend::Backend;
 use super::options::LeaseOptions;
 use super::token::LeaseToken;
@@ -79,7 +79,7 @@ struct State {
 }
 
 /// The loss of a term, of which the application has not heard yet.
-struct Loss {
+struct UnreportedLoss {
     reason: LossReason,
     held: Duration,
     handlers: Vec<Arc<LostHandler>>,
@@ -138,7 +138,7 @@ impl<B: Backend> ManagedLease<B> {
                 scope: Scope::current(),
             });
             let (task, scope) =
-                (Box::pin(Task::new(Arc::clone(&shared)).run(received)), Scope::current());
+                (Box::pin(LeaseTask::new(Arc::clone(&shared)).run(received)), Scope::current());
             (shared, async move { scope.poll(task).await })
         };
         let shared = if let Some(client) = client
@@ -260,12 +260,12 @@ impl<B: Backend> Shared<B> {
     }
 
     /// Ends the term with this renewal, unless it is over.
-    fn end_term(&self, renewal: &Arc<Renewal>, reason: LossReason) -> Option<Loss> {
+    fn end_term(&self, renewal: &Arc<Renewal>, reason: LossReason) -> Option<UnreportedLoss> {
         let mut state = self.state.lock();
         let term = state.term.take_if(|term| term.is_running(renewal))?;
         state.lost = Some(reason);
         let now = self.clock.now();
-        let loss = Loss {
+        let loss = UnreportedLoss {
             reason,
             held: now.saturating_since(term.since),
             handlers: state.handlers.clone(),
@@ -293,7 +293,7 @@ impl<B: Backend> Shared<B> {
         call_handlers(runtime, move || scope.run(call));
     }
 
-    fn call_all(&self, loss: &Loss) {
+    fn call_all(&self, loss: &UnreportedLoss) {
         for handler in &loss.handlers {
             // An earlier handler may have ended the subscription.
             if self.state.lock().handlers.iter().any(|other| Arc::ptr_eq(other, handler)) {

@@ -15,7 +15,7 @@ use crate::protocol::inspect::survey::Seen;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::rebuild::StoredLock;
-use crate::protocol::rebuild::shares::Ended;
+use crate::protocol::rebuild::shares::EndedShare;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind};
 
@@ -74,7 +74,7 @@ pub(crate) enum RecoveryOp {
     /// Deletes entries of shared locks, or some of their permits.
     DeleteShares {
         claim: u64,
-        ended: Vec<(Resource, Vec<Ended>)>,
+        ended: Vec<(Resource, Vec<EndedShare>)>,
     },
     /// Reads the highest token of any lock that is not above this one.
     HighestToken(FencingToken),
@@ -185,7 +185,7 @@ impl RecoveryClient<'_> {
     pub(crate) async fn delete_shares(
         self,
         claim: u64,
-        ended: Vec<(Resource, Vec<Ended>)>,
+        ended: Vec<(Resource, Vec<EndedShare>)>,
     ) -> Result<bool, Fault> {
         Ok(matches!(
             self.send(RecoveryOp::DeleteShares { claim, ended }).await?,

@@ -30,7 +30,7 @@ use ::metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder
 use strum::VariantArray;
 
 pub(crate) use self::names::{Kind, NAMES};
-use self::nodes::Nodes;
+use self::nodes::MetricsByNode;
 use super::observer::{AcquireOutcome, AttemptOutcome, Event, Observer};
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::vote::Vote;
@@ -61,20 +61,20 @@ pub const HISTOGRAMS: &[(&str, &[f64])] = &[
 #[derive(derive_more::Debug)]
 #[debug("MetricsObserver")]
 pub struct MetricsObserver {
-    attempts: Counters<AttemptOutcome>,
-    acquires: Counters<AcquireOutcome>,
+    attempts: CountersByLabel<AttemptOutcome>,
+    acquires: CountersByLabel<AcquireOutcome>,
     acquire_duration: Histogram,
     attempts_per_acquire: Histogram,
     waiters: Gauge,
     overloaded: Counter,
     hold_duration: Histogram,
     expired: Counter,
-    releases: Counters<HoldOutcome>,
+    releases: CountersByLabel<HoldOutcome>,
     dropped: Counter,
-    extends: Counters<HoldOutcome>,
+    extends: CountersByLabel<HoldOutcome>,
     undone: Counter,
     undos_given_up: Counter,
-    nodes: Nodes,
+    nodes: MetricsByNode,
 }
 
 impl MetricsObserver {
@@ -85,15 +85,15 @@ impl MetricsObserver {
 
     /// Exports to the recorder that is installed now, with these labels on all metrics.
     pub fn labelled(labels: impl IntoIterator<Item = Label>) -> Self {
-        Self::of(Source { recorder: None, labels: labels.into_iter().collect() })
+        Self::of(Registrar { recorder: None, labels: labels.into_iter().collect() })
     }
 
     /// Exports to this recorder instead of the installed one.
     pub fn with_recorder(recorder: Arc<dyn Recorder + Send + Sync>) -> Self {
-        Self::of(Source { recorder: Some(recorder), labels: Vec::new() })
+        Self::of(Registrar { recorder: Some(recorder), labels: Vec::new() })
     }
 
-    fn of(source: Source) -> Self {
+    fn of(source: Registrar) -> Self {
         source.describe();
         Self {
             attempts: source.counters(names::ATTEMPTS, "outcome"),
@@ -109,7 +109,7 @@ impl MetricsObserver {
             extends: source.counters(names::EXTENDS, "outcome"),
             undone: source.label("result", "done").counter(names::UNDOS),
             undos_given_up: source.label("result", "given_up").counter(names::UNDOS),
-            nodes: Nodes::new(source),
+            nodes: MetricsByNode::new(source),
         }
     }
 
@@ -170,9 +170,9 @@ impl Observer for MetricsObserver {
 }
 
 /// A counter for each value of one label.
-struct Counters<V>(Vec<(V, Counter)>);
+struct CountersByLabel<V>(Vec<(V, Counter)>);
 
-impl<V: Copy + PartialEq> Counters<V> {
+impl<V: Copy + PartialEq> CountersByLabel<V> {
     fn increment(&self, value: V) {
         if let Some((_, counter)) = self.0.iter().find(|(it, _)| *it == value) {
             counter.increment(1);
@@ -182,13 +182,13 @@ impl<V: Copy + PartialEq> Counters<V> {
 
 /// Registers metrics with some labels.
 #[derive(Clone)]
-struct Source {
+struct Registrar {
     /// `None` for the installed recorder.
     recorder: Option<Arc<dyn Recorder + Send + Sync>>,
     labels: Vec<Label>,
 }
 
-impl Source {
+impl Registrar {
     fn with_recorder<T>(&self, work: impl FnOnce(&dyn Recorder) -> T) -> T {
         match &self.recorder {
             Some(recorder) => work(&**recorder),
@@ -225,12 +225,12 @@ impl Source {
     }
 
     /// Registers a counter for each value of this label.
-    fn counters<V>(&self, name: &'static str, label: &'static str) -> Counters<V>
+    fn counters<V>(&self, name: &'static str, label: &'static str) -> CountersByLabel<V>
     where
         V: VariantArray + Copy + Into<&'static str>,
     {
         let counter = |value: &V| (*value, self.label(label, (*value).into()).counter(name));
-        Counters(V::VARIANTS.iter().map(counter).collect())
+        CountersByLabel(V::VARIANTS.iter().map(counter).collect())
     }
 
     fn gauge(&self, name: &'static str) -> Gauge {

@@ -43,7 +43,7 @@ use self::ticket::TicketState;
 use self::view::{Effect, ProposerView, Summary};
 use self::winner::Winner;
 use super::heal::missed::Missed;
-use super::machine::{Late, Machine, Wait, Work};
+use super::machine::{Late, Machine, RoundWait, Work};
 use super::quorum::adoption;
 use super::quorum::adoption::{Adoption, Wanted};
 use super::quorum::replies::Details;
@@ -348,14 +348,14 @@ impl<C: ProposerView> Machine<C> for Acquire {
         (work, votes)
     }
 
-    fn reply(&mut self, client: &C, votes: &mut VoteCount, node: usize, now: Moment) -> Wait {
-        let State::Voting(round) = &mut self.state else { return Wait::Over };
+    fn reply(&mut self, client: &C, votes: &mut VoteCount, node: usize, now: Moment) -> RoundWait {
+        let State::Voting(round) = &mut self.state else { return RoundWait::Over };
         round.reply(client, votes, node, now, &mut self.effects)
     }
 
     fn time_out(&mut self, client: &C, votes: &mut VoteCount, now: Moment) -> Option<Moment> {
         let State::Voting(round) = &mut self.state else { return None };
-        let Wait::Until(later) = round.time_out(client, votes, now, &mut self.effects) else {
+        let RoundWait::Until(later) = round.time_out(client, votes, now, &mut self.effects) else {
             return None;
         };
         Some(later)

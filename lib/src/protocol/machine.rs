@@ -33,7 +33,8 @@ pub(crate) trait Machine<C> {
     fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Self::Count);
 
     /// The reply of this `node` was just added to the `count`.
-    fn reply(&mut self, client: &C, count: &mut Self::Count, node: usize, now: Moment) -> Wait;
+    fn reply(&mut self, client: &C, count: &mut Self::Count, node: usize, now: Moment)
+    -> RoundWait;
 
     /// The time for replies is over. Returns a later time if the round goes on.
     fn time_out(&mut self, client: &C, count: &mut Self::Count, now: Moment) -> Option<Moment>;
@@ -108,7 +109,7 @@ impl Route {
 
 /// How long a round waits for further replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wait {
+pub(crate) enum RoundWait {
     /// As before. At first, that is the node timeout.
     On,
     /// Until this time, but not beyond the node timeout.
@@ -116,7 +117,7 @@ pub(crate) enum Wait {
     Over,
 }
 
-impl Wait {
+impl RoundWait {
     pub(crate) const fn unless(is_over: bool) -> Self {
         if is_over { Self::Over } else { Self::On }
     }

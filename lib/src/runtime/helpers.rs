@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::thread::{PerProcess, start};
 
-type Call = Box<dyn FnOnce() + Send>;
+type Job = Box<dyn FnOnce() + Send>;
 
 /// Makes a call on another thread, without waiting for any other call.
 pub(super) fn call_at_once(call: impl FnOnce() + Send + 'static) {
@@ -31,13 +31,13 @@ struct Helpers {
 
 #[derive(Default)]
 struct State {
-    calls: VecDeque<Call>,
+    calls: VecDeque<Job>,
     /// The threads that will take the next call.
     ready: usize,
 }
 
 impl Helpers {
-    fn add(helpers: &PerProcess<Self>, is_in_turn: bool, call: Call) {
+    fn add(helpers: &PerProcess<Self>, is_in_turn: bool, call: Job) {
         let new = || Some(Self { is_in_turn, state: Mutex::default() });
         let Some(this) = helpers.get_or_start(new) else { return };
         let mut state = this.state.lock();

@@ -31,13 +31,13 @@ pub(crate) struct MovableTasks {
 
 #[derive(Default)]
 struct State {
-    tasks: Vec<Weak<Mutex<Task>>>,
+    tasks: Vec<Weak<Mutex<MovableTask>>>,
     /// The requests for a move since the last one was made.
     requests: u32,
     next_move_at: Moment,
 }
 
-struct Task {
+struct MovableTask {
     /// `None` while it is polled, and after it has completed or panicked.
     future: Option<BoxFuture<'static, ()>>,
     /// The number and the waker of the latest runner.
@@ -52,7 +52,8 @@ impl MovableTasks {
     }
 
     pub(crate) fn spawn(&self, future: BoxFuture<'static, ()>) {
-        let task = Arc::new(Mutex::new(Task { future: Some(future), runner: 0, waker: None }));
+        let task =
+            Arc::new(Mutex::new(MovableTask { future: Some(future), runner: 0, waker: None }));
         self.state.lock().add(Arc::downgrade(&task));
         self.spawn_runner(task);
     }
@@ -77,14 +78,14 @@ impl MovableTasks {
         }
     }
 
-    fn spawn_runner(&self, task: Arc<Mutex<Task>>) {
-        let mut runner = Runner { task, number: None };
+    fn spawn_runner(&self, task: Arc<Mutex<MovableTask>>) {
+        let mut runner = Poller { task, number: None };
         self.runtime.spawn(poll_fn(move |context| runner.poll(context)));
     }
 }
 
 impl State {
-    fn add(&mut self, task: Weak<Mutex<Task>>) {
+    fn add(&mut self, task: Weak<Mutex<MovableTask>>) {
         if self.tasks.len() == self.tasks.capacity() {
             self.forget_ended();
             // So the next search is as far away as this one was long.
@@ -110,13 +111,13 @@ impl State {
 }
 
 /// Polls a future, until a later runner does.
-struct Runner {
-    task: Arc<Mutex<Task>>,
+struct Poller {
+    task: Arc<Mutex<MovableTask>>,
     /// `None` before its first poll.
     number: Option<u64>,
 }
 
-impl Runner {
+impl Poller {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut task = self.task.lock();
         let is_replaced = self.number.is_some_and(|own| own != task.runner);

@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::RedlockBuilder;
-use super::sources::{Source, not_alone};
+use super::sources::{NodeSource, not_alone};
 use crate::api::Redlock;
 use crate::client::Client;
 use crate::client::group::Group;
 use crate::clock::RuntimeClock;
 use crate::cluster::{
-    Cluster, Group as Opened, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
+    Cluster, InitOptions, Maintenance, OpenedNodes, Opener, SlotGroups, agree_on_lease,
 };
 use crate::config::process_note::ProcessNote;
 use crate::config::{
@@ -79,7 +79,7 @@ impl RedlockBuilder {
     ) -> Result<Redlock, ConfigError> {
         let scope = self.checked_scope()?;
         let namespace = Arc::new(scope.namespace()?);
-        let in_memory = self.sources.iter().all(|source| matches!(source, Source::Memory));
+        let in_memory = self.sources.iter().all(|source| matches!(source, NodeSource::Memory));
         if in_memory && !self.sources.is_empty() && !self.has_own_clock {
             self.clock = Arc::new(RuntimeClock::current());
         }
@@ -113,7 +113,7 @@ impl RedlockBuilder {
     /// With `options`, new nodes are initialised.
     async fn connect_group(
         &self,
-        Opened { environment, tokens, cluster }: Opened,
+        OpenedNodes { environment, tokens, cluster }: OpenedNodes,
         options: Option<InitOptions>,
         namespace: &Arc<Namespace>,
     ) -> Result<Arc<Group>, ConfigError> {
@@ -153,7 +153,7 @@ impl RedlockBuilder {
         if self.sources.is_empty() {
             return Err(ConfigError::NoNodes);
         }
-        if let [Source::Connections { needs_peers: true, .. }] = self.sources[..] {
+        if let [NodeSource::Connections { needs_peers: true, .. }] = self.sources[..] {
             let problem = "a Sentinel pool can't be the only node, since it believes a Sentinel that \
                            is cut off: use `node_sentinel_config` or a redis+sentinel:// URL";
             return Err(ConfigError::BadUrl { index: 1, problem: problem.to_owned() });
@@ -190,7 +190,7 @@ impl RedlockBuilder {
             observer: self.observer.clone(),
             background: Background::new(
                 self.runner(application),
-                self.network.is_none() && self.sources.iter().all(Source::survives),
+                self.network.is_none() && self.sources.iter().all(NodeSource::survives),
             ),
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),
@@ -205,7 +205,7 @@ impl RedlockBuilder {
 
     /// The groups of a Redis Cluster, if that is the only source.
     fn slot_groups(&self, opener: &Opener) -> Result<Option<SlotGroups>, ConfigError> {
-        let [Source::Target(target)] = &self.sources[..] else { return Ok(None) };
+        let [NodeSource::Target(target)] = &self.sources[..] else { return Ok(None) };
         let tls = ClientCertificates::new(&self.node_tls, opener.observer.clone());
         let Located::Cluster { seeds, dialer, prefix, statements } =
             self.locate(target, 0, &tls)?
@@ -218,21 +218,21 @@ impl RedlockBuilder {
     }
 
     /// Creates one node for each source.
-    fn open(&self, opener: &Opener) -> Result<Opened, ConfigError> {
+    fn open(&self, opener: &Opener) -> Result<OpenedNodes, ConfigError> {
         let tls = ClientCertificates::new(&self.node_tls, opener.observer.clone());
         let group = opener.open(self.sources.len(), |index, context| {
             Ok(match &self.sources[index] {
-                Source::Target(target) => match self.locate(target, index, &tls)? {
+                NodeSource::Target(target) => match self.locate(target, index, &tls)? {
                     Located::Node(endpoint) => Arc::new(RedisNode::new(endpoint, index, context)),
                     Located::Cluster { .. } => {
                         return Err(ConfigError::BadUrl { index: index + 1, problem: not_alone() });
                     }
                 },
-                Source::Connections { endpoint, .. } => {
+                NodeSource::Connections { endpoint, .. } => {
                     Arc::new(RedisNode::new(endpoint.clone(), index, context))
                 }
-                Source::Ready(node) => Arc::clone(node),
-                Source::Memory => {
+                NodeSource::Ready(node) => Arc::clone(node),
+                NodeSource::Memory => {
                     let name = format!("memory-{}", index + 1);
                     Arc::new(MemoryNode::new(&name, Arc::clone(&self.clock)))
                 }

@@ -1,8 +1,8 @@
 //! The builder's methods for the proxy and the Python package. The modules `internal` and `testing` export them.
 
 use super::RedlockBuilder;
-use super::sources::Source;
-use super::thread::Placement;
+use super::sources::NodeSource;
+use super::thread::RuntimeChoice;
 use crate::config::scope::Spelling;
 use crate::error::ConfigError;
 use crate::node::redis::Target;
@@ -17,7 +17,7 @@ impl RedlockBuilder {
     /// States that no work of the application runs in the client's runtime, so that it needs no watchdog thread. This is
     /// for the Python package.
     pub(crate) const fn in_own_runtime(mut self) -> Self {
-        self.placement = Placement::OwnRuntime;
+        self.placement = RuntimeChoice::OwnRuntime;
         self
     }
 
@@ -81,7 +81,7 @@ impl RedlockBuilder {
 
     /// The parameter `prefix` of the first URL.
     pub(crate) fn prefix_of_url(&self) -> Option<&str> {
-        let Source::Target(Ok(target)) = self.sources.first()? else { return None };
+        let NodeSource::Target(Ok(target)) = self.sources.first()? else { return None };
         Some(target.prefix.as_str()).filter(|prefix| !prefix.is_empty())
     }
 

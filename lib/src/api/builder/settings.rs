@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::RedlockBuilder;
-use super::sources::Source;
-use super::thread::Placement;
+use super::sources::NodeSource;
+use super::thread::RuntimeChoice;
 use crate::clock::Clock;
 use crate::cluster::InitOptions;
 use crate::entropy::Entropy;
@@ -132,7 +132,7 @@ impl RedlockBuilder {
     /// [the library's thread](crate#runtimes-and-blocking-work). That saves some CPU, but locks are lost if the tasks of
     /// that runtime keep waiting for about as long as the node timeout.
     pub const fn in_current_runtime(mut self) -> Self {
-        self.placement = Placement::CurrentRuntime;
+        self.placement = RuntimeChoice::CurrentRuntime;
         self
     }
 }
@@ -145,13 +145,13 @@ impl RedlockBuilder {
     /// If all nodes are in memory, they and the client follow the time of the runtime that calls `connect`. So a test can
     /// pause that time.
     pub fn memory_nodes(mut self, count: usize) -> Self {
-        self.sources.extend((0..count).map(|_| Source::Memory));
+        self.sources.extend((0..count).map(|_| NodeSource::Memory));
         self
     }
 
     /// Adds other implementations of [`Node`].
     pub(crate) fn nodes(mut self, nodes: impl IntoIterator<Item = Arc<dyn Node>>) -> Self {
-        self.sources.extend(nodes.into_iter().map(Source::Ready));
+        self.sources.extend(nodes.into_iter().map(NodeSource::Ready));
         self
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use redis::aio::MultiplexedConnection;
 
 use super::RedlockBuilder;
-use crate::config::scope::Scope;
+use crate::config::scope::GivenScope;
 use crate::config::{Credentials, NodeTls, Provider};
 use crate::error::ConfigError;
 use crate::names::NodeId;
@@ -30,7 +30,7 @@ const IGNORED_BY_CLUSTER: &str = "failover=fenced, stale, aof, init and pause ha
 pub(super) type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
 
 /// Where one node comes from.
-pub(super) enum Source {
+pub(super) enum NodeSource {
     /// A URL or a configuration, or why it can't be read.
     Target(Result<Target, String>),
     Connections {
@@ -44,7 +44,7 @@ pub(super) enum Source {
     Memory,
 }
 
-impl Source {
+impl NodeSource {
     /// Whether the node works after the present runtime has ended. If one does not, all tasks end with the runtime.
     pub(super) const fn survives(&self) -> bool {
         match self {
@@ -87,7 +87,8 @@ impl RedlockBuilder {
     /// | `sentinel_username=`, `sentinel_password=` | The login for the Sentinels. They never get that of the primary. |
     /// | `sentinel_tls=true` or `false` | Whether the Sentinels have TLS, if they differ from the primary. |
     pub fn node_urls<U: Into<String>>(mut self, urls: impl IntoIterator<Item = U>) -> Self {
-        self.sources.extend(urls.into_iter().map(|url| Source::Target(Target::parse(&url.into()))));
+        self.sources
+            .extend(urls.into_iter().map(|url| NodeSource::Target(Target::parse(&url.into()))));
         self
     }
 
@@ -137,7 +138,7 @@ impl RedlockBuilder {
 
     /// Adds the Redis node of this configuration, as its URL would. The settings of the pool are not used.
     pub fn node_config(mut self, config: &deadpool_redis::Config) -> Self {
-        self.sources.push(Source::Target(Target::of_config(config)));
+        self.sources.push(NodeSource::Target(Target::of_config(config)));
         self
     }
 
@@ -148,7 +149,7 @@ impl RedlockBuilder {
     #[cfg(feature = "sentinel")]
     pub fn node_sentinel_config(mut self, config: &deadpool_redis::sentinel::Config) -> Self {
         self.note_ignored(config.urls.as_deref(), false, IGNORED_BY_SENTINELS);
-        self.sources.push(Source::Target(Target::of_sentinel_config(config)));
+        self.sources.push(NodeSource::Target(Target::of_sentinel_config(config)));
         self
     }
 
@@ -159,7 +160,7 @@ impl RedlockBuilder {
     #[cfg(feature = "cluster")]
     pub fn node_cluster_config(mut self, config: &deadpool_redis::cluster::Config) -> Self {
         self.note_ignored(config.urls.as_deref(), true, IGNORED_BY_CLUSTER);
-        self.sources.push(Source::Target(Target::of_cluster_config(config)));
+        self.sources.push(NodeSource::Target(Target::of_cluster_config(config)));
         self
     }
 
@@ -211,7 +212,7 @@ impl RedlockBuilder {
             Ok(target)
         });
         self.pools.insert(self.sources.len(), pool);
-        self.sources.push(Source::Target(target));
+        self.sources.push(NodeSource::Target(target));
         self
     }
 
@@ -232,7 +233,7 @@ impl RedlockBuilder {
         pool: deadpool_redis::sentinel::Pool,
     ) -> Self {
         let endpoint = Endpoint::of_sentinel_pool(NodeId::new(name.into()), pool);
-        self.sources.push(Source::Connections { endpoint, survive: true, needs_peers: true });
+        self.sources.push(NodeSource::Connections { endpoint, survive: true, needs_peers: true });
         self
     }
 
@@ -251,7 +252,7 @@ impl RedlockBuilder {
     {
         let endpoint = Endpoint::new(NodeId::new(name.into()), from_function(connect));
         let endpoint = endpoint.without_subscriptions();
-        self.sources.push(Source::Connections { endpoint, survive: false, needs_peers: false });
+        self.sources.push(NodeSource::Connections { endpoint, survive: false, needs_peers: false });
         self
     }
 
@@ -261,11 +262,11 @@ impl RedlockBuilder {
         let (mut problems, mut seen) = (Vec::new(), HashMap::new());
         for (index, source) in (1..).zip(&self.sources) {
             let problem = match source {
-                Source::Target(Err(problem)) => Some(problem.clone()),
-                Source::Target(Ok(target)) if target.is_cluster() && self.sources.len() > 1 => {
+                NodeSource::Target(Err(problem)) => Some(problem.clone()),
+                NodeSource::Target(Ok(target)) if target.is_cluster() && self.sources.len() > 1 => {
                     Some(not_alone())
                 }
-                Source::Target(Ok(target)) => {
+                NodeSource::Target(Ok(target)) => {
                     let first = *seen.entry(target.address()).or_insert(index);
                     (first != index).then(|| format!("the same server as node {first}"))
                 }
@@ -274,7 +275,7 @@ impl RedlockBuilder {
             problems.extend(problem.map(|problem| ConfigError::BadUrl { index, problem }));
         }
         problems.extend(self.url_init().err());
-        problems.extend(Scope::default().with_identities(self.url_identities()).err());
+        problems.extend(GivenScope::default().with_identities(self.url_identities()).err());
         problems.extend(self.node_tls.check().err());
         problems.extend(self.credentials.as_ref().and_then(|provider| provider.check().err()));
         problems
@@ -283,16 +284,17 @@ impl RedlockBuilder {
     /// The identities that the URLs name.
     pub(super) fn url_identities(&self) -> impl Iterator<Item = &String> {
         self.sources.iter().filter_map(|source| match source {
-            Source::Target(Ok(target)) => target.identity.as_ref(),
+            NodeSource::Target(Ok(target)) => target.identity.as_ref(),
             _ => None,
         })
     }
 
     /// The scope of the client's code and URLs. No other process shares the locks of nodes in memory, so variables
     /// don't matter for those.
-    pub(super) fn checked_scope(&self) -> Result<Scope, ConfigError> {
+    pub(super) fn checked_scope(&self) -> Result<GivenScope, ConfigError> {
         let scope = self.scope.clone().with_identities(self.url_identities())?;
-        let is_redis = |it: &Source| matches!(it, Source::Target(_) | Source::Connections { .. });
+        let is_redis =
+            |it: &NodeSource| matches!(it, NodeSource::Target(_) | NodeSource::Connections { .. });
         if self.sources.iter().any(is_redis) {
             scope.check_variables(|name| Some(std::env::var_os(name)?.to_string_lossy().into()))?;
         }
@@ -301,7 +303,7 @@ impl RedlockBuilder {
 
     pub(super) fn prefix_mistake(&self) -> Option<PrefixMistake> {
         self.sources.iter().find_map(|source| match source {
-            Source::Target(Ok(target)) => target.prefix_mistake(),
+            NodeSource::Target(Ok(target)) => target.prefix_mistake(),
             _ => None,
         })
     }
@@ -309,7 +311,7 @@ impl RedlockBuilder {
     /// The parameter `init` of the URL. Fails if there are other nodes, or options that contradict it.
     pub(super) fn url_init(&self) -> Result<Option<Init>, ConfigError> {
         let has_init =
-            |source: &Source| matches!(source, Source::Target(Ok(it)) if it.init.is_some());
+            |source: &NodeSource| matches!(source, NodeSource::Target(Ok(it)) if it.init.is_some());
         let Some(index) = self.sources.iter().position(has_init) else { return Ok(None) };
         let Some(target) = self.only_target().filter(|target| !target.is_cluster()) else {
             let problem = "the URL's init is only for a single server: remove it and any pause, and run `everlock \
@@ -326,7 +328,7 @@ impl RedlockBuilder {
     }
 
     pub(super) fn only_target(&self) -> Option<&Target> {
-        let [Source::Target(target)] = &self.sources[..] else { return None };
+        let [NodeSource::Target(target)] = &self.sources[..] else { return None };
         target.as_ref().ok()
     }
 
@@ -338,7 +340,7 @@ impl RedlockBuilder {
         tls: &ClientCertificates,
     ) -> Result<Located, ConfigError> {
         let has_sentinels =
-            |it: &&Source| matches!(it, Source::Target(Ok(it)) if it.has_sentinels());
+            |it: &&NodeSource| matches!(it, NodeSource::Target(Ok(it)) if it.has_sentinels());
         let under_sentinel = self.sources.iter().filter(has_sentinels).count();
         let relies_on_sentinels = under_sentinel >= majority(self.sources.len());
         let asker = Asker { relies_on_sentinels, node_timeout: self.node_timeout };

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::RedlockBuilder;
-use super::sources::Source;
+use super::sources::NodeSource;
 use crate::api::Redlock;
 use crate::config::Provider;
 use crate::error::ConfigError;
@@ -20,7 +20,7 @@ use crate::runtime::thread::shared_runtime;
 
 /// What the builder was told about the runtime. With the nodes and the clock, it decides on the [`Runner`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Placement {
+pub(super) enum RuntimeChoice {
     /// On the library's thread if possible, and otherwise in the caller's runtime.
     Automatic,
     /// In the caller's runtime, with the watchdog.
@@ -35,8 +35,9 @@ impl RedlockBuilder {
     /// The runtime of the library's thread, unless this client needs that of its caller: for its time, or for the tasks
     /// and sockets of custom nodes.
     pub(super) fn library_runtime(&self) -> Option<&'static Handle> {
-        let is_redis = |source: &Source| source.survives() && !matches!(source, Source::Memory);
-        let can_move = self.placement == Placement::Automatic
+        let is_redis =
+            |source: &NodeSource| source.survives() && !matches!(source, NodeSource::Memory);
+        let can_move = self.placement == RuntimeChoice::Automatic
             && self.clock.is_system_clock()
             && self.network.is_none()
             && self.sources.iter().all(is_redis);
@@ -60,9 +61,9 @@ impl RedlockBuilder {
         match self.placement {
             // The watchdog can't read the clock of a test.
             _ if !self.clock.is_system_clock() => Runner::OwnRuntime,
-            Placement::OwnRuntime => Runner::OwnRuntime,
-            Placement::LibraryThread => Runner::Blocking,
-            Placement::Automatic | Placement::CurrentRuntime => {
+            RuntimeChoice::OwnRuntime => Runner::OwnRuntime,
+            RuntimeChoice::LibraryThread => Runner::Blocking,
+            RuntimeChoice::Automatic | RuntimeChoice::CurrentRuntime => {
                 Runner::ApplicationRuntime(MovableTasks::new())
             }
         }
@@ -70,7 +71,7 @@ impl RedlockBuilder {
 
     /// For a client that connects with the context of the library's thread.
     pub(crate) fn on_library_thread(mut self, application: Option<Arc<Application>>) -> Self {
-        self.placement = Placement::LibraryThread;
+        self.placement = RuntimeChoice::LibraryThread;
         if let Some(provider @ Provider::Function(_)) = self.credentials.clone() {
             let scope = Scope::current();
             self.credentials = Some(Provider::Function(Arc::new(move |node| {

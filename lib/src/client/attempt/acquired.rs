@@ -22,10 +22,10 @@ pub(crate) struct Acquired {
 }
 
 /// Gives the lock back when it is dropped. It has `None` once the lock was taken.
-struct Untaken(Option<Source>);
+struct Untaken(Option<WonFrom>);
 
 /// Where an acquired lock came from.
-enum Source {
+enum WonFrom {
     /// The round with this id, which its attempt can still undo. Nodes may lack its lock unless it `is_everywhere`.
     Round { attempt: Arc<Operation<AttemptHost, Acquire>>, id: Call, is_everywhere: bool },
     /// Another section of this client. The function releases the lock.
@@ -38,16 +38,16 @@ impl Acquired {
     #[inline]
     pub(super) fn won(attempt: &Arc<Operation<AttemptHost, Acquire>>, granted: Granted) -> Self {
         let Granted { round_id: id, is_everywhere, .. } = granted;
-        let source = Source::Round { attempt: Arc::clone(attempt), id, is_everywhere };
+        let source = WonFrom::Round { attempt: Arc::clone(attempt), id, is_everywhere };
         Self::new(&attempt.host.request, granted, source)
     }
 
     /// The result of a request that could adopt its owner's lock. It holds nothing.
     pub(super) fn adoptable(request: &Request, granted: Granted) -> Self {
-        Self::new(request, granted, Source::Adoptable)
+        Self::new(request, granted, WonFrom::Adoptable)
     }
 
-    fn new(request: &Request, granted: Granted, source: Source) -> Self {
+    fn new(request: &Request, granted: Granted, source: WonFrom) -> Self {
         let Granted { round_id, token, valid_until, permits, proposed, .. } = granted;
         let grant = Grant {
             resource: request.name.clone(),
@@ -79,7 +79,7 @@ impl Acquired {
         release: impl FnOnce(&LockRef) + Send + Sync + 'static,
     ) -> Self {
         let held = LockRef::from(&grant);
-        let source = Untaken(Some(Source::Section(Box::new(move || release(&held)))));
+        let source = Untaken(Some(WonFrom::Section(Box::new(move || release(&held)))));
         Self { grant, min_validity: request.spec.min_validity, source }
     }
 
@@ -90,18 +90,18 @@ impl Acquired {
 
     /// The id of the request that acquired the lock on the nodes.
     pub(crate) fn request(&self) -> Option<u64> {
-        let Some(Source::Round { id, .. }) = &self.source.0 else { return None };
+        let Some(WonFrom::Round { id, .. }) = &self.source.0 else { return None };
         Some(id.request())
     }
 
     /// Whether another request must adopt the lock before it can be taken.
     pub(crate) const fn is_adoptable(&self) -> bool {
-        matches!(self.source.0, Some(Source::Adoptable))
+        matches!(self.source.0, Some(WonFrom::Adoptable))
     }
 
     /// Takes the lock, which the caller must release.
     pub(crate) fn take(mut self) -> Grant {
-        if let Some(Source::Round { attempt, is_everywhere: false, .. }) = self.source.0.take() {
+        if let Some(WonFrom::Round { attempt, is_everywhere: false, .. }) = self.source.0.take() {
             attempt.host.validity.get_or_init(|| self.grant.validity.clone());
             attempt.step(|machine, _| machine.take());
         }
@@ -117,11 +117,11 @@ impl Acquired {
 impl Drop for Untaken {
     fn drop(&mut self) {
         match self.0.take() {
-            Some(Source::Round { attempt, .. }) => {
+            Some(WonFrom::Round { attempt, .. }) => {
                 attempt.step(|machine, host| machine.give_back(host, host.request.group().now()));
             }
-            Some(Source::Section(release)) => release(),
-            Some(Source::Adoptable) | None => {}
+            Some(WonFrom::Section(release)) => release(),
+            Some(WonFrom::Adoptable) | None => {}
         }
     }
 }

@@ -14,7 +14,7 @@ use super::Group;
 use super::broadcast::Broadcast;
 use crate::clock::Moment;
 use crate::observer::Trace;
-use crate::protocol::machine::{Late, Machine, Wait, Work};
+use crate::protocol::machine::{Late, Machine, RoundWait, Work};
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::vote::Vote;
@@ -91,9 +91,9 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Operation<H, M> {
         let change = |count: &mut M::Count, node, now| match self
             .step(|machine, host| machine.reply(host, count, node, now))
         {
-            Wait::On => None,
-            Wait::Until(later) => Some((now, Some(later))),
-            Wait::Over => Some((now, None)),
+            RoundWait::On => None,
+            RoundWait::Until(later) => Some((now, Some(later))),
+            RoundWait::Over => Some((now, None)),
         };
         loop {
             let (now, later) = broadcast.decide(clock, count, change).await.unwrap_or_else(|| {

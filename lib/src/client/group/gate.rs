@@ -69,14 +69,14 @@ struct State {
     period: u64,
     /// The passes of this period, and those of the last one.
     passes: [u32; 2],
-    line: Line<Waiter>,
+    line: Line<GateWaiter>,
     /// Whether a task counts the periods.
     has_task: bool,
     /// The last attempt, unless a quorum of nodes has replied since.
     outage: Option<FailedAttempt>,
 }
 
-struct Waiter {
+struct GateWaiter {
     since: Moment,
     /// It is dropped if the nodes are unavailable.
     sender: oneshot::Sender<Stamp>,
@@ -198,7 +198,7 @@ impl Gate {
             return Ok(self.pass(state.give()));
         }
         let (since, (sender, receiver)) = (self.environment.clock.now(), oneshot::channel());
-        let position = state.line.join(Waiter { since, sender }, rank, lock);
+        let position = state.line.join(GateWaiter { since, sender }, rank, lock);
         let has_task = std::mem::replace(&mut state.has_task, true);
         drop(state);
         if !has_task {
@@ -241,7 +241,7 @@ impl Gate {
 fn admit(mut state: MutexGuard<'_, State>) {
     while state.has_room()
         && !state.line.is_empty()
-        && let Some((Waiter { sender, .. }, was_oldest)) = state.line.take_next()
+        && let Some((GateWaiter { sender, .. }, was_oldest)) = state.line.take_next()
     {
         let stamp = Stamp { was_oldest, ..state.give() };
         if MutexGuard::unlocked(&mut state, || sender.send(stamp)).is_err() {
@@ -301,7 +301,7 @@ impl Pass {
         let mut state = self.gate.state.lock();
         let since = state.outage.as_ref().map_or(now, |earlier| earlier.since);
         state.outage = Some(FailedAttempt { since, ..failure });
-        let is_over = |first: &Waiter| now.saturating_since(first.since.max(since)) >= patience;
+        let is_over = |first: &GateWaiter| now.saturating_since(first.since.max(since)) >= patience;
         while let Some(waiter) = state.line.remove_first_if(is_over) {
             MutexGuard::unlocked(&mut state, || drop(waiter));
         }

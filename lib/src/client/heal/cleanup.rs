@@ -69,7 +69,7 @@ pub(super) struct CleanupQueue {
 #[derive(Default)]
 struct State {
     /// The commands that were neither executed nor given up. Those that fail move to the end.
-    commands: BTreeMap<u64, Pending>,
+    commands: BTreeMap<u64, PendingCommand>,
     /// The number of commands whose replies are being handled. Each may cause more commands.
     ending: usize,
     /// The number of the last command.
@@ -83,7 +83,7 @@ struct State {
     is_down: bool,
 }
 
-struct Pending {
+struct PendingCommand {
     op: Op,
     sent: Moment,
     /// When the command is given up.
@@ -99,7 +99,7 @@ impl State {
 
     /// Adds a command, and returns its number. If there are too many, it also returns the oldest one, which is
     /// given up since its lock expires first.
-    fn add(&mut self, pending: Pending) -> (u64, Option<Pending>) {
+    fn add(&mut self, pending: PendingCommand) -> (u64, Option<PendingCommand>) {
         self.last += 1;
         self.commands.insert(self.last, pending);
         let is_full = self.commands.len() > MAX_COMMANDS;
@@ -196,7 +196,7 @@ impl Cleanup {
     pub(crate) fn send_again(&self, node: usize, op: Op, retry_for: Duration) {
         let queue = &self.queues[node];
         let sent = queue.environment.clock.now();
-        let pending = Pending {
+        let pending = PendingCommand {
             op,
             sent,
             until: sent + retry_for,
@@ -236,7 +236,7 @@ impl CleanupQueue {
         pass: Option<Arc<DetachedPass>>,
     ) {
         let now = self.environment.clock.now();
-        let pending = Pending {
+        let pending = PendingCommand {
             op: op.clone(),
             sent: now,
             until: now + retry_for,
@@ -305,7 +305,7 @@ impl CleanupQueue {
     fn repeat_later(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
-        mut pending: Pending,
+        mut pending: PendingCommand,
         fault: FaultKind,
     ) {
         // A long outage must not fill the other nodes.
@@ -367,7 +367,7 @@ impl CleanupQueue {
         due
     }
 
-    fn give_up(&self, given_up: impl IntoIterator<Item = Pending>) {
+    fn give_up(&self, given_up: impl IntoIterator<Item = PendingCommand>) {
         for pending in given_up {
             let fault = Fault::maybe_executed(FaultKind::Timeout, "given up");
             self.end(&pending, &Vote::Failed(fault));
@@ -383,7 +383,7 @@ impl CleanupQueue {
         }
     }
 
-    fn end(&self, pending: &Pending, vote: &Vote) {
+    fn end(&self, pending: &PendingCommand, vote: &Vote) {
         let Environment { clock, settings, .. } = &*self.environment;
         let is_late = || {
             let now = clock.now();

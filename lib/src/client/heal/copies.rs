@@ -23,7 +23,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::table::{CopyAction, Sent, Table};
+use self::table::{CopyAction, CopyTable, Sent};
 use super::cleanup::RETRY_FOR;
 use super::{Chore, Healer};
 use crate::client::grant::validity::Validity;
@@ -119,7 +119,7 @@ impl Gap {
 /// The locks of one client that some nodes lack.
 #[derive(Default)]
 pub(crate) struct Copies {
-    table: Mutex<Table>,
+    table: Mutex<CopyTable>,
     /// Copies of earlier owners whose entries were replaced before their check.
     unchecked: Mutex<Vec<(HeldLock, Sent)>>,
     /// The checks to repeat, in the order of their times.

@@ -15,9 +15,9 @@ use crate::protocol::inspect::lock_state::LockState;
 use crate::protocol::token::FencingToken;
 
 /// A release that continues in the background if this is dropped.
-struct Unsent<'a>(&'a Holds, Option<(LockRef, u64)>);
+struct Unchecked<'a>(&'a Holds, Option<(LockRef, u64)>);
 
-impl Drop for Unsent<'_> {
+impl Drop for Unchecked<'_> {
     fn drop(&mut self) {
         let Some((held, number)) = self.1.take() else { return };
         let task = Arc::new((self.0.clone(), held));
@@ -39,7 +39,7 @@ impl Holds {
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         let number = self.number_for(&held);
-        let mut unsent = Unsent(self, Some((held.clone(), number)));
+        let mut unsent = Unchecked(self, Some((held.clone(), number)));
         let released = self.check_and_release(held, number, age).await;
         unsent.1 = None;
         released
@@ -47,7 +47,7 @@ impl Holds {
 
     /// Like [`Self::release_under_token`], without waiting for the nodes.
     pub(super) fn release_under_token_in_background(&self, held: &LockRef) {
-        drop(Unsent(self, Some((held.clone(), self.number_for(held)))));
+        drop(Unchecked(self, Some((held.clone(), self.number_for(held)))));
     }
 
     /// The sequence number of a release under a token that begins now.

@@ -49,7 +49,7 @@ pub struct Occupants {
 }
 
 /// A lock on the nodes that answer, also on those that don't vote.
-struct Reading {
+struct OnAnsweringNodes {
     answers: Vec<Vec<Seen>>,
     silent: Vec<NodeId>,
 }
@@ -114,7 +114,7 @@ fn releases(lock: &Resource, target: &Target) -> Vec<LockRef> {
     entries.chain([whole]).map(|held| held.following(Some(target.up_to))).collect()
 }
 
-async fn read_all(group: &Group, key: &Resource) -> Result<Reading, Error> {
+async fn read_all(group: &Group, key: &Resource) -> Result<OnAnsweringNodes, Error> {
     let keys = Arc::from([key.clone()]);
     let nodes: Vec<_> = (0..group.nodes.len()).collect();
     let survey = group.survey(&nodes, &keys, group.settings.node_timeout);
@@ -125,7 +125,7 @@ async fn read_all(group: &Group, key: &Resource) -> Result<Reading, Error> {
         return Err(group.too_few(failures));
     }
     let silent = failures.iter().map(|(node, _)| group.nodes[*node].id().clone()).collect();
-    Ok(Reading { answers, silent })
+    Ok(OnAnsweringNodes { answers, silent })
 }
 
 /// Tells the observer and the nodes. A client without a log of its own may send a release by force.
@@ -144,7 +144,7 @@ async fn log_force(group: &Group, key: &Resource, occupants: &Occupants, number:
     group.ask_for(&record.hold().copy(number, acquired_at, life, false), is_logged).await;
 }
 
-impl Reading {
+impl OnAnsweringNodes {
     /// The lock on each node that has answered.
     fn seen(&self) -> Vec<&Seen> {
         of_lock(&self.answers, 0)

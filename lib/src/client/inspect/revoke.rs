@@ -40,7 +40,7 @@ pub struct Revocation {
 }
 
 /// The revocation of one holder.
-struct Target<'a> {
+struct RevokedHolder<'a> {
     owner: &'a str,
     kind: ListedKind,
     /// The lowest and the highest `acquired_at` of the acquisition.
@@ -54,7 +54,7 @@ struct Target<'a> {
 }
 
 /// A lock on the nodes that vote.
-struct Reading<'a> {
+struct OnVotingNodes<'a> {
     group: &'a Group,
     key: Resource,
     voters: Vec<usize>,
@@ -96,16 +96,16 @@ impl Inspector {
         Ok(Revocation { holders })
     }
 
-    async fn read_holders(&self, name: &Resource) -> Result<Reading<'_>, Error> {
+    async fn read_holders(&self, name: &Resource) -> Result<OnVotingNodes<'_>, Error> {
         let (group, key) = self.find(name)?;
         let (voters, markers): (_, Vec<_>) = group.voters().await?.into_iter().unzip();
         group.learn_time().await?;
         let longest_validity = minimum::longest_validity(&markers);
-        Ok(Reading { longest_validity, ..Reading::of(group, key, voters).await? })
+        Ok(OnVotingNodes { longest_validity, ..OnVotingNodes::of(group, key, voters).await? })
     }
 }
 
-impl<'a> Reading<'a> {
+impl<'a> OnVotingNodes<'a> {
     async fn of(group: &'a Group, key: Resource, voters: Vec<usize>) -> Result<Self, Error> {
         let keys = Arc::from([key.clone()]);
         let (answers, failures) = group.survey(&voters, &keys, group.settings.node_timeout).await;
@@ -127,8 +127,9 @@ impl<'a> Reading<'a> {
         is_named: bool,
     ) -> Result<Vec<ListedHolder>, Error> {
         let (group, now) = (self.group, self.group.number());
-        let mut targets: Vec<_> = owners.iter().map(|owner| Target::of(owner, is_named)).collect();
-        for Target { acquired_at, .. } in &targets {
+        let mut targets: Vec<_> =
+            owners.iter().map(|owner| RevokedHolder::of(owner, is_named)).collect();
+        for RevokedHolder { acquired_at, .. } in &targets {
             group.event(&Event::Revoking {
                 acquisition: Acquisition(*acquired_at),
                 held: group.age(*acquired_at),
@@ -146,7 +147,7 @@ impl<'a> Reading<'a> {
         for target in &mut targets {
             self.end_minimum(holds, target).await?;
         }
-        let holder = |(owner, target): (&Owner<'_>, &Target<'_>)| ListedHolder {
+        let holder = |(owner, target): (&Owner<'_>, &RevokedHolder<'_>)| ListedHolder {
             remaining: Some(target.remaining),
             is_revoked: true,
             ..ListedHolder::of(owner, now)
@@ -156,7 +157,7 @@ impl<'a> Reading<'a> {
 
     /// Stores the revocations that are not confirmed, and reads the lock again. If any is left, returns the responses
     /// to it.
-    async fn round(&self, targets: &mut [Target<'_>]) -> Result<Option<Report>, Error> {
+    async fn round(&self, targets: &mut [RevokedHolder<'_>]) -> Result<Option<Report>, Error> {
         let (group, started) = (self.group, self.group.clock.now());
         let open: Vec<_> = targets.iter_mut().filter(|target| !target.is_confirmed).collect();
         let ops: Vec<_> = open.iter().map(|target| target.op(&self.key)).collect();
@@ -182,7 +183,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-impl<'a> Target<'a> {
+impl<'a> RevokedHolder<'a> {
     fn of(owner: &Owner<'a>, is_named: bool) -> Self {
         let kind = owner.copies[0].kind;
         Self {

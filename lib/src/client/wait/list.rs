@@ -18,7 +18,7 @@ use super::queue::{Event, LockQueue};
 use crate::clock::{Clock, Moment};
 use crate::names::Resource;
 use crate::node::{Node, Subscription};
-use crate::protocol::wait::list::{Call, Change, Place, head_start};
+use crate::protocol::wait::list::{ListCall, Place, PlaceChange, head_start};
 use crate::protocol::wait::standing::{Order, Update};
 use crate::time::micros;
 
@@ -46,7 +46,7 @@ impl Way {
         self: Arc<Self>,
         (node, clock): (Arc<dyn Node>, Arc<dyn Clock>),
         lock: Resource,
-        change: Change,
+        change: PlaceChange,
     ) -> Option<()> {
         let _permit = self.requests.acquire().await.ok()?;
         let server = node.server().await.ok()??;
@@ -65,13 +65,13 @@ pub(super) struct List {
     update: Update,
     order: u64,
     /// Empty until the client takes its first place.
-    nodes: Vec<OnNode>,
+    nodes: Vec<ListOnNode>,
     /// Each ends with the index of its node.
     requests: FuturesUnordered<BoxFuture<'static, usize>>,
 }
 
 #[derive(Default)]
-struct OnNode {
+struct ListOnNode {
     calls: Option<Subscription>,
     /// Set when the subscription has begun, also after a reconnection.
     has_subscribed: Arc<AtomicBool>,
@@ -113,7 +113,8 @@ impl List {
             let new = new.filter(|_| on.can_call);
             let is_due = on.place != new || on.lacks_update && new.is_some();
             if is_due && !on.is_busy && node.serves() {
-                let change = Change { old: on.place, new, order: self.order, permits, roll_call };
+                let change =
+                    PlaceChange { old: on.place, new, order: self.order, permits, roll_call };
                 (on.place, on.lacks_update, on.is_busy) = (new, false, true);
                 let (way, to) = (
                     Arc::clone(&waiters.ways()[index]),
@@ -129,7 +130,7 @@ impl List {
     fn follow(&mut self, update: Update, waiters: &Waiters, round_trip: Duration) {
         if self.nodes.is_empty() {
             self.process = waiters.group().entropy.bits();
-            self.nodes.resize_with(waiters.group().nodes.len(), OnNode::default);
+            self.nodes.resize_with(waiters.group().nodes.len(), ListOnNode::default);
         }
         let first_wait = || waiters.group().number().saturating_sub(micros(update.waited));
         self.order = match update.place.filter(|_| update.place != self.update.place) {
@@ -149,7 +150,7 @@ impl List {
     }
 }
 
-impl OnNode {
+impl ListOnNode {
     fn subscribe(
         &mut self,
         (index, node): (usize, &dyn Node),
@@ -160,7 +161,7 @@ impl OnNode {
         let on_call = move |call: Option<u64>| {
             let Some(queue) = weak.upgrade() else { return };
             if let Some(call) = call {
-                queue.handle(Event::Called { node: index, call: Call::read(call) });
+                queue.handle(Event::Called { node: index, call: ListCall::read(call) });
             } else {
                 has_subscribed.store(true, Ordering::Relaxed);
                 queue.changed.notify_one();

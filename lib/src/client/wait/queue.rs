@@ -124,9 +124,9 @@ impl LockQueue {
                     };
                     let Request { proposer, spec, .. } = &*report.waiter.request;
                     let start = if let Some(rest) = proposer.pace.rest_before(spec.want.access()) {
-                        Start::AfterRest(rest)
+                        FirstRound::AfterRest(rest)
                     } else if proposer.group.due_look_ups(None).is_some() {
-                        Start::AfterLookUps
+                        FirstRound::AfterLookUps
                     } else {
                         report.start(above, is_alone)
                     };
@@ -287,13 +287,13 @@ impl LockQueue {
 
 /// An attempt for a waiter. If it is dropped, its round is undone first, and then the queue learns of it.
 pub(super) struct QueuedAttempt {
-    start: Start,
+    start: FirstRound,
     above: Option<FencingToken>,
     report: AttemptReporter,
 }
 
 /// The first round of an attempt, or what it waits for.
-enum Start {
+enum FirstRound {
     /// The nodes rest after a request for very many permits.
     AfterRest(CancellationToken),
     /// The waiter has slept for so long that its client was idle.
@@ -318,11 +318,11 @@ impl QueuedAttempt {
         let Self { mut start, above, mut report } = self;
         let (mut attempt, pass) = loop {
             start = match start {
-                Start::AfterRest(rest) => {
+                FirstRound::AfterRest(rest) => {
                     rest.cancelled().await;
-                    Start::AfterLookUps
+                    FirstRound::AfterLookUps
                 }
-                Start::AfterLookUps => {
+                FirstRound::AfterLookUps => {
                     if let Some(look_ups) = report.waiter.request.group().due_look_ups(None) {
                         look_ups.await;
                     }
@@ -331,11 +331,11 @@ impl QueuedAttempt {
                     }
                     report.start(above, false)
                 }
-                Start::AtGate(place) => match Box::pin(report.await_pass(place)).await {
-                    Some(pass) => Start::Sent(report.send(above, false), pass),
+                FirstRound::AtGate(place) => match Box::pin(report.await_pass(place)).await {
+                    Some(pass) => FirstRound::Sent(report.send(above, false), pass),
                     None => return,
                 },
-                Start::Sent(attempt, pass) => break (attempt, pass),
+                FirstRound::Sent(attempt, pass) => break (attempt, pass),
             };
         };
         let was_oldest = pass.was_oldest();
@@ -365,9 +365,11 @@ impl QueuedAttempt {
 
 impl AttemptReporter {
     /// Sends the first round if the gate is open.
-    fn start(&self, above: Option<FencingToken>, has_no_rival: bool) -> Start {
+    fn start(&self, above: Option<FencingToken>, has_no_rival: bool) -> FirstRound {
         let entered = self.waiter.request.enter();
-        entered.map_or_else(Start::AtGate, |pass| Start::Sent(self.send(above, has_no_rival), pass))
+        entered.map_or_else(FirstRound::AtGate, |pass| {
+            FirstRound::Sent(self.send(above, has_no_rival), pass)
+        })
     }
 
     /// Without a rival, the attempt needs no ticket.

@@ -18,14 +18,14 @@ use crate::protocol::token::FencingToken;
 use crate::protocol::wait::wait_queue::RENEW_EVERY;
 
 /// When it is dropped, it is removed from all nodes, unless another request continues the wait.
-pub(super) struct Reservation {
+pub(super) struct SentReservation {
     request: Arc<Request>,
     limit: u16,
     turn: Turn,
     pub(super) due: Moment,
 }
 
-impl Reservation {
+impl SentReservation {
     /// The reservation of a waiter, if its attempts have shown that it needs one.
     pub(super) fn of(request: &Arc<Request>, priority: u64) -> Option<Self> {
         let limit = *request.limit_for_others.get()?;
@@ -54,7 +54,7 @@ impl Reservation {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for SentReservation {
     fn drop(&mut self) {
         remove(&self.request, self.turn, self.limit);
     }

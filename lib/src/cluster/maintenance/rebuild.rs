@@ -61,7 +61,7 @@ enum Stop {
 
 /// The locks that the second pass has written. They need another witness, since their releases may have come first.
 #[derive(Default)]
-struct Later {
+struct SecondPass {
     /// Those that were upgraded or downgraded meanwhile.
     converted: Vec<Resource>,
     /// The placeholders, with their owners.
@@ -276,7 +276,7 @@ impl Rebuild<'_> {
     /// The second pass: deletes the locks on the node that the peers don't have any more. Their releases and undos
     /// may have come before their copies, and old data may have locks, too.
     async fn delete_ended(&mut self) -> Result<(), Stop> {
-        let (mut cursor, mut later) = (Some(0), Later::default());
+        let (mut cursor, mut later) = (Some(0), SecondPass::default());
         while let Some(names) = self.page(self.target, &mut cursor).await? {
             self.compare(names.into(), &mut later).await?;
         }
@@ -292,7 +292,11 @@ impl Rebuild<'_> {
     }
 
     /// Compares these locks on the node with another witness.
-    async fn compare(&mut self, names: Arc<[Resource]>, later: &mut Later) -> Result<(), Stop> {
+    async fn compare(
+        &mut self,
+        names: Arc<[Resource]>,
+        later: &mut SecondPass,
+    ) -> Result<(), Stop> {
         if names.is_empty() {
             return Ok(());
         }

@@ -41,7 +41,7 @@ pub(super) struct Member<'a> {
 
 /// What one node has of a name.
 #[derive(Default)]
-struct Seen {
+struct NameOnNode {
     sign: Option<String>,
     /// The number and the value of each permit.
     permits: Vec<(u16, String)>,
@@ -111,7 +111,7 @@ async fn convert_name(
 
 /// The field, the head, the total and the number of each permit's entry. Those that most nodes have come first, so that a
 /// value of a failed attempt does not take a holder's place.
-fn entries(seen: &[&Seen]) -> Vec<[String; 4]> {
+fn entries(seen: &[&NameOnNode]) -> Vec<[String; 4]> {
     let totals = seen.iter().filter_map(|it| Entry::parse(it.sign.as_ref()?)?.1.parse().ok());
     let total: u16 = totals.min().unwrap_or(MOST_PERMITS);
     let mut copies = BTreeMap::<_, Vec<Entry>>::new();
@@ -165,7 +165,7 @@ fn name_of(sign: &str) -> Option<Resource> {
     Resource::new(format!("{first}{rest}")).ok()
 }
 
-async fn read(connection: &mut Connection, name: &Resource) -> Result<Seen, Fault> {
+async fn read(connection: &mut Connection, name: &Resource) -> Result<NameOnNode, Fault> {
     let mut read = Pipeline::new();
     read.cmd("GET").arg(key(connection, name, SUFFIX));
     for number in 1..=MOST_PERMITS {
@@ -174,7 +174,7 @@ async fn read(connection: &mut Connection, name: &Resource) -> Result<Seen, Faul
     }
     let mut answers = connection.send(&read).await?.into_iter();
     let mut next = || answers.next().unwrap_or(redis::Value::Nil);
-    let mut seen = Seen { sign: decode(next())?, ..Seen::default() };
+    let mut seen = NameOnNode { sign: decode(next())?, ..NameOnNode::default() };
     for number in 1..=MOST_PERMITS {
         let (value, lease): (Option<String>, i64) = (decode(next())?, decode(next())?);
         seen.permits.extend(value.map(|value| (number, value)));

@@ -1,7 +1,7 @@
 //! The authorities that are trusted by default: those of the system, which follow their files, and Mozilla's, since
 //! many containers have none.
 //!
-//! A system has hundreds of these files, so only those whose [`Stamp`] has changed are read again.
+//! A system has hundreds of these files, so only those whose [`FileStamp`] has changed are read again.
 //!
 //! Invariant: a file that can't be used keeps its last good certificates, unless it is removed from its folder. No lock
 //! is shared by the whole process, so a fork can't inherit one that is held.
@@ -20,7 +20,7 @@ use rustls::pki_types::pem::PemObject as _;
 use super::files::{Files, absolute};
 use crate::config::text::{CUT_OFF, is_cut_off, read_file, strict_pem};
 
-type Certificates = Arc<[CertificateDer<'static>]>;
+type Roots = Arc<[CertificateDer<'static>]>;
 
 static FIRST: LazyLock<Arc<SystemAuthorities>> = LazyLock::new(|| {
     let places = Places::of_variables().or_else(Places::usual);
@@ -137,11 +137,11 @@ impl Places {
             }
         }
         // Most files have several links.
-        let mut by_stamp: HashMap<Stamp, Known> = HashMap::new();
+        let mut by_stamp: HashMap<FileStamp, Known> = HashMap::new();
         let read = |(metadata, path): (io::Result<Metadata>, PathBuf)| {
             // A pipe gives its content only once, and a second read may wait for ever.
             let is_stream = metadata.as_ref().is_ok_and(|it| !it.is_file() && !it.is_dir());
-            let stamp = metadata.ok().map(|metadata| Stamp::of(&path, &metadata));
+            let stamp = metadata.ok().map(|metadata| FileStamp::of(&path, &metadata));
             let earlier = known.get(&path);
             let same = earlier.filter(|it| is_stream || stamp.is_some() && it.stamp == stamp);
             if let Some(same) = same.or_else(|| by_stamp.get(stamp.as_ref()?)) {
@@ -159,8 +159,8 @@ impl Places {
 #[derive(Clone)]
 struct Known {
     /// `None` if the read has failed, so that it is repeated.
-    stamp: Option<Stamp>,
-    certificates: Certificates,
+    stamp: Option<FileStamp>,
+    certificates: Roots,
     /// Why the certificates are those of an earlier read.
     problem: Option<String>,
 }
@@ -168,7 +168,7 @@ struct Known {
 impl Known {
     /// Also returns whether the file is good. Folders may have other files, too, so a problem counts only if the file
     /// had certificates before.
-    fn read(path: &Path, stamp: Option<Stamp>, earlier: Option<&Self>) -> (Self, bool) {
+    fn read(path: &Path, stamp: Option<FileStamp>, earlier: Option<&Self>) -> (Self, bool) {
         let content = read_file(path);
         let stamp = stamp.filter(|_| content.is_ok());
         let pem = strict_pem(content.as_deref().unwrap_or_default());
@@ -194,7 +194,7 @@ impl Known {
 
 /// Identifies a file and its content without reading it.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Stamp {
+struct FileStamp {
     length: u64,
     modified: Option<Duration>,
     /// The device, the inode and the time of its last change. They also show a replacement that keeps the other two.
@@ -204,7 +204,7 @@ struct Stamp {
     file: PathBuf,
 }
 
-impl Stamp {
+impl FileStamp {
     #[cfg_attr(unix, expect(unused_variables, reason = "the inode identifies the file"))]
     fn of(path: &Path, metadata: &Metadata) -> Self {
         #[cfg(unix)]

@@ -13,7 +13,7 @@ use crate::lease::LeaseOptions;
 /// The time between two reads of a lease that looks abandoned.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) struct Sighting {
+pub(super) struct RecordSighting {
     spec: LeaseSpec,
     /// The end of the lease, unless the object changes.
     expires: Moment,
@@ -23,7 +23,7 @@ pub(super) struct Sighting {
     looks_abandoned: bool,
 }
 
-impl Sighting {
+impl RecordSighting {
     /// The sighting after a read that began at `asked`. `None` if the object names no other owner.
     pub(super) fn after(
         last: Option<Self>,

@@ -35,13 +35,13 @@ pub(super) fn spawn_for(
 }
 
 /// The task of a lease. It renews the term between the requests.
-pub(super) struct Task<B: Backend> {
+pub(super) struct LeaseTask<B: Backend> {
     shared: Arc<Shared<B>>,
     /// The term that may exist at the backend.
     hold: Option<B::Hold>,
 }
 
-impl<B: Backend> Task<B> {
+impl<B: Backend> LeaseTask<B> {
     pub(super) const fn new(shared: Arc<Shared<B>>) -> Self {
         Self { shared, hold: None }
     }
@@ -196,7 +196,7 @@ async fn limited<T>(call: impl Future<Output = T>) -> Result<T, LeaseError> {
     response.map_err(|_| LeaseError::unavailable("the call timed out"))
 }
 
-impl<B: Backend> Drop for Task<B> {
+impl<B: Backend> Drop for LeaseTask<B> {
     /// The runtime shuts down, or the lease was dropped while the backend was unavailable.
     fn drop(&mut self) {
         self.shared.state.lock().released.cancel();

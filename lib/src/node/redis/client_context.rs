@@ -29,7 +29,7 @@ pub(crate) struct ClientContext {
     cluster: Mutex<Option<Arc<Named>>>,
     /// That of the client's cluster.
     retirement: Mutex<Retirement>,
-    servers: Mutex<Vec<Server>>,
+    servers: Mutex<Vec<ConnectedServer>>,
     /// The highest generations, if the client has several nodes.
     generations: Mutex<SeenGenerations>,
     /// Whether the client has warned that its short pause does not outlast an old primary.
@@ -38,7 +38,7 @@ pub(crate) struct ClientContext {
 
 /// The server that a node's connection leads to.
 #[derive(Clone, Default)]
-struct Server {
+struct ConnectedServer {
     run_id: Option<String>,
     named: Option<Named>,
 }
@@ -61,7 +61,7 @@ impl ClientContext {
             tokens: Arc::downgrade(tokens),
             cluster: Mutex::default(),
             retirement: Mutex::default(),
-            servers: Mutex::new(vec![Server::default(); nodes]),
+            servers: Mutex::new(vec![ConnectedServer::default(); nodes]),
             generations: Mutex::default(),
             has_warned_of_old_primary: AtomicBool::new(false),
         })
@@ -158,6 +158,6 @@ impl ClientContext {
 
     /// Forgets a node's server. The next connection may lead to another one.
     pub(super) fn disconnected(&self, node: usize) {
-        self.servers.lock()[node] = Server::default();
+        self.servers.lock()[node] = ConnectedServer::default();
     }
 }

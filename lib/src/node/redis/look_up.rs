@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::connect::connection::Connection;
-use super::connect::connector::{Route, connect_timeout};
+use super::connect::connector::{SharedRoute, connect_timeout};
 use super::connect::link::Connect;
 use super::dns::delay::timeout_beside_dns;
 use crate::protocol::vote::Fault;
@@ -26,7 +26,7 @@ use crate::protocol::vote::Fault;
 #[derive(Clone)]
 pub(crate) struct LookUp {
     connect: Connect,
-    route: Option<Arc<dyn Route>>,
+    route: Option<Arc<dyn SharedRoute>>,
     timeout: Duration,
 }
 
@@ -34,7 +34,7 @@ impl LookUp {
     /// With a `route`, [`LookUp::run_id`] asks that instead.
     pub(crate) fn new(
         connect: Connect,
-        route: Option<Arc<dyn Route>>,
+        route: Option<Arc<dyn SharedRoute>>,
         node_timeout: Duration,
     ) -> Self {
         Self { connect, route, timeout: connect_timeout(node_timeout) }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use ::metrics::{Counter, Gauge, Histogram};
 use parking_lot::Mutex;
 
-use super::{Counters, Source, names};
+use super::{CountersByLabel, Registrar, names};
 use crate::names::NodeId;
 use crate::observer::Event;
 use crate::observer::health::{ClusterMonitor, NodeHealth};
 use crate::protocol::vote::look_up_faults::is_warning;
 use crate::protocol::vote::{FaultKind, Vote};
 
-pub(super) struct Nodes {
-    source: Source,
+pub(super) struct MetricsByNode {
+    source: Registrar,
     monitor: ClusterMonitor,
     /// Set by [`Event::Opened`].
     known: OnceLock<Vec<NodeMetrics>>,
@@ -28,7 +28,7 @@ pub(super) struct Nodes {
 struct NodeMetrics {
     id: NodeId,
     /// It has the label of the node.
-    source: Source,
+    source: Registrar,
     up: Gauge,
     guarded: Gauge,
     look_ups_fail: Gauge,
@@ -37,13 +37,13 @@ struct NodeMetrics {
     rebuilds_done: Counter,
     rebuilds_failed: Counter,
     clock_offset: Gauge,
-    errors: Counters<FaultKind>,
+    errors: CountersByLabel<FaultKind>,
     /// By operation.
     durations: Mutex<HashMap<&'static str, Histogram>>,
 }
 
-impl Nodes {
-    pub(super) fn new(source: Source) -> Self {
+impl MetricsByNode {
+    pub(super) fn new(source: Registrar) -> Self {
         Self {
             monitor: ClusterMonitor::default(),
             known: OnceLock::new(),
@@ -137,7 +137,7 @@ fn set(gauge: &Gauge, value: bool) {
 }
 
 impl NodeMetrics {
-    fn new(source: &Source, id: &NodeId) -> Self {
+    fn new(source: &Registrar, id: &NodeId) -> Self {
         let source = source.label("node", id.to_string());
         Self {
             id: id.clone(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::Granted;
 use super::view::{Effect, Goal, LastRound, ProposerView, Summary};
 use crate::protocol::heal::leftover::Undone;
-use crate::protocol::machine::{Route, Wait};
+use crate::protocol::machine::{RoundWait, Route};
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::quorum::stragglers::Keep;
 use crate::protocol::quorum::vote_count::{Failure, VoteCount, Won};
@@ -80,11 +80,11 @@ impl Round {
         node: usize,
         now: Moment,
         effects: &mut Vec<Effect>,
-    ) -> Wait {
+    ) -> RoundWait {
         let goal = client.goal();
         if let Phase::Refused(reason) = self.phase {
             return if self.needs_more_refusals(goal, votes) {
-                Wait::On
+                RoundWait::On
             } else {
                 self.decide(Err(reason))
             };
@@ -97,7 +97,7 @@ impl Round {
             None if matches!(self.phase, Phase::Counting) && votes.has_quorum_of_voters() => {
                 self.wait_for_stragglers(client, votes, now, effects)
             }
-            None => Wait::On,
+            None => RoundWait::On,
         }
     }
 
@@ -108,7 +108,7 @@ impl Round {
         votes: &mut VoteCount,
         now: Moment,
         effects: &mut Vec<Effect>,
-    ) -> Wait {
+    ) -> RoundWait {
         match self.phase {
             Phase::Keeping if now < self.end => self.undo_and_listen(client, votes, effects),
             Phase::Refused(reason) => {
@@ -144,18 +144,18 @@ impl Round {
         votes: &VoteCount,
         now: Moment,
         effects: &mut Vec<Effect>,
-    ) -> Wait {
+    ) -> RoundWait {
         let took = *self.took.insert(now.saturating_since(self.started));
         match self.keep.time(took) {
             // Even a timeout of zero would last until the timer's next millisecond.
             Some(Duration::ZERO) => self.undo_and_listen(client, votes, effects),
             Some(time) if now + time < self.end => {
                 self.phase = Phase::Keeping;
-                Wait::Until(now + time)
+                RoundWait::Until(now + time)
             }
             _ => {
                 self.phase = Phase::Listening;
-                Wait::Until(self.end)
+                RoundWait::Until(self.end)
             }
         }
     }
@@ -165,10 +165,10 @@ impl Round {
         client: &impl ProposerView,
         votes: &VoteCount,
         effects: &mut Vec<Effect>,
-    ) -> Wait {
+    ) -> RoundWait {
         effects.extend(self.undo(client, votes, Undoing::Lost));
         (self.phase, self.is_undone) = (Phase::Listening, true);
-        Wait::Until(self.end)
+        RoundWait::Until(self.end)
     }
 
     /// Turns the `result` of the count into that of the round.
@@ -178,7 +178,7 @@ impl Round {
         votes: &mut VoteCount,
         result: Result<Won, Failure>,
         now: Moment,
-    ) -> Wait {
+    ) -> RoundWait {
         let took = now.saturating_since(self.started);
         if matches!(self.phase, Phase::Counting) {
             let is_complete =
@@ -199,7 +199,7 @@ impl Round {
                 self.phase = Phase::Refused(reason);
                 let time =
                     if self.has_ticket { STRAGGLER_TIMEOUT } else { STRAGGLER_TIMEOUT.max(took) };
-                Wait::Until(if client.goal().is_downgrade() { self.end } else { now + time })
+                RoundWait::Until(if client.goal().is_downgrade() { self.end } else { now + time })
             }
             result => self.decide(result),
         }
@@ -218,9 +218,9 @@ impl Round {
             && (goal.is_downgrade() || self.has_ticket || may_be_collision())
     }
 
-    const fn decide(&mut self, result: Result<Won, Failure>) -> Wait {
+    const fn decide(&mut self, result: Result<Won, Failure>) -> RoundWait {
         self.phase = Phase::Decided(result);
-        Wait::Over
+        RoundWait::Over
     }
 
     pub(super) const fn result(&self) -> Option<Result<Won, Failure>> {

@@ -26,7 +26,7 @@ use super::view::{Effect, HolderView};
 use crate::protocol::heal::copies::Confirmation;
 use crate::protocol::heal::leftover::may_be_raised;
 use crate::protocol::heal::missed::Missed;
-use crate::protocol::machine::{Late, Machine, Route, Wait, Work};
+use crate::protocol::machine::{Late, Machine, RoundWait, Route, Work};
 use crate::protocol::op::{ANY_TIME, NewLease, Op};
 use crate::protocol::quorum::hold_outcome::{HoldOutcome, confirmed_for};
 use crate::protocol::quorum::replies::{Confirmed, Details, Replies};
@@ -381,20 +381,20 @@ impl<C: HolderView> Machine<C> for Extend {
         )
     }
 
-    fn reply(&mut self, client: &C, replies: &mut Replies, _: usize, now: Moment) -> Wait {
+    fn reply(&mut self, client: &C, replies: &mut Replies, _: usize, now: Moment) -> RoundWait {
         match &mut self.state {
-            State::Inspecting(step) => Wait::unless(
+            State::Inspecting(step) => RoundWait::unless(
                 Sighting::of(replies, client.hold().owner, *step).is_replaced().is_some(),
             ),
-            _ if replies.pending() > client.nodes() / 2 => Wait::On,
-            _ if verdict(replies).is_some() || newer(replies).is_some() => Wait::Over,
+            _ if replies.pending() > client.nodes() / 2 => RoundWait::On,
+            _ if verdict(replies).is_some() || newer(replies).is_some() => RoundWait::Over,
             State::CopyAndRetry { copy_retry, ends_early: early @ false, .. }
                 if copy_retry.is_due(replies, now) =>
             {
                 *early = true;
-                Wait::Until(copy_retry.next_try(now))
+                RoundWait::Until(copy_retry.next_try(now))
             }
-            _ => Wait::On,
+            _ => RoundWait::On,
         }
     }
 

@@ -28,7 +28,7 @@ use super::view::{Effect, HolderView};
 use crate::protocol::heal::leftover::{
     SuspectedLeftover, Suspicion, Undone, for_all_nodes, may_be_raised,
 };
-use crate::protocol::machine::{Late, Machine, Route, Wait, Work};
+use crate::protocol::machine::{Late, Machine, RoundWait, Route, Work};
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::replies::Replies;
@@ -374,7 +374,7 @@ impl<C: HolderView> Machine<C> for Release {
         (request, Replies::new(client.nodes(), now))
     }
 
-    fn reply(&mut self, client: &C, replies: &mut Replies, node: usize, now: Moment) -> Wait {
+    fn reply(&mut self, client: &C, replies: &mut Replies, node: usize, now: Moment) -> RoundWait {
         let is_decided = match self.state {
             State::Deleting => self.count(client, replies, node, now),
             State::Lingering => {
@@ -393,9 +393,9 @@ impl<C: HolderView> Machine<C> for Release {
         if is_decided && may_linger && !is_complete && newer(replies).is_none() {
             self.state = State::Lingering;
             let time = Keep::Briefly.time(now.saturating_since(self.sent));
-            return Wait::Until(now + time.unwrap_or_default());
+            return RoundWait::Until(now + time.unwrap_or_default());
         }
-        Wait::unless(is_decided || is_complete)
+        RoundWait::unless(is_decided || is_complete)
     }
 
     fn time_out(&mut self, _: &C, replies: &mut Replies, _: Moment) -> Option<Moment> {

@@ -1,6 +1,6 @@
 //! Runs a [machine](super) on replies that a test or a model gives it. Time passes only if they set it.
 
-use super::{Count, Late, Machine, Wait, Work};
+use super::{Count, Late, Machine, RoundWait, Work};
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::vote::{Reply, Vote};
@@ -38,7 +38,7 @@ impl<M: Machine<C, Count: Clone>, C> Scripted<M, C> {
         let Self { machine, caller, now, work, count, is_over } = self;
         if !*is_over {
             count.replies().record_with(node, Reply::without_clock(vote), details, *now);
-            *is_over = machine.reply(caller, count, node, *now) == Wait::Over;
+            *is_over = machine.reply(caller, count, node, *now) == RoundWait::Over;
         } else if let Work::Change { round, .. } = *work {
             machine.late_reply(
                 caller,

@@ -11,7 +11,7 @@ use crate::time::Moment;
 const GUESS_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Default)]
-struct Server {
+struct NotedServer {
     position: Option<usize>,
     /// Its generation, if it voted when it last answered.
     voting: Option<u64>,
@@ -23,14 +23,14 @@ struct Server {
 /// The servers, by node.
 #[derive(Default)]
 pub(crate) struct Servers {
-    all: Vec<Server>,
+    all: Vec<NotedServer>,
     returns: u64,
 }
 
 impl Servers {
     /// Notes a reading of all markers.
     pub(crate) fn note(&mut self, markers: Markers<'_>) {
-        self.all.resize(markers.0.len(), Server::default());
+        self.all.resize(markers.0.len(), NotedServer::default());
         for (node, (server, marked)) in self.all.iter_mut().zip(markers.0).enumerate() {
             let generations = marked.as_ref().and_then(Marked::generations);
             server.position = generations.map(|it| it.position).or(server.position);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::holders::ShareEntry;
-use super::shares::Key;
+use super::shares::KeyState;
 use super::stale::CUT_OFF;
 use super::{NodeState, Reading};
 use crate::names::Resource;
@@ -21,7 +21,7 @@ impl NodeState {
     pub(super) fn extend_entry(
         &mut self,
         now: WallTime,
-        (lock, key): (&Resource, Key),
+        (lock, key): (&Resource, KeyState),
         id: &ShareId,
         (number, began_by): (u64, u64),
         extend: impl FnOnce(Duration) -> Duration,
@@ -62,7 +62,7 @@ impl NodeState {
     pub(super) fn copy_entry(
         &mut self,
         reading: &Reading<'_>,
-        (lock, key): (&Resource, Key),
+        (lock, key): (&Resource, KeyState),
         id: ShareId,
         mut copy: ShareEntry,
         trims: bool,
@@ -75,7 +75,7 @@ impl NodeState {
         let differs = |own: &ShareEntry| {
             own.entry.number() <= copy.entry.number() && own.permits.numbers != copy.permits.numbers
         };
-        if trims && key == Key::Shared && self.entry_of(lock, &id).is_some_and(differs) {
+        if trims && key == KeyState::Shared && self.entry_of(lock, &id).is_some_and(differs) {
             let holders = self.shares.entry(lock.clone()).or_default();
             holders.keep_permits(&id, &copy.permits.numbers);
             // Without other entries, the copy is stored.
@@ -102,7 +102,7 @@ impl NodeState {
     pub(super) fn release_entry(
         &mut self,
         reading: &Reading<'_>,
-        (lock, key): (&Resource, Key),
+        (lock, key): (&Resource, KeyState),
         id: &ShareId,
         up_to: u64,
         leaves_tombstone: bool,

@@ -1,10 +1,10 @@
 //! The rules of one node for rebuilds: the same as in `scan.lua`, `read.lua` and `store.lua`.
 
 use super::holders::{Holders, ShareEntry};
-use super::shares::Key;
+use super::shares::KeyState;
 use super::{Lock, NodeState};
 use crate::names::{OwnerId, Resource};
-use crate::protocol::rebuild::shares::{Ended, StoredShare};
+use crate::protocol::rebuild::shares::{EndedShare, StoredShare};
 use crate::protocol::rebuild::{StoredLock, tombstone};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
@@ -117,7 +117,7 @@ impl NodeState {
     pub(crate) fn delete_shares(
         &mut self,
         claim: u64,
-        ended: &[(Resource, Vec<Ended>)],
+        ended: &[(Resource, Vec<EndedShare>)],
         now: WallTime,
     ) -> bool {
         let is_claimed = self.is_claimed(claim, now);
@@ -128,7 +128,7 @@ impl NodeState {
                     holders.keep_permits(id, numbers);
                 }
             }
-            if key == Key::Shared {
+            if key == KeyState::Shared {
                 self.settle(name);
             }
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::holders::ShareEntry;
-use super::shares::Key;
+use super::shares::KeyState;
 use super::{NodeState, Reading};
 use crate::names::{OwnerId, Resource};
 use crate::protocol::rebuild::tombstone;
@@ -23,7 +23,7 @@ use crate::protocol::vote::blocker::Blocker;
 use crate::time::WallTime;
 
 /// The whole lock or an entry, in the way of a reclaim.
-struct Found {
+struct Occupant {
     owner: Arc<str>,
     permits: Option<PermitNumbers>,
     entry: Entry,
@@ -42,7 +42,7 @@ impl NodeState {
     pub(super) fn reclaim(
         &mut self,
         reading: &Reading<'_>,
-        (lock, key): (&Resource, Key),
+        (lock, key): (&Resource, KeyState),
         (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         asked: Entry,
         lease: Duration,
@@ -63,7 +63,7 @@ impl NodeState {
             return Some(Vote::Absent);
         }
         let held = self.lock(lock, now).map(|held| held.held(now));
-        if key == Key::Placeholder {
+        if key == KeyState::Placeholder {
             return held;
         }
         let found = self.in_the_way(lock, key, (owner, permits), now);
@@ -123,13 +123,13 @@ impl NodeState {
     fn in_the_way(
         &self,
         lock: &Resource,
-        key: Key,
+        key: KeyState,
         (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         now: WallTime,
-    ) -> Vec<Found> {
-        if let Some(whole) = self.lock(lock, now).filter(|_| key == Key::Exclusive) {
+    ) -> Vec<Occupant> {
+        if let Some(whole) = self.lock(lock, now).filter(|_| key == KeyState::Exclusive) {
             let owner = whole.owner.as_str().into();
-            return vec![Found {
+            return vec![Occupant {
                 owner,
                 permits: None,
                 entry: whole.entry,
@@ -142,7 +142,7 @@ impl NodeState {
                 || permits.is_none_or(|permits| permits.conflicts_with(&other.permits))
         });
         found
-            .map(|((of, _), it)| Found {
+            .map(|((of, _), it)| Occupant {
                 owner: Arc::clone(of),
                 permits: Some(it.permits.clone()),
                 entry: it.entry,

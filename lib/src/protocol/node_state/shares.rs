@@ -25,7 +25,7 @@ use crate::time::WallTime;
 
 /// The state of a lock's key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Key {
+pub(super) enum KeyState {
     Free,
     Shared,
     Placeholder,
@@ -196,7 +196,7 @@ impl NodeState {
             Op::SetReservation { .. }
             | Op::RemoveReservation { .. }
             | Op::CountReservations { .. } => {
-                let is_open = matches!(self.key(lock, now), Key::Free | Key::Shared);
+                let is_open = matches!(self.key(lock, now), KeyState::Free | KeyState::Shared);
                 let of_lock = self.reservations.entry(lock.clone()).or_default();
                 reservations::vote(of_lock, op, is_open, now)
             }
@@ -205,26 +205,26 @@ impl NodeState {
     }
 
     /// The state of the key, by its value alone.
-    fn key(&self, lock: &Resource, now: WallTime) -> Key {
+    fn key(&self, lock: &Resource, now: WallTime) -> KeyState {
         match self.lock(lock, now) {
-            None => Key::Free,
-            Some(held) if StoredOwner::is_shares(held.owner.as_str()) => Key::Shared,
+            None => KeyState::Free,
+            Some(held) if StoredOwner::is_shares(held.owner.as_str()) => KeyState::Shared,
             Some(held) if Blocker::of(held.entry.since()) == Blocker::Placeholder => {
-                Key::Placeholder
+                KeyState::Placeholder
             }
-            Some(_) => Key::Exclusive,
+            Some(_) => KeyState::Exclusive,
         }
     }
 
     /// Removes the entries that have expired or don't count, and returns the state of the key. A placeholder that is
     /// left to its entries counts as shared, but keeps its value until the lock is [settled](Self::settle).
-    pub(super) fn open(&mut self, lock: &Resource, now: WallTime) -> Key {
+    pub(super) fn open(&mut self, lock: &Resource, now: WallTime) -> KeyState {
         let mut key = self.key(lock, now);
-        if key == Key::Placeholder && self.is_left_to_shares(lock, now) {
+        if key == KeyState::Placeholder && self.is_left_to_shares(lock, now) {
             self.shares.entry(lock.clone()).or_default();
-            key = Key::Shared;
+            key = KeyState::Shared;
         }
-        if matches!(key, Key::Free | Key::Exclusive) {
+        if matches!(key, KeyState::Free | KeyState::Exclusive) {
             self.shares.remove(lock);
         } else if let Some(holders) = self.shares.get_mut(lock) {
             holders.entries.retain(|_, holder| holder.expires > now);
@@ -269,8 +269,13 @@ impl NodeState {
     }
 
     /// The vote if another owner has the key.
-    pub(super) fn held_by_another(&self, lock: &Resource, key: Key, now: WallTime) -> Option<Vote> {
-        let is_blocked = matches!(key, Key::Exclusive | Key::Placeholder);
+    pub(super) fn held_by_another(
+        &self,
+        lock: &Resource,
+        key: KeyState,
+        now: WallTime,
+    ) -> Option<Vote> {
+        let is_blocked = matches!(key, KeyState::Exclusive | KeyState::Placeholder);
         self.lock(lock, now).filter(|_| is_blocked).map(|held| held.held(now))
     }
 
@@ -279,7 +284,7 @@ impl NodeState {
         &mut self,
         reading: &Reading<'_>,
         lock: &Resource,
-        key: Key,
+        key: KeyState,
         asked: &Asked<'_>,
     ) -> Result<Vote, Vote> {
         let (Asked { take, id, round_id, token, .. }, now) = (asked, reading.time);

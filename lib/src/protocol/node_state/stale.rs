@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::shares::Key;
+use super::shares::KeyState;
 use super::tokens::Tokens;
 use super::{Lock, NodeState, Reading};
 use crate::names::{OwnerId, Resource};
@@ -64,13 +64,13 @@ impl NodeState {
     pub(super) fn cut_off(
         &mut self,
         reading: &Reading<'_>,
-        (lock, key): (&Resource, Key),
+        (lock, key): (&Resource, KeyState),
         (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         cutoff: u64,
     ) -> Vote {
         let has_entry = |permits: &PermitNumbers| {
             let id = (owner.as_str().into(), permits.is_exclusive());
-            key == Key::Shared
+            key == KeyState::Shared
                 && self.entry_of(lock, &id).is_some_and(|own| own.permits.contains(permits))
                 && !self.shares.get(lock).is_some_and(|all| all.conflicts(&id, permits))
         };
@@ -82,17 +82,19 @@ impl NodeState {
     pub(super) fn cut_off_owner(
         &mut self,
         reading: &Reading<'_>,
-        (lock, key): (&Resource, Key),
+        (lock, key): (&Resource, KeyState),
         owner: &OwnerId,
         cutoff: u64,
     ) -> Vote {
         let has_entry =
             |is_upgrade| self.entry_of(lock, &(owner.as_str().into(), is_upgrade)).is_some();
         let lacks_it = match key {
-            Key::Free => true,
-            Key::Shared => !(has_entry(false) || has_entry(true)),
-            Key::Exclusive => self.lock(lock, reading.time).is_some_and(|it| !it.belongs_to(owner)),
-            Key::Placeholder => false,
+            KeyState::Free => true,
+            KeyState::Shared => !(has_entry(false) || has_entry(true)),
+            KeyState::Exclusive => {
+                self.lock(lock, reading.time).is_some_and(|it| !it.belongs_to(owner))
+            }
+            KeyState::Placeholder => false,
         };
         self.set_cutoff(reading, lock, lacks_it, cutoff)
     }
@@ -116,7 +118,7 @@ impl NodeState {
     pub(super) fn delete_stale(
         &mut self,
         reading: &Reading<'_>,
-        (lock, key): (&Resource, Key),
+        (lock, key): (&Resource, KeyState),
         (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         entry: Entry,
     ) -> Vote {
@@ -126,7 +128,7 @@ impl NodeState {
         };
         let (is_old, expires) = (present.entry.number() <= cutoff, present.expires);
         let shares_lock = permits.is_some_and(|permits| !permits.is_exclusive());
-        if key == Key::Exclusive {
+        if key == KeyState::Exclusive {
             if is_old && shares_lock && !present.belongs_to(owner) {
                 return Vote::Exists;
             }
@@ -142,13 +144,13 @@ impl NodeState {
         let is_released =
             self.tombstones.released_up_to(lock, holder, reading.time) >= entry.since().max(1);
         match key {
-            Key::Shared if has_changed => self.settle(lock),
-            Key::Placeholder if is_old && permits.is_some() => {
+            KeyState::Shared if has_changed => self.settle(lock),
+            KeyState::Placeholder if is_old && permits.is_some() => {
                 self.settle(lock);
                 has_changed = true;
             }
             // The placeholder may stand for the holder, so that gets it. Like a copy, this must not follow a release.
-            Key::Placeholder if is_old && !has_entries && !is_released => {
+            KeyState::Placeholder if is_old && !has_entries && !is_released => {
                 self.shares.remove(lock);
                 self.set(lock, entry, owner, expires);
                 has_changed = true;

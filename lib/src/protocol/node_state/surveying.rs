@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::NodeState;
 use super::holders::ShareEntry;
-use super::shares::Key;
+use super::shares::KeyState;
 use super::ticket_queue::count;
 use crate::names::Resource;
 use crate::protocol::inspect::survey::{ListedKind, Seen, SeenHolder};
@@ -59,7 +59,7 @@ impl NodeState {
         most: Duration,
         now: WallTime,
     ) -> bool {
-        if self.open(name, now) == Key::Shared {
+        if self.open(name, now) == KeyState::Shared {
             let (id, expires) = ((owner.into(), false), now.plus(most));
             // A server has whole milliseconds.
             let millis = |time: WallTime| time.as_micros() / 1_000;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 pub(crate) use self::late::Confirmed;
-use self::permits::Wanted;
+use self::permits::CountedPermits;
 use crate::protocol::clocks::{Agreement, Span};
 use crate::protocol::members::generation::Generations;
 use crate::protocol::shared::PermitNumbers;
@@ -50,7 +50,7 @@ pub struct Replies {
     earlier_permits: Vec<(usize, Arc<PermitNumbers>)>,
     /// The sequence numbers of the values that the replies show, with their nodes.
     numbers: Vec<(usize, u64)>,
-    wanted: Wanted,
+    wanted: CountedPermits,
     /// The permits that the votes count for.
     agreed: Option<Arc<PermitNumbers>>,
 }
@@ -68,7 +68,7 @@ impl Replies {
             permits,
             earlier_permits: Vec::new(),
             numbers,
-            wanted: Wanted::Most,
+            wanted: CountedPermits::Most,
             agreed: None,
         }
     }

@@ -15,7 +15,7 @@ const SHORTER_BY: Duration = Duration::from_secs(1);
 const SHORTER_BY_PART: u32 = 20;
 
 /// A node, and the acquisition that it lacks, by its `acquired_at`.
-pub(crate) type Gap = (usize, u64);
+pub(crate) type LackedAcquisition = (usize, u64);
 
 /// An owner with the permits that it has, if the lock is shared.
 type OwnerPermits<'a> = (&'a [u8], Option<&'a [u16]>);
@@ -36,7 +36,7 @@ fn holders(lock: &StoredLock) -> Vec<(OwnerPermits<'_>, u64, Duration)> {
 }
 
 /// The nodes that lack a holder that a quorum has, or would lose it earlier. `values` has one lock on all nodes.
-pub(crate) fn gaps(values: &[Option<&StoredLock>]) -> BTreeSet<Gap> {
+pub(crate) fn gaps(values: &[Option<&StoredLock>]) -> BTreeSet<LackedAcquisition> {
     let mut all: BTreeMap<_, (u64, Vec<Duration>)> = BTreeMap::new();
     for (node, lock) in values.iter().enumerate() {
         for (holder, acquired_at, lease) in lock.iter().flat_map(|lock| holders(lock)) {

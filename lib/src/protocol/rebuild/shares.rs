@@ -15,7 +15,7 @@ use crate::protocol::vote::majority;
 pub(crate) type ShareId = (Arc<str>, bool);
 
 /// An entry with the permits that it may keep. If it has none of them, it is deleted.
-pub(crate) type Ended = (ShareId, Vec<u16>);
+pub(crate) type EndedShare = (ShareId, Vec<u16>);
 
 /// One owner's entry of a shared lock on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShar
 }
 
 /// The entries of the rebuilt node that the `copies` of a later witness lack, in whole or in part.
-pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<Ended> {
+pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<EndedShare> {
     let held = by_owner([copies]);
     let ended = |own: &StoredShare| match held.get(&own.id()).and_then(|all| all.first()) {
         Some(copy) if copy.permits.contains(&own.permits) => None,

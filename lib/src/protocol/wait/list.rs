@@ -61,7 +61,7 @@ pub(crate) fn head_start(round_trip: Duration) -> Duration {
 
 /// One request to one node: it replaces the `old` place by the `new` one, or renews it if they are equal.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Change {
+pub(crate) struct PlaceChange {
     pub(crate) old: Option<Place>,
     pub(crate) new: Option<Place>,
     /// A reading of the token clock. The lowest one goes first.
@@ -74,7 +74,7 @@ pub(crate) struct Change {
 
 /// What a node tells a process about its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Call {
+pub(crate) struct ListCall {
     pub(crate) serial: u32,
     pub(crate) rank: u32,
     /// How many more holders the lock takes: for a mutex, 1 if it is free.
@@ -85,7 +85,7 @@ pub(crate) struct Call {
     pub(crate) must_answer: bool,
 }
 
-impl Call {
+impl ListCall {
     /// Reads a published number. For example, `7 000002 01 1 0` has the fields in their order.
     pub(crate) fn read(mut number: u64) -> Self {
         let mut last = |digits: u32| {

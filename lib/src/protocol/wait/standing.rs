@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use super::list::{Call, FRONT, SERIALS};
+use super::list::{FRONT, ListCall, SERIALS};
 use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
 use crate::protocol::vote::majority;
 use crate::time::Moment;
@@ -61,7 +61,7 @@ pub(crate) struct Update {
 struct Listed {
     order: Order,
     /// The last call of each node, with the releases since.
-    calls: Vec<Option<Call>>,
+    calls: Vec<Option<ListCall>>,
     /// When the oldest request without an answer was made.
     unanswered_since: Option<Moment>,
     /// Since when a quorum has had room, without a change of the rank.
@@ -262,7 +262,7 @@ impl Standing {
     }
 
     /// Records a node's call. Returns whether it is a reason to try, or `None` if it is for an earlier place.
-    pub(super) fn called(&mut self, node: usize, call: Call, now: Moment) -> Option<bool> {
+    pub(super) fn called(&mut self, node: usize, call: ListCall, now: Moment) -> Option<bool> {
         (self.is_deaf, self.is_offered) = (false, call.admits());
         if call.has_rivals {
             self.saw_rivals();
@@ -271,7 +271,7 @@ impl Standing {
             (self.has_rivals(now), self.has_turn(now) && self.permits == 1);
         let listed = self.listed.as_mut().filter(|_| call.serial == self.serial)?;
         let (rank, was_admitted) = (listed.rank(), listed.is_admitted());
-        listed.calls[node] = Some(Call { room: call.room.min(self.permits), ..call });
+        listed.calls[node] = Some(ListCall { room: call.room.min(self.permits), ..call });
         listed.unanswered_since = None;
         let has_moved = listed.rank() != rank;
         if has_moved {
@@ -339,9 +339,10 @@ mod tests {
         for (rank, room, until) in [(2, 1, 1_000), (1, 1, 1_500), (2, 0, 1_900)] {
             let mut standing = Standing::new(1, 0.0);
             standing.line_up(Order::Last, 1, at(0));
-            let call = Call { serial: 1, rank: 2, room: 1, has_rivals: true, must_answer: false };
+            let call =
+                ListCall { serial: 1, rank: 2, room: 1, has_rivals: true, must_answer: false };
             standing.called(0, call, at(0));
-            standing.called(0, Call { rank, room, ..call }, at(500));
+            standing.called(0, ListCall { rank, room, ..call }, at(500));
             assert_eq!(standing.holds_back_until(at(900)), Some(at(until)));
         }
     }

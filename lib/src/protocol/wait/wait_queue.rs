@@ -26,7 +26,7 @@ use std::time::Duration;
 
 pub(crate) use self::events::{Action, Actions, Deadline, Event, Exit, Position, Profile};
 use self::rivals::Arrival;
-use self::waiters::{LocalWaiter, WaiterPhase, Waiters};
+use self::waiters::{LocalWaiter, WaiterPhase, WaiterTable};
 use super::fairness::Fairness;
 use super::progress::{FailedAttempt, Progress};
 use super::release_quorum::ReleaseQuorum;
@@ -46,7 +46,7 @@ const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The queue of one lock. `W` is the driver's handle of a waiter, and `L` an acquired lock.
 pub(crate) struct WaitQueue<W, L> {
-    waiters: Waiters<W, L>,
+    waiters: WaiterTable<W, L>,
     /// The attempts that are under way, also for waiters that have left.
     attempts: BTreeMap<Position, Want>,
     /// The earliest reason for an attempt since the last one, such as a release.
@@ -89,7 +89,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// An empty queue, for nodes with this quorum.
     pub(crate) fn new(quorum: usize, standing: Standing, now: Moment) -> Self {
         Self {
-            waiters: Waiters::new(),
+            waiters: WaiterTable::new(),
             attempts: BTreeMap::new(),
             prompted_at: None,
             has_skipped: false,

@@ -23,13 +23,13 @@ const FIRST_CHECK: Duration = SETTLE_TIME.checked_div(3).expect("3 is not zero")
 const SECOND_CHECK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Table {
-    locks: BTreeMap<Resource, Entry>,
+pub(super) struct CopyTable {
+    locks: BTreeMap<Resource, LackedLock>,
     due: BTreeSet<(Moment, Resource)>,
     pub(super) has_chore: bool,
 }
 
-struct Entry {
+struct LackedLock {
     lock: HeldLock,
     /// The nodes that lack the lock.
     lacking: BTreeSet<usize>,
@@ -40,7 +40,7 @@ struct Entry {
     /// The last node that has refused a copy for its sequence number.
     refused_by: Option<usize>,
     back_off: Duration,
-    phase: Phase,
+    phase: CopyPhase,
 }
 
 /// Copies that were sent.
@@ -58,7 +58,7 @@ pub(super) struct Sent {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum CopyPhase {
     /// Only nodes that are down lack the lock.
     Parked,
     Due(Moment),
@@ -86,18 +86,18 @@ fn id(hold: Hold<'_>) -> Resource {
     }
 }
 
-impl Table {
-    fn set_phase(&mut self, key: &Resource, phase: Phase) {
+impl CopyTable {
+    fn set_phase(&mut self, key: &Resource, phase: CopyPhase) {
         let Some(entry) = self.locks.get_mut(key) else { return };
-        if let Phase::Due(at) = std::mem::replace(&mut entry.phase, phase) {
+        if let CopyPhase::Due(at) = std::mem::replace(&mut entry.phase, phase) {
             self.due.remove(&(at, key.clone()));
         }
-        if let Phase::Due(at) = phase {
+        if let CopyPhase::Due(at) = phase {
             self.due.insert((at, key.clone()));
         }
     }
 
-    fn entry(&mut self, hold: Hold<'_>) -> Option<&mut Entry> {
+    fn entry(&mut self, hold: Hold<'_>) -> Option<&mut LackedLock> {
         self.locks.get_mut(&id(hold)).filter(|entry| entry.lock.owner == *hold.owner)
     }
 
@@ -112,7 +112,8 @@ impl Table {
 
     /// Whether any lock is in its first tries.
     pub(super) fn is_busy(&self) -> bool {
-        let is_busy = |it: &Entry| it.phase != Phase::Parked && it.back_off < LONG_BACK_OFF;
+        let is_busy =
+            |it: &LackedLock| it.phase != CopyPhase::Parked && it.back_off < LONG_BACK_OFF;
         self.locks.values().any(|entry| is_busy(entry) && !entry.lacking.is_empty())
     }
 
@@ -129,14 +130,14 @@ impl Table {
             return false;
         }
         let (key, soon) = (id(lock.hold()), now + FIRST_BACK_OFF);
-        let entry = self.locks.entry(key.clone()).or_insert_with(|| Entry {
+        let entry = self.locks.entry(key.clone()).or_insert_with(|| LackedLock {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
             blocked: BTreeSet::new(),
             sent: None,
             refused_by: None,
             back_off: FIRST_BACK_OFF,
-            phase: Phase::Parked,
+            phase: CopyPhase::Parked,
         });
         if entry.lock.owner != lock.owner {
             entry.lacking.clear();
@@ -150,12 +151,12 @@ impl Table {
         }
         (entry.lock, entry.back_off, entry.refused_by) = (lock, FIRST_BACK_OFF, None);
         let is_later = match entry.phase {
-            Phase::Parked => true,
-            Phase::Due(at) => at > soon,
-            Phase::Inspecting => false,
+            CopyPhase::Parked => true,
+            CopyPhase::Due(at) => at > soon,
+            CopyPhase::Inspecting => false,
         };
         if is_up && is_later {
-            self.set_phase(&key, Phase::Due(soon));
+            self.set_phase(&key, CopyPhase::Due(soon));
         }
         is_up && is_later
     }
@@ -163,7 +164,7 @@ impl Table {
     pub(super) fn remove(&mut self, hold: Hold<'_>) {
         if self.entry(hold).is_some() {
             let key = &id(hold);
-            self.set_phase(key, Phase::Parked);
+            self.set_phase(key, CopyPhase::Parked);
             self.locks.remove(key);
         }
     }
@@ -178,21 +179,22 @@ impl Table {
     /// Makes all locks due at this time.
     pub(super) fn wake_all(&mut self, at: Moment) {
         for entry in self.locks.values_mut() {
-            (entry.phase, entry.back_off) = (Phase::Due(at), FIRST_BACK_OFF);
+            (entry.phase, entry.back_off) = (CopyPhase::Due(at), FIRST_BACK_OFF);
         }
         self.due = self.locks.keys().map(|key| (at, key.clone())).collect();
     }
 
     /// Removes the locks that wait for nothing but nodes that are down, and whose validity has ended.
     pub(super) fn sweep(&mut self, now: Moment) {
-        self.locks.retain(|_, it| it.phase != Phase::Parked || !it.lock.remaining(now).is_zero());
+        self.locks
+            .retain(|_, it| it.phase != CopyPhase::Parked || !it.lock.remaining(now).is_zero());
     }
 
     /// Takes the next step that is due. `are_up` says which nodes can be reached.
     pub(super) fn next_step(&mut self, are_up: &[bool], now: Moment) -> Option<CopyAction> {
         loop {
             let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
-            self.set_phase(&key, Phase::Inspecting);
+            self.set_phase(&key, CopyPhase::Inspecting);
             let entry = self.locks.get_mut(&key)?;
             let lock = entry.lock.clone();
             if lock.remaining(now).is_zero() {
@@ -218,9 +220,9 @@ impl Table {
     fn rest(&mut self, key: &Resource) {
         let Some(entry) = self.locks.get_mut(key) else { return };
         entry.back_off = entry.back_off.max(LONG_BACK_OFF);
-        let check = entry.sent.as_ref().map(|sent| Phase::Due(sent.check_at));
+        let check = entry.sent.as_ref().map(|sent| CopyPhase::Due(sent.check_at));
         let is_done = check.is_none() && entry.lacking.is_empty();
-        self.set_phase(key, check.unwrap_or(Phase::Parked));
+        self.set_phase(key, check.unwrap_or(CopyPhase::Parked));
         if is_done {
             self.locks.remove(key);
         }
@@ -235,9 +237,9 @@ impl Table {
         now: Moment,
     ) -> Vec<usize> {
         // The entry may be for a later acquire or extension by now.
-        let is_same = |entry: &&mut Entry| entry.lock.valid_until == lock.valid_until;
+        let is_same = |entry: &&mut LackedLock| entry.lock.valid_until == lock.valid_until;
         let Some(entry) = self.entry(lock.hold()).filter(is_same) else {
-            self.set_phase(&id(lock.hold()), Phase::Due(now));
+            self.set_phase(&id(lock.hold()), CopyPhase::Due(now));
             return Vec::new();
         };
         if is_held == Some(false) {
@@ -249,7 +251,7 @@ impl Table {
         // The replies to the copies take as long as those to the inspection.
         let next = now + entry.back_off.min(longest).max(took);
         entry.back_off = next_back_off(entry.back_off).min(longest);
-        self.set_phase(&id(lock.hold()), Phase::Due(next));
+        self.set_phase(&id(lock.hold()), CopyPhase::Due(next));
         lacking
     }
 
@@ -291,7 +293,7 @@ impl Table {
 
     /// Whether this client has had the lock as another owner since. Replies may arrive that late.
     pub(super) fn is_outdated(&self, lock: &HeldLock) -> bool {
-        self.locks.get(&id(lock.hold())).is_some_and(|Entry { lock: known, .. }| {
+        self.locks.get(&id(lock.hold())).is_some_and(|LackedLock { lock: known, .. }| {
             known.owner != lock.owner
                 && known.acquired_at > lock.acquired_at
                 && known.number > lock.number

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::{Reading, Target};
+use super::{OnVotingNodes, RevokedHolder};
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::hold::Holds;
 use crate::error::Error;
@@ -22,11 +22,11 @@ pub(super) fn longest_validity(markers: &[Marked]) -> Option<Duration> {
     markers.iter().filter_map(of).max()
 }
 
-impl Reading<'_> {
+impl OnVotingNodes<'_> {
     pub(super) async fn end_minimum(
         &self,
         holds: &Holds,
-        target: &mut Target<'_>,
+        target: &mut RevokedHolder<'_>,
     ) -> Result<(), Error> {
         let Some(most) = self.longest_validity else { return Ok(()) };
         match target.kind {
@@ -48,7 +48,11 @@ impl Reading<'_> {
 
     /// A release under the owner of the finished entry can't delete the lock of a job that runs. It names the
     /// revoked acquisition, since the owner's next job may have finished by now.
-    async fn delete_finished(&self, holds: &Holds, target: &Target<'_>) -> Result<(), Error> {
+    async fn delete_finished(
+        &self,
+        holds: &Holds,
+        target: &RevokedHolder<'_>,
+    ) -> Result<(), Error> {
         let owner = match StoredOwner::of(target.owner) {
             finished @ StoredOwner::Finished(_) => finished.id(),
             _ => StoredOwner::Finished(target.owner).id(),
@@ -68,7 +72,7 @@ impl Reading<'_> {
         }
     }
 
-    async fn shorten(&self, target: &mut Target<'_>, most: Duration) -> Result<(), Error> {
+    async fn shorten(&self, target: &mut RevokedHolder<'_>, most: Duration) -> Result<(), Error> {
         let (group, owner) = (self.group, target.owner);
         let reader = |node: &usize| group.reader(*node, group.settings.node_timeout);
         let all = self.voters.iter().map(|node| reader(node).shorten(&self.key, owner, most));

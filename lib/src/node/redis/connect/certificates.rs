@@ -44,7 +44,7 @@ impl ClientCertificates {
             return Arc::clone(same);
         }
         let new = Arc::new(Certificates {
-            seen: Arc::new(vec![Seen::default(); files.len()].into()),
+            seen: Arc::new(vec![LastRead::default(); files.len()].into()),
             files,
             system: trusts_system.then(|| Mutex::new(Arc::clone(SystemAuthorities::first()))),
             is_overdue: AtomicBool::new(false),
@@ -62,7 +62,7 @@ pub(super) struct Certificates {
     /// The default authorities at the last read, if they are the ones in use.
     system: Option<Mutex<Arc<SystemAuthorities>>>,
     /// One for each of `files`. It is locked during a read.
-    seen: Arc<tokio::sync::Mutex<Vec<Seen>>>,
+    seen: Arc<tokio::sync::Mutex<Vec<LastRead>>>,
     /// Whether the last connection has stopped waiting for a read.
     is_overdue: AtomicBool,
     used: Mutex<Arc<NodeTls>>,
@@ -71,7 +71,7 @@ pub(super) struct Certificates {
 
 /// The result of the last read.
 #[derive(Clone, Default)]
-struct Seen {
+struct LastRead {
     content: Option<Arc<Content>>,
     warning: Option<String>,
 }
@@ -111,7 +111,7 @@ impl Certificates {
         self.is_overdue.store(is_overdue, Ordering::Relaxed);
     }
 
-    async fn read(&self, files: &Files, seen: &mut Seen) {
+    async fn read(&self, files: &Files, seen: &mut LastRead) {
         let (own, known) = (files.clone(), seen.content.clone());
         let read = tokio::task::spawn_blocking(move || own.read_if_changed(known.as_deref()));
         let Ok(Some(content)) = read.await else { return };

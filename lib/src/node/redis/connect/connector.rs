@@ -20,11 +20,11 @@ pub(crate) const SHORTEST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The shortest time after which a connection without an answer is closed.
 const SHORTEST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The nodes of a [`Route`] share a look-up that began up to this long ago. Their discovery time is shorter by as much.
+/// The nodes of a [`SharedRoute`] share a look-up that began up to this long ago. Their discovery time is shorter by as much.
 pub(crate) const LOOK_UP_AGE: Duration = Duration::from_secs(1);
 
 /// Finds the server of a node that shares its connection with other nodes.
-pub(crate) trait Route: Send + Sync {
+pub(crate) trait SharedRoute: Send + Sync {
     /// The connection to the node's present server.
     fn connect(&self) -> BoxFuture<'static, Result<Connection, Fault>>;
 
@@ -34,7 +34,7 @@ pub(crate) trait Route: Send + Sync {
 
 pub(crate) struct Connector {
     connect: Connect,
-    route: Option<Arc<dyn Route>>,
+    route: Option<Arc<dyn SharedRoute>>,
     connect_timeout: Duration,
     /// How long the server may take to answer before the connection is closed.
     response_timeout: Duration,
@@ -54,7 +54,7 @@ impl Connector {
     }
 
     /// Leaves the connections to the route, if there is one.
-    pub(crate) fn through(self, route: Option<Arc<dyn Route>>) -> Self {
+    pub(crate) fn through(self, route: Option<Arc<dyn SharedRoute>>) -> Self {
         Self { route, ..self }
     }
 

@@ -29,14 +29,14 @@ use crate::node::redis::codec::errors::{NO_TLS, NOT_IN_FILE};
 const SLOW: Duration = Duration::from_millis(300);
 
 /// A connector, and the certificates that it was made of.
-type Connector = (Arc<NodeTls>, TlsConnector);
+type TrustingConnector = (Arc<NodeTls>, TlsConnector);
 
 #[derive(Clone)]
 pub(super) struct Handshakes {
     certificates: Arc<Certificates>,
     is_insecure: bool,
     hosts: Arc<[String]>,
-    connector: Arc<Mutex<Option<Connector>>>,
+    connector: Arc<Mutex<Option<TrustingConnector>>>,
     has_succeeded: Arc<AtomicBool>,
     /// The servers whose refused certificate was reported.
     distrusted: Arc<Mutex<HashSet<SocketAddr>>>,

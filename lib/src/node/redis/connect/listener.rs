@@ -53,12 +53,12 @@ impl Routes {
 #[derive(Clone)]
 pub(crate) struct Listener {
     routes: Routes,
-    way: Way,
+    way: Subscribing,
     is_closed: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
-enum Way {
+enum Subscribing {
     None,
     SameConnection,
     SecondConnection(Arc<SecondConnection>),
@@ -74,12 +74,16 @@ struct SecondConnection {
 impl Listener {
     /// For a connection that can't subscribe.
     pub(crate) fn none() -> Self {
-        Self { routes: Routes::default(), is_closed: Arc::default(), way: Way::None }
+        Self { routes: Routes::default(), is_closed: Arc::default(), way: Subscribing::None }
     }
 
     /// For a connection that passes its push messages to [`push`](Self::push).
     pub(crate) fn same_connection() -> Self {
-        Self { routes: Routes::default(), is_closed: Arc::default(), way: Way::SameConnection }
+        Self {
+            routes: Routes::default(),
+            is_closed: Arc::default(),
+            way: Subscribing::SameConnection,
+        }
     }
 
     /// With `is_sharded`, it uses sharded channels if the server has them.
@@ -89,7 +93,7 @@ impl Listener {
         Self {
             routes: Routes::default(),
             is_closed: Arc::default(),
-            way: Way::SecondConnection(Arc::new(second)),
+            way: Subscribing::SecondConnection(Arc::new(second)),
         }
     }
 
@@ -99,7 +103,7 @@ impl Listener {
     }
 
     pub(crate) fn is_sharded(&self) -> bool {
-        matches!(&self.way, Way::SecondConnection(second) if second.is_sharded)
+        matches!(&self.way, Subscribing::SecondConnection(second) if second.is_sharded)
     }
 
     pub(crate) fn push(&self, push: PushInfo) {
@@ -118,11 +122,12 @@ impl Listener {
             None => routes.remove(&channel),
         };
         drop(routes);
-        if let Way::SecondConnection(second) = &self.way {
+        if let Subscribing::SecondConnection(second) = &self.way {
             let start = || {
                 let (sender, changed) = mpsc::unbounded_channel();
                 let (routes, is_sharded) = (self.routes.clone(), second.is_sharded);
-                let task = Task { routes, changed, is_sharded, back_off: SHORTEST_BACK_OFF };
+                let task =
+                    ListenerTask { routes, changed, is_sharded, back_off: SHORTEST_BACK_OFF };
                 tokio::spawn(task.run(Arc::clone(&second.open)));
                 sender
             };
@@ -160,7 +165,7 @@ impl Channels {
             self.listener.set(self.own.take(channel)?, None);
             "UNSUBSCRIBE"
         };
-        matches!(self.listener.way, Way::SameConnection).then_some(command)
+        matches!(self.listener.way, Subscribing::SameConnection).then_some(command)
     }
 }
 
@@ -173,14 +178,14 @@ impl Drop for Channels {
 }
 
 /// Owns the second connection.
-struct Task {
+struct ListenerTask {
     routes: Routes,
     changed: mpsc::UnboundedReceiver<String>,
     is_sharded: bool,
     back_off: Duration,
 }
 
-impl Task {
+impl ListenerTask {
     /// Runs until the listener is dropped.
     async fn run(mut self, open: Arc<OpenFeed>) -> Option<()> {
         loop {

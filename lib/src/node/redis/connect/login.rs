@@ -20,7 +20,7 @@ const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// A call of the provider is given up after this time.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Call = Shared<BoxFuture<'static, Result<Credentials, String>>>;
+type ProviderCall = Shared<BoxFuture<'static, Result<Credentials, String>>>;
 
 #[derive(Clone)]
 pub(crate) enum Login {
@@ -34,7 +34,7 @@ pub(crate) struct Provided {
     /// The user of the URL.
     user: Option<String>,
     /// A call that has not ended yet. It may take longer than one attempt to connect, so the next one continues it.
-    call: Mutex<Option<Call>>,
+    call: Mutex<Option<ProviderCall>>,
 }
 
 impl Login {
@@ -82,7 +82,7 @@ impl Provided {
         Ok(is_login.then_some(Credentials { user, password: provided.password }))
     }
 
-    fn begin(&self) -> Call {
+    fn begin(&self) -> ProviderCall {
         let provided = self.provider.clone().provide(self.node.clone());
         let task = tokio::spawn(tokio::time::timeout(PROVIDER_TIMEOUT, provided));
         let ended = async move {

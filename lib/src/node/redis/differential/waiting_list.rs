@@ -9,7 +9,7 @@ use crate::node::recovery::{RecoveryOp, Response};
 use crate::node::redis::scripts::WAITING_LIST;
 use crate::node::redis::server::waiting_list;
 use crate::protocol::rebuild::shared_value;
-use crate::protocol::wait::list::{Call, Change, Place};
+use crate::protocol::wait::list::{ListCall, Place, PlaceChange};
 use crate::time::WallTime;
 
 /// A number is a process, and also the order of its place.
@@ -131,7 +131,7 @@ impl Run<'_> {
                 };
             }
         }
-        let text = |Call { serial, rank, room, has_rivals, must_answer }| {
+        let text = |ListCall { serial, rank, room, has_rivals, must_answer }| {
             let sign = if must_answer {
                 "?"
             } else if has_rivals {
@@ -141,13 +141,13 @@ impl Run<'_> {
             };
             format!("{serial}:{rank}/{room}{sign}")
         };
-        let calls = self.server.messages().await.into_iter().map(Call::read);
+        let calls = self.server.messages().await.into_iter().map(ListCall::read);
         calls.map(text).collect::<Vec<_>>().join(" ")
     }
 
     async fn change(&mut self, process: u32, stays: bool, roll_call: Option<u32>) {
         let old = Some(Place::new(process.into(), process, Duration::ZERO));
-        let change = Change {
+        let change = PlaceChange {
             old,
             new: old.filter(|_| stays),
             order: process.into(),

@@ -34,13 +34,13 @@ const MANY_NAMES: usize = 256;
 /// at twice this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(900);
 
-type Call = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
+type Resolve = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
 type Answer = Arc<[SocketAddr]>;
 
 /// Clones share their limits.
 #[derive(Clone)]
 pub(crate) struct Resolver {
-    call: Call,
+    call: Resolve,
     names: Arc<Mutex<HashMap<String, Arc<Name>>>>,
     previous: PreviousAnswer,
     /// The last answer that this resolver or a clone has given.
@@ -55,7 +55,7 @@ struct Name {
 
 impl Resolver {
     pub(crate) fn new() -> Self {
-        let call: Call = |host, port| Ok((host, port).to_socket_addrs()?.collect());
+        let call: Resolve = |host, port| Ok((host, port).to_socket_addrs()?.collect());
         Self {
             call,
             names: Arc::default(),
@@ -198,7 +198,7 @@ mod tests {
     async fn a_lost_packet_delays_an_answer_only_until_the_call_is_repeated() {
         static CALLS: AtomicUsize = AtomicUsize::new(0);
         static FIRST_CALL: Semaphore = Semaphore::const_new(0);
-        let call: Call = |_, port| {
+        let call: Resolve = |_, port| {
             if CALLS.fetch_add(1, Ordering::Relaxed) == 0 {
                 _ = tokio::runtime::Handle::current().block_on(FIRST_CALL.acquire());
             }
@@ -214,7 +214,7 @@ mod tests {
     async fn a_previous_answer_stands_in_for_a_slow_call_only_while_it_is_young_and_allowed() {
         static IS_SLOW: AtomicBool = AtomicBool::new(false);
         static OUTAGE: Semaphore = Semaphore::const_new(0);
-        let call: Call = |_, port| {
+        let call: Resolve = |_, port| {
             if IS_SLOW.load(Ordering::Relaxed) {
                 _ = tokio::runtime::Handle::current().block_on(OUTAGE.acquire());
             }
@@ -238,7 +238,7 @@ mod tests {
     fn calls_that_were_given_up_do_not_pile_up() {
         static CALLS: AtomicUsize = AtomicUsize::new(0);
         static OUTAGE: RwLock<()> = RwLock::new(());
-        let call: Call = |_, port| {
+        let call: Resolve = |_, port| {
             CALLS.fetch_add(1, Ordering::Relaxed);
             drop(OUTAGE.read());
             Ok(found(port))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::moves::Moves;
 use super::sentinel::Sentinels;
 use crate::names::NodeId;
-use crate::node::redis::connect::connector::Route;
+use crate::node::redis::connect::connector::SharedRoute;
 use crate::node::redis::connect::link::Connect;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::protocol::members::statements::Statements;
@@ -19,7 +19,7 @@ pub(crate) struct Endpoint {
     pub(crate) prefix: String,
     pub(crate) connect: Connect,
     /// Replaces `connect` for locks and look-ups, if the node shares its connection with others.
-    pub(crate) route: Option<Arc<dyn Route>>,
+    pub(crate) route: Option<Arc<dyn SharedRoute>>,
     /// For look-ups, if they have a cheaper way.
     pub(crate) look_up: Option<Connect>,
     pub(crate) can_subscribe: bool,

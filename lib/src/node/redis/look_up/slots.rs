@@ -27,7 +27,7 @@ use crate::clock::Clock;
 use crate::names::NodeId;
 use crate::node::redis::access::Address;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::connect::connector::{LOOK_UP_AGE, Route};
+use crate::node::redis::connect::connector::{LOOK_UP_AGE, SharedRoute};
 use crate::node::redis::connect::dialer::Dialer;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::layout::{Layout, Tag};
@@ -187,7 +187,7 @@ impl HashSlot {
     }
 }
 
-impl Route for HashSlot {
+impl SharedRoute for HashSlot {
     fn connect(&self) -> BoxFuture<'static, Result<Connection, Fault>> {
         let slot = self.clone();
         let connected = async move {

@@ -16,7 +16,7 @@ use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts;
 use crate::node::redis::scripts::{COPY_SHARES, READ, SCAN, STORE};
 use crate::protocol::rebuild::StoredLock;
-use crate::protocol::rebuild::shares::{Ended, StoredShare};
+use crate::protocol::rebuild::shares::{EndedShare, StoredShare};
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::token::FencingToken;
@@ -118,7 +118,7 @@ pub(crate) async fn store(
 pub(crate) async fn delete_shares(
     connection: &mut Connection,
     claim: u64,
-    ended: &[(Resource, Vec<Ended>)],
+    ended: &[(Resource, Vec<EndedShare>)],
 ) -> Result<Response, Fault> {
     let mut write = Pipeline::new();
     for (name, ids) in ended {

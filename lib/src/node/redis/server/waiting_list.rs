@@ -7,10 +7,14 @@ use crate::names::Resource;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{WAITING_LIST, script, variant};
 use crate::protocol::vote::Fault;
-use crate::protocol::wait::list::{Change, HIGHEST_ORDER, Place};
+use crate::protocol::wait::list::{HIGHEST_ORDER, Place, PlaceChange};
 
 impl Server {
-    pub(crate) async fn change_list(self, lock: &Resource, change: Change) -> Result<(), Fault> {
+    pub(crate) async fn change_list(
+        self,
+        lock: &Resource,
+        change: PlaceChange,
+    ) -> Result<(), Fault> {
         let Self(mut connection) = self;
         let code = variant(&WAITING_LIST, connection.keys.is_sharded);
         let write = call(code, &connection.keys, lock, change);
@@ -19,7 +23,7 @@ impl Server {
 }
 
 /// The call of `waiting_list.lua`, which has this `code`.
-pub(crate) fn call(code: &Script, keys: &Keys, lock: &Resource, change: Change) -> Pipeline {
+pub(crate) fn call(code: &Script, keys: &Keys, lock: &Resource, change: PlaceChange) -> Pipeline {
     let text = |place: Option<Place>| place.map(|it| it.to_string()).unwrap_or_default();
     let key = |suffix| [keys.prefix(), &lock.companion(suffix)].concat();
     let mut write = Pipeline::new();

@@ -14,7 +14,7 @@ const BOTH: &str = "the configuration has both a URL and a connection: it takes 
 
 /// The address, the access and the prefix of a server in a list.
 #[cfg(any(feature = "sentinel", feature = "cluster"))]
-type Listed = (Address, ServerAccess, String);
+type ListedServer = (Address, ServerAccess, String);
 
 impl Target {
     pub(crate) fn of_config(config: &deadpool_redis::Config) -> Result<Self, String> {
@@ -81,7 +81,7 @@ impl Target {
     fn each(
         urls: Option<&[String]>,
         connections: Option<&[ConnectionInfo]>,
-    ) -> Result<(Vec<Listed>, Option<String>, Statements), String> {
+    ) -> Result<(Vec<ListedServer>, Option<String>, Statements), String> {
         let targets: Vec<_> = match (urls, connections) {
             (Some(_), Some(_)) => return Err(BOTH.to_owned()),
             (Some(urls), None) => urls.iter().map(|url| Self::parse(url)).collect(),
@@ -92,7 +92,7 @@ impl Target {
             return Err("the configuration names no server".to_owned());
         }
         let named = targets.iter().flatten().filter_map(|target| target.identity.as_ref());
-        let scope = crate::config::scope::Scope::default().with_identities(named);
+        let scope = crate::config::scope::GivenScope::default().with_identities(named);
         let identity = scope.map_err(|problem| problem.to_string())?.identity;
         let statements = targets[0].as_ref().map(|first| first.statements).unwrap_or_default();
         let one = |target: Result<Self, String>| match target? {

@@ -29,7 +29,7 @@ pub(super) fn for_permits<'a>(
 
 /// The permits that a node must have, so that its vote counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum CountedPermits {
     /// For an acquire: those that most nodes have.
     Most,
     /// For an extension by name: all that a quorum may have.
@@ -49,7 +49,8 @@ impl Replies {
         sent: Moment,
         granted: Option<&PermitNumbers>,
     ) -> Self {
-        let wanted = if granted.is_some() { Wanted::Granted } else { Wanted::Possible };
+        let wanted =
+            if granted.is_some() { CountedPermits::Granted } else { CountedPermits::Possible };
         Self { wanted, agreed: granted.cloned().map(Arc::new), ..Self::new(nodes, sent) }
     }
 
@@ -58,9 +59,9 @@ impl Replies {
         let all = self.permits.iter().map(|(_, permits)| permits);
         let first = all.clone().next();
         self.agreed = match self.wanted {
-            Wanted::Granted => return,
+            CountedPermits::Granted => return,
             _ if all.clone().all(|permits| Some(permits) == first) => first.cloned(),
-            Wanted::Most => {
+            CountedPermits::Most => {
                 let quorum = majority(self.all.len());
                 // No node has a higher total than the request.
                 let total = all.clone().map(|permits| permits.total).max().unwrap_or_default();
@@ -72,10 +73,12 @@ impl Replies {
                 shown.max_by_key(rank).map(Arc::new)
             }
             // If no permit is possible, no quorum has all that were shown.
-            Wanted::Possible => match self.possible_permits().or_else(|| self.shown_permits()) {
-                Some(permits) => Some(Arc::new(permits)),
-                None => first.cloned(),
-            },
+            CountedPermits::Possible => {
+                match self.possible_permits().or_else(|| self.shown_permits()) {
+                    Some(permits) => Some(Arc::new(permits)),
+                    None => first.cloned(),
+                }
+            }
         };
     }
 

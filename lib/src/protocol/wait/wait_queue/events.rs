@@ -7,7 +7,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::protocol::op::Op;
-use crate::protocol::wait::list::Call;
+use crate::protocol::wait::list::ListCall;
 use crate::protocol::wait::progress::Progress;
 use crate::protocol::wait::standing::Update;
 use crate::protocol::want::Want;
@@ -71,7 +71,7 @@ pub(crate) enum Event<W, L> {
     /// A node has published a release of this process to this many subscribers, including this process.
     PublishedTo { subscribers: u32 },
     /// A node has told the process of its place on the waiting list.
-    Called { node: usize, call: Call },
+    Called { node: usize, call: ListCall },
 }
 
 /// Something that the driver must do. The order of actions matters.

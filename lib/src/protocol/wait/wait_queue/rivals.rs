@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::{Action, Actions, Profile, WaitQueue};
-use crate::protocol::wait::list::Call;
+use crate::protocol::wait::list::ListCall;
 use crate::protocol::wait::progress::FailedAttempt;
 use crate::protocol::wait::standing::Order;
 use crate::time::Moment;
@@ -110,7 +110,13 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
     }
 
-    pub(super) fn called(&mut self, node: usize, call: Call, now: Moment, out: &mut Actions<W, L>) {
+    pub(super) fn called(
+        &mut self,
+        node: usize,
+        call: ListCall,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
         let Some(should_try) = self.standing.called(node, call, now) else { return };
         if should_try {
             self.ahead = 0;

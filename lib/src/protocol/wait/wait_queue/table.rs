@@ -9,7 +9,7 @@ use super::{Action, Deadline, Event, Exit, Profile, WaitQueue};
 use crate::names::Resource;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::vote_count::Failure;
-use crate::protocol::wait::list::Call;
+use crate::protocol::wait::list::ListCall;
 use crate::protocol::wait::progress::{FailedAttempt, Progress};
 use crate::protocol::wait::schedule::{Plan, Schedule};
 use crate::protocol::wait::standing::{Standing, Update};
@@ -101,8 +101,13 @@ impl Driver {
             }
             Input::Heard(subscribers) => Event::PublishedTo { subscribers },
             Input::Call(node, rank, room) => {
-                let call =
-                    Call { serial: self.serial, rank, room, has_rivals: true, must_answer: false };
+                let call = ListCall {
+                    serial: self.serial,
+                    rank,
+                    room,
+                    has_rivals: true,
+                    must_answer: false,
+                };
                 Event::Called { node, call }
             }
             Input::Abandon(id) => {

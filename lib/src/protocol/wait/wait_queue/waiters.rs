@@ -7,7 +7,7 @@
 //!         └── another one's lock was not taken in time ─▶ Asleep ─▶ its future joins again
 //! ```
 //!
-//! Invariant: only [`Waiters::insert`], [`Waiters::set_phase`] and [`Waiters::remove`] change a phase, so the indexes
+//! Invariant: only [`WaiterTable::insert`], [`WaiterTable::set_phase`] and [`WaiterTable::remove`] change a phase, so the indexes
 //! agree with the phases.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub(super) struct LocalWaiter<W, L> {
     pub(super) phase: WaiterPhase<L>,
 }
 
-pub(super) struct Waiters<W, L> {
+pub(super) struct WaiterTable<W, L> {
     all: BTreeMap<Position, LocalWaiter<W, L>>,
     index: Index,
     /// The number of waiters with a ticket.
@@ -79,7 +79,7 @@ impl Index {
     }
 }
 
-impl<W, L> Waiters<W, L> {
+impl<W, L> WaiterTable<W, L> {
     pub(super) fn new() -> Self {
         Self { all: BTreeMap::new(), index: Index::default(), tickets: 0 }
     }

@@ -13,7 +13,7 @@ use crate::protocol::members::marker::old_server::OldServer;
 use crate::protocol::members::marker::stored::{Claim, Phase};
 use crate::protocol::members::marker::{DataLoss, MarkerCommand};
 use crate::protocol::node_state::contents::{Contents, Record};
-use crate::protocol::rebuild::shares::{Ended, StoredShare};
+use crate::protocol::rebuild::shares::{EndedShare, StoredShare};
 use crate::protocol::rebuild::{StoredLock, shared_value};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
@@ -125,7 +125,7 @@ impl Steps {
         Some(StoredLock { value: value.into_bytes(), lease, shares })
     }
 
-    fn ended(&self, data: &Contents) -> Vec<(Resource, Vec<Ended>)> {
+    fn ended(&self, data: &Contents) -> Vec<(Resource, Vec<EndedShare>)> {
         let present = data.shares.iter().filter(|_| self.dice.one_in(2)).map(|(it, permits)| {
             let kept = permits.numbers.iter().copied().filter(|_| self.dice.one_in(2));
             ((Arc::clone(&it.owner), permits.is_exclusive()), kept.collect())

@@ -26,7 +26,7 @@ pub(super) struct Directory<'a> {
 
 /// The answers of the slots.
 #[derive(Default)]
-struct Copies {
+struct SlotAnswers {
     found: Vec<String>,
     missing: Vec<Tag>,
 }
@@ -34,13 +34,13 @@ struct Copies {
 impl Directory<'_> {
     /// The stored layout; `None` if the slots that answer have none.
     pub(super) async fn find(&self) -> Result<Option<Layout>, Fault> {
-        let Copies { found, .. } = self.read().await?;
+        let SlotAnswers { found, .. } = self.read().await?;
         if found.is_empty() { Ok(None) } else { common(&found).map(Some) }
     }
 
     /// Stores the layout in all slots, which must answer. The first slot decides between clients that do it at once.
     pub(super) async fn store(&self, proposal: &Layout) -> Result<Layout, Fault> {
-        let Copies { found, .. } = self.read().await?;
+        let SlotAnswers { found, .. } = self.read().await?;
         let proposal = found.into_iter().next().unwrap_or_else(|| proposal.to_string());
         let chosen = self.copy(TAGS[0], Some(&proposal)).await?;
         let copies = try_join_all(TAGS.map(|tag| self.copy(tag, chosen.as_deref()))).await?;
@@ -49,7 +49,7 @@ impl Directory<'_> {
 
     /// Whether no slot has another layout than this one. Then it restores the missing copies.
     pub(super) async fn confirm(&self, layout: &Layout) -> Result<bool, Fault> {
-        let (Copies { found, missing }, own) = (self.read().await?, layout.to_string());
+        let (SlotAnswers { found, missing }, own) = (self.read().await?, layout.to_string());
         if found.iter().any(|copy| *copy != own) {
             return Ok(false);
         }
@@ -63,10 +63,10 @@ impl Directory<'_> {
     }
 
     /// Reads the copies. Once it has one, it does not wait long for others. Fails if no slot answers.
-    async fn read(&self) -> Result<Copies, Fault> {
+    async fn read(&self) -> Result<SlotAnswers, Fault> {
         let read = async |tag| (tag, self.copy(tag, None).await);
         let mut reads: FuturesUnordered<_> = TAGS.map(read).into_iter().collect();
-        let (mut copies, mut failure) = (Copies::default(), None);
+        let (mut copies, mut failure) = (SlotAnswers::default(), None);
         loop {
             let answer = tokio::select! {
                 biased;

@@ -36,12 +36,12 @@ pub(super) struct Topology {
     dialer: Dialer,
     clock: Arc<dyn Clock>,
     node_timeout: Duration,
-    known: Mutex<Known>,
+    known: Mutex<KnownTopology>,
     refreshed: Recent<()>,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownTopology {
     map: Arc<SlotMap>,
     primaries: Vec<(ClusterServer, Arc<SharedPrimary>)>,
     /// The index of the seed that has answered last.
