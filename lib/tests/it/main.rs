@@ -4,14 +4,14 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic if something that it needs is missing")]
 
 mod acquire;
-mod holding;
+mod hold;
+mod inspect;
 mod lease;
 mod members;
 mod node;
-mod operator;
 mod quorum;
 mod rebuild;
 mod shared;
 mod support;
 mod tidy;
-mod waiting;
+mod wait;

@@ -1,6 +1,6 @@
 //! Hazard: the holder that a server stores apart from the others (`newest` in `holders.lua`) is overlooked.
 
-use crate::operator::listing::listed;
+use crate::inspect::listing::listed;
 use crate::support::prelude::*;
 
 /// A node stores such a holder apart from the others, until anything else happens to the lock.

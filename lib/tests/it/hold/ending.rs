@@ -14,7 +14,7 @@ use crate::support::prelude::*;
 
 /// The environment variable with a program's nodes, its ending and its threads, `one` or `many`.
 const PROGRAM: &str = "EVERLOCK_ENDING";
-const NAME: &str = "holding::ending::a_program_that_ends_releases_its_locks";
+const NAME: &str = "hold::ending::a_program_that_ends_releases_its_locks";
 /// Far longer than a program waits for nodes that don't respond, and far shorter than a lease.
 const PROMPTLY: Duration = Duration::from_secs(5);
 
