@@ -1,6 +1,6 @@
 //! The request of `/lock/acquire`.
 //!
-//! Invariant: only [`AcquireRequest::check`] creates an [`AcquireConfig`], so its options are valid for the library.
+//! Invariant: only the checks of an [`AcquireRequest`] create an [`AcquireConfig`], so its options are valid for the library.
 
 use std::time::Duration;
 
@@ -128,12 +128,31 @@ pub struct AcquireRequest {
 impl AcquireRequest {
     /// Checks the request against the bounds of its fields, and returns the options for the library. A
     /// deployment may set lower maxima. `renewal_lease` is its default for a lock that is renewed.
-    #[allow(clippy::missing_panics_doc, reason = "the uuid is checked before it is converted")]
     pub fn check(
         self,
         max_wait: Duration,
         max_lease: Duration,
         renewal_lease: Duration,
+    ) -> Result<(AcquireConfig, Spec), Invalid> {
+        self.checked([max_wait, max_lease, renewal_lease], true)
+    }
+
+    /// Like [`Self::check`], but it leaves a new owner id to the library, which then knows that no other request has it.
+    /// The `uuid` of the result is empty in that case.
+    pub fn check_without_new_owner(
+        self,
+        max_wait: Duration,
+        max_lease: Duration,
+        renewal_lease: Duration,
+    ) -> Result<(AcquireConfig, Spec), Invalid> {
+        let is_conversion = self.upgrade == Some(true) || self.downgrade == Some(true);
+        self.checked([max_wait, max_lease, renewal_lease], is_conversion)
+    }
+
+    fn checked(
+        self,
+        [max_wait, max_lease, renewal_lease]: [Duration; 3],
+        needs_owner: bool,
     ) -> Result<(AcquireConfig, Spec), Invalid> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
@@ -148,9 +167,9 @@ impl AcquireRequest {
         let owner = match &self.uuid {
             Some(uuid) => {
                 check_length("uuid", uuid, MAX_OWNER_BYTES)?;
-                OwnerId::new(uuid.as_str()).expect("its length was checked")
+                Some(OwnerId::new(uuid.as_str()).expect("its length was checked"))
             }
-            None => OwnerId::fresh(),
+            None => needs_owner.then(OwnerId::fresh),
         };
         let (retry_delay, retry_jitter) = (delay.unwrap_or(RETRY_DELAY), jitter.unwrap_or(0));
         let step = (retry_delay + retry_jitter).max(millis(SHORTEST_DELAY));
@@ -172,7 +191,7 @@ impl AcquireRequest {
             upgrade,
             downgrade,
         };
-        let spec = Spec::of_kind(kind, Some(owner.clone()), fifo);
+        let spec = Spec::of_kind(kind, owner.clone(), fifo);
         let spec = spec.map_err(|error| Invalid::new(Error::from(error).to_string()))?;
         let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
         let precedence = check_precedence(self.keep_precedence, self.precedence.as_deref())?;
@@ -192,7 +211,7 @@ impl AcquireRequest {
             wait,
             retry_attempts: retries.or(wait.is_none().then_some(default_retries)),
             retry_delay,
-            uuid: owner.as_str().to_owned(),
+            uuid: owner.map(|owner| owner.as_str().to_owned()).unwrap_or_default(),
             retry_jitter,
             fifo,
             soft_fail: self.soft_fail.unwrap_or(false),

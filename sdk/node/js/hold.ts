@@ -18,10 +18,10 @@ import type { Abortable, AcquireOptions, Acquired, HeldLock, LockOptions, Releas
 import { longestWaitOf } from "../../typescript/src/waiting.js";
 import { errorOf } from "./errors.js";
 import type { Change, LossCause } from "./native.js";
-import { type Outcome, type Port, port } from "./port.js";
+import { type Holder, type Outcome, type Port, port } from "./port.js";
 
 /** The number of permits in the `config` of a reader. */
-const READERS = 10_000;
+export const READERS = 10_000;
 const GONE: ReadonlySet<string> = new Set(["not_held", "held_by_another", "revoked", "not_a_lock"]);
 
 const REASONS: Readonly<Record<LossCause, string>> = {
@@ -35,7 +35,7 @@ const REASONS: Readonly<Record<LossCause, string>> = {
 /** The locks that are lost, until their release. One that is revoked stays that long, or else ends with its lease. */
 const unreleased = new FinalizationRegistry<number>((lock) => {
   port().native.disown(lock);
-  port().locks.delete(lock);
+  port().forget(lock);
 });
 
 /** What a lock needs from its client. */
@@ -52,7 +52,7 @@ export interface Source {
 type Converted = Pick<Acquired, "fencingToken" | "lockAcquisitionAttempts"> & { readonly permit: number | null };
 
 /** See the top of this file. */
-export class NativeHold implements Acquisition {
+export class NativeHold implements Acquisition, Holder {
   term: Granted;
   readonly #source: Source;
   readonly #port: Port = port();
@@ -76,7 +76,7 @@ export class NativeHold implements Acquisition {
   #isEnded = false;
   #onEnd: (() => void) | undefined;
 
-  constructor(source: Source, number: number, grant: Acquired, options: LockOptions, onReleaseFailure: OnReleaseFailure) {
+  constructor(source: Source, number: number, grant: Granted["grant"], options: LockOptions, onReleaseFailure: OnReleaseFailure) {
     this.term = this.#present = { grant };
     this.#source = source;
     this.#number = number;
@@ -84,7 +84,7 @@ export class NativeHold implements Acquisition {
     this.#onReleaseFailure = onReleaseFailure;
     this.#staysUntil = options.minHold ? performance.now() + options.minHold : 0;
     this.#mayUpgrade = options.upgradable === true;
-    this.#port.locks.set(number, (cause) => this.#loseFor(cause));
+    this.#port.watch(number, this);
   }
 
   get signal(): AbortSignal {
@@ -228,7 +228,7 @@ export class NativeHold implements Acquisition {
 
   async #release(): Promise<void> {
     this.#end();
-    this.#port.locks.delete(this.#number);
+    this.#port.forget(this.#number);
     if (this.#loss !== undefined) {
       unreleased.unregister(this);
     }
@@ -284,11 +284,11 @@ export class NativeHold implements Acquisition {
   #check(): void {
     const cause = this.#isEnded ? null : this.#port.native.loss(this.#number);
     if (cause !== null) {
-      this.#loseFor(cause);
+      this.loseFor(cause);
     }
   }
 
-  #loseFor(cause: LossCause): void {
+  loseFor(cause: LossCause): void {
     if (cause === "expired" && this.#options.renew === false) {
       this.#lose("its lease ended");
     } else {
@@ -298,7 +298,7 @@ export class NativeHold implements Acquisition {
 
   #lose(reason: string, cause?: unknown): void {
     if (!this.#isEnded) {
-      this.#port.locks.set(this.#number, ignore);
+      this.#port.watch(this.#number, undefined);
       unreleased.register(this, this.#number, this);
     }
     this.#end();
@@ -320,8 +320,6 @@ function causeOf(cause: LossCause): EverlockError | undefined {
   }
   return cause === "revoked" || cause === "gone" ? new NotHeldError(cause === "gone" ? "not_held" : cause, REASONS[cause]) : undefined;
 }
-
-function ignore(): void {}
 
 function checkMillis(name: string, value: unknown): void {
   if (!(Number.isInteger(value) && Number(value) >= 0)) {

@@ -12,6 +12,7 @@ import { ConfigurationError } from "../../typescript/src/errors.js";
 import type { Warnings } from "../../typescript/src/warnings.js";
 import { loadAddon } from "./load.js";
 import type { Change, LossCause, NativeClient, NativePort, Operation } from "./native.js";
+import { Numbers } from "./numbers.js";
 
 /** The body of a call that has failed. */
 export interface Refusal extends Readonly<Record<string, unknown>> {
@@ -33,8 +34,23 @@ export interface Call<T> {
   readonly outcome: Promise<Outcome<T>>;
 }
 
-/** The addon takes numbers of 32 bits, and V8 needs no memory for those below this one. */
-const NUMBERS = 2 ** 30;
+/** What has a number. A lock has that of the call that has acquired it. */
+interface Entry {
+  readonly number: number;
+  readonly operation: Operation | Change | undefined;
+  /** For a call, until its outcome arrives. */
+  resolve: ((outcome: Outcome<never>) => void) | undefined;
+  outcome: Promise<Outcome<never>> | undefined;
+  /** For a lock, until its loss. */
+  holder: Holder | undefined;
+  /** For a client. */
+  warnings: WeakRef<Warnings> | undefined;
+}
+
+/** What hears of the loss of a lock. */
+export interface Holder {
+  loseFor(cause: LossCause): void;
+}
 
 let shared: Port | undefined;
 
@@ -46,14 +62,11 @@ export function port(): Port {
 /** See {@link port}. */
 export class Port {
   readonly native: NativePort = new (loadAddon().Port)(() => this.#collect());
-  /** The listener of each lock that is held. A lock has the number of the call that has acquired it. */
-  readonly locks: Map<number, (cause: LossCause) => void> = new Map();
-  readonly #calls = new Map<number, (outcome: Outcome<never>) => void>();
-  readonly #releases = new Map<number, Promise<unknown>>();
-  readonly #clients = new Map<number, WeakRef<Warnings>>();
-  readonly #collected = new FinalizationRegistry<number>((client) => this.#clients.delete(client));
+  readonly #entries = new Numbers<Entry>();
+  readonly #collected = new FinalizationRegistry<number>((client) => this.#entries.delete(client));
   readonly #keepAlive = setInterval(() => {}, MAX_DELAY).unref();
-  #last = 0;
+  /** The number of calls that are under way. */
+  #calls = 0;
   #isExiting = false;
 
   constructor() {
@@ -65,35 +78,35 @@ export class Port {
 
   /** Throws a {@link ConfigurationError} if the library refuses these options. */
   client(options: object, warnings: Warnings): NativeClient {
-    const number = this.#next();
+    const number = this.#entries.next();
     let client: NativeClient;
     try {
       client = this.native.client(number, JSON.stringify(options));
     } catch (error) {
       throw new ConfigurationError((error as Error).message);
     }
-    this.#clients.set(number, new WeakRef(warnings));
+    this.#add(number, undefined).warnings = new WeakRef(warnings);
     this.#collected.register(warnings, number);
     return client;
   }
 
   /** Begins a call of a client. */
   call<T>(client: NativeClient, operation: Operation, request: object): Call<T> {
-    const number = this.#next();
+    const number = this.#entries.next();
     this.native.call(number, client, operation, JSON.stringify(request));
     return this.#begun(number, operation);
   }
 
   /** Begins a call of a lock. */
   change<T>(lock: number, operation: Change, millis: number = 0): Call<T> {
-    const number = this.#next();
+    const number = this.#entries.next();
     this.native.change(number, lock, operation, millis);
     return this.#begun(number, operation);
   }
 
   /** Waits for the releases that are under way. */
   async releases(): Promise<void> {
-    await Promise.all(this.#releases.values());
+    await Promise.all(this.#entries.values().map(({ operation, outcome }) => operation === "release" && outcome));
   }
 
   /** Waits for a call that this signal cancels. It rejects with the signal's reason, unless the call has succeeded anyway. */
@@ -108,41 +121,64 @@ export class Port {
     return ended;
   }
 
-  #next(): number {
-    do {
-      this.#last = (this.#last + 1) % NUMBERS;
-    } while (this.locks.has(this.#last) || this.#calls.has(this.#last) || this.#clients.has(this.#last));
-    return this.#last;
+  /** Keeps the holder of a lock, and tells it of a loss. Without a holder, it keeps only the number. */
+  watch(lock: number, holder: Holder | undefined): void {
+    const entry = this.#entries.get(lock);
+    if (entry !== undefined) {
+      entry.holder = holder;
+    }
+  }
+
+  /** Frees the number of a lock. */
+  forget(lock: number): void {
+    this.#entries.delete(lock);
+  }
+
+  #add(number: number, operation: Entry["operation"]): Entry {
+    const entry = { number, operation, resolve: undefined, outcome: undefined, holder: undefined, warnings: undefined };
+    this.#entries.add(entry);
+    return entry;
   }
 
   #begun<T>(number: number, operation: Operation | Change): Call<T> {
     if (this.#isExiting) {
       this.native.finish();
-    } else if (this.#calls.size === 0) {
+    } else if (this.#calls === 0) {
       this.#keepAlive.ref();
     }
-    const outcome = new Promise<Outcome<T>>((resolve) => this.#calls.set(number, resolve));
-    if (operation === "release") {
-      this.#releases.set(number, outcome);
-    }
-    return { number, outcome };
+    this.#calls += 1;
+    const entry = this.#add(number, operation);
+    entry.outcome = new Promise((resolve) => (entry.resolve = resolve));
+    return { number, outcome: entry.outcome };
   }
 
   #collect(): void {
     for (const event of JSON.parse(this.native.collect()) as Event[]) {
+      const entry = this.#entries.get(event[1]);
       if (event[0] === "lost") {
-        this.locks.get(event[1])?.(event[2] ?? "gone");
+        entry?.holder?.loseFor(event[2] ?? "gone");
       } else if (event[0] === "warning") {
-        // If `onWarning` throws, the rest of the batch must not be lost.
-        queueMicrotask(() => this.#clients.get(event[1])?.deref()?.report(event[2]));
-      } else {
-        this.#calls.get(event[1])?.(event);
-        this.#calls.delete(event[1]);
-        this.#releases.delete(event[1]);
+        reportLater(entry?.warnings?.deref(), event[2]);
+      } else if (entry !== undefined) {
+        this.#end(entry, event);
       }
     }
-    if (this.#calls.size === 0) {
+    if (this.#calls === 0) {
       this.#keepAlive.unref();
     }
   }
+
+  #end(entry: Entry, outcome: Outcome<never>): void {
+    entry.resolve?.(outcome);
+    entry.resolve = entry.outcome = undefined;
+    this.#calls -= 1;
+    if (entry.operation !== "lock" || outcome[0] === "failed") {
+      this.#entries.delete(entry.number);
+    }
+  }
+}
+
+/** If `onWarning` throws, the rest of the batch must not be lost. */
+function reportLater(warnings: Warnings | undefined, text: string): void {
+  queueMicrotask(() => warnings?.report(text));
 }

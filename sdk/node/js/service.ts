@@ -5,18 +5,21 @@ import type { ListResponse, RevokeResponse } from "../../typescript/src/listing.
 import { isGiven, namesOf, ownerOf } from "../../typescript/src/names.js";
 import { checkFinite, heldLock, stepOf } from "../../typescript/src/operations.js";
 import { Releases } from "../../typescript/src/releases.js";
-import type { Service } from "../../typescript/src/service.js";
+import type { Granted, OnReleaseFailure, Service } from "../../typescript/src/service.js";
 import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock, LockOptions, StatusResponse } from "../../typescript/src/types.js";
 import { longestWaitOf } from "../../typescript/src/waiting.js";
 import type { Warnings } from "../../typescript/src/warnings.js";
 import { bodyOf } from "./errors.js";
-import { NativeHold, type Source } from "./hold.js";
+import { NativeHold, READERS, type Source } from "./hold.js";
 import type { NativeClient, Operation } from "./native.js";
 import { type Call, type Outcome, port } from "./port.js";
 import { Rivals } from "./rivals.js";
 
 /** A hundred years, which is the addon's longest wait. JSON has no `Infinity`. */
 const FOREVER = 100 * 365 * 86_400_000;
+
+/** The grant of `lock`. Only a lock with several holders has permits, and only one with several keys has their tokens. */
+type Locked = readonly [uuid: string, token: number, attempts: number, lease: number, permits: number[] | null, tokens: [string, number][] | null];
 
 /** What a client adds to its requests. */
 export interface Settings {
@@ -41,29 +44,39 @@ export function nativeService(settings: Settings): Service {
     return bodyOf(await untilAborted(port().call<T>(client, operation, request).outcome, signal), key);
   }
 
-  async function wait(operation: "acquire" | "lock", options: LockOptions, defaultNote?: string): Promise<Outcome<Acquired>> {
+  function wait<T>(operation: "acquire" | "lock", options: LockOptions, defaultNote?: string): Promise<Outcome<T>> {
     const { key, also, uuid, signal } = options;
     const request = requestOf(options, settings, defaultNote);
-    const send = (): Call<Acquired> => {
+    const send = (): Call<T> => {
       signal?.throwIfAborted();
-      const call = port().call<Acquired>(client, operation, request);
+      const call = port().call<T>(client, operation, request);
       return signal === undefined ? call : { number: call.number, outcome: port().cancellable(call, signal) };
     };
     if (!isGiven(uuid)) {
-      return await send().outcome;
+      return send().outcome;
     }
     const lock = { key, also, uuid: ownerOf(options) };
     // A release by the uuid could otherwise end the new lock.
     const ready = untilAborted(releases.beforeAcquire(lock), signal);
-    return await (operation === "lock" ? rivals.lock(namesOf(lock), ready, send) : ready.then(() => send().outcome));
+    return operation === "lock" ? rivals.lock(namesOf(lock), ready, send) : ready.then(() => send().outcome);
+  }
+
+  async function hold(options: LockOptions, defaultNote: string | undefined, onReleaseFailure: OnReleaseFailure): Promise<NativeHold> {
+    const began = performance.now();
+    const outcome = await wait<Locked>("lock", options, defaultNote);
+    if (outcome[0] === "failed" && outcome[2]["isLate"] === true) {
+      // The lock has ended while the event loop was blocked, so the rest of the wait goes on.
+      const rest = Math.floor(longestWaitOf(options) - (performance.now() - began));
+      if (rest > 0) {
+        return hold({ ...options, wait: rest }, defaultNote, onReleaseFailure);
+      }
+    }
+    return new NativeHold(source, outcome[1], lockedOf(bodyOf(outcome, options.key), options, prefix), options, onReleaseFailure);
   }
 
   return {
     acquire: async (options) => grantOf(await wait("acquire", options), options, prefix),
-    async hold(options, defaultNote, onReleaseFailure) {
-      const outcome = await wait("lock", options, defaultNote);
-      return new NativeHold(source, outcome[1], grantOf(outcome, options, prefix), options, onReleaseFailure);
-    },
+    hold,
     extend(options) {
       const { lease, extendBy, validFor, receipt } = options;
       const request = { ...withPrefix(options, prefix), validFor, receipt, ...(extendBy === undefined ? { lease } : { extendBy }) };
@@ -133,6 +146,29 @@ function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }:
   return request;
 }
 
+/** The grant of `lock`, as the HTTP API would have it. */
+function lockedOf([uuid, fencingToken, attempts, lease, numbers, tokens]: Locked, options: LockOptions, prefix: string): Granted["grant"] {
+  const { key, also, permits, minHold, exclusive } = options;
+  const config: Granted["grant"]["config"] = { key, uuid, lease };
+  const grant: Granted["grant"] = { config, fencingToken, lockAcquisitionAttempts: attempts };
+  if (Array.isArray(also)) {
+    config.also = also;
+  }
+  if (tokens !== null) {
+    grant.fencingTokens = withoutPrefix(tokens, prefix);
+  }
+  if (numbers !== null) {
+    [config.permits, grant.permit, grant.permitNumbers] = [permits ?? READERS, numbers[0] as number, numbers];
+  } else if (minHold && exclusive !== true) {
+    config.minHold = minHold;
+  }
+  return grant;
+}
+
+function withoutPrefix(tokens: readonly (readonly [string, number])[], prefix: string): Record<string, number> {
+  return Object.fromEntries(tokens.map(([name, token]) => [name.slice(prefix.length), token]));
+}
+
 /** Returns the grant with the caller's own keys and wait, or throws the error. */
 function grantOf(outcome: Outcome<Acquired>, { key, also, wait }: AcquireOptions, prefix: string): Acquired {
   const grant = bodyOf(outcome, key);
@@ -144,7 +180,7 @@ function grantOf(outcome: Outcome<Acquired>, { key, also, wait }: AcquireOptions
     grant.config.also = also;
   }
   if (grant.fencingTokens !== undefined) {
-    grant.fencingTokens = Object.fromEntries(Object.entries(grant.fencingTokens).map(([name, token]) => [name.slice(prefix.length), token]));
+    grant.fencingTokens = withoutPrefix(Object.entries(grant.fencingTokens), prefix);
   }
   return grant;
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 use everlock::internal::binding::Connection;
 use everlock::internal::prelude::*;
 use everlock::internal::{AttemptCounter, CallState, Caller, Locks, Minimum, Spec, Want};
-use everlock::{Error, Grant, Redlock, Resource};
+use everlock::{Error, Grant, Guard, OwnerId, Redlock, Resource};
 use everlock_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::client::max_lease;
 use crate::lock::Uncollected;
-use crate::outcome::{Failure, Outcome, Success, parse, text};
+use crate::outcome::{Failure, Outcome, Success, parse, retry_after, text};
 use crate::queue::{Event, Queue};
 
 /// A hundred years, which JavaScript sends for a wait without a limit.
@@ -55,12 +55,12 @@ impl<'a> Request<'a> {
         let within =
             extras.patient_for.map_or_else(|| connection.patience_for(Duration::ZERO), duration);
         let redlock = connection.redlock(within).await?;
-        let (config, mut spec) =
-            request.check(MAX_WAIT, max_lease(redlock), redlock.default_lease())?;
-        let is_conversion = matches!(spec.want, Want::Upgrade { .. } | Want::Downgrade { .. });
-        if extras.uuid.is_none() && !is_conversion {
-            (spec.owner, spec.note) = (None, extras.note.take().map(Into::into));
-        }
+        let (config, mut spec) = request.check_without_new_owner(
+            MAX_WAIT,
+            max_lease(redlock),
+            redlock.default_lease(),
+        )?;
+        spec.note = extras.note.take().filter(|_| spec.owner.is_none()).map(Into::into);
         spec.want = config.step.iter().fold(spec.want, Want::after);
         (spec.caller, spec.is_patient) = (Caller::Handle, extras.patient_for.is_some());
         let names =
@@ -97,8 +97,7 @@ pub(crate) async fn lock(
     queue: Arc<Queue>,
     call: u32,
 ) -> Outcome {
-    let Request { redlock, locks, spec, mut config, extras } =
-        Request::read(connection, body).await?;
+    let Request { redlock, locks, spec, config, extras } = Request::read(connection, body).await?;
     // A guard chooses its default lease, and covers a minimum hold by itself.
     let mut spec = spec.with_lease(extras.lease.map(duration));
     spec.minimum = Minimum::of(extras.min_hold.map(duration).unwrap_or_default());
@@ -115,10 +114,26 @@ pub(crate) async fn lock(
         Err(error) => return Err(refused(config, error)),
     };
     guard.on_lost(move |_| queue.push(Event::Lost(call)));
-    config.lease = millis(guard.lease());
-    let body = text(&granted(redlock, &guard, config));
+    let body = text(&locked(&guard, !config.also.is_empty()));
     // The caller's own owner may hold the lock from another call, too.
     Ok(Success::Locked(Uncollected::new(guard, extras.uuid.is_none()), body))
+}
+
+/// The type `Locked` of `js/service.ts`. JavaScript reads it in a third of the time that a whole response takes.
+fn locked(guard: &Guard, has_several_keys: bool) -> impl Serialize {
+    let tokens = has_several_keys.then(|| {
+        let tokens = guard.tokens().into_iter();
+        tokens.map(|(name, token)| (name.as_str().to_owned(), token.as_u64())).collect::<Vec<_>>()
+    });
+    let permits = guard.permit().map(|_| guard.permits());
+    (
+        guard.owner().as_str(),
+        guard.token().as_u64(),
+        guard.attempts(),
+        millis(guard.lease()),
+        permits,
+        tokens,
+    )
 }
 
 fn granted(redlock: &Redlock, grant: &Grant, mut config: AcquireConfig) -> AcquireResponse {
@@ -129,12 +144,18 @@ fn granted(redlock: &Redlock, grant: &Grant, mut config: AcquireConfig) -> Acqui
     body
 }
 
-fn refused(config: AcquireConfig, error: Error) -> Failure {
+fn refused(mut config: AcquireConfig, error: Error) -> Failure {
+    if config.uuid.is_empty() {
+        // As over HTTP, a program may send this `config` again.
+        OwnerId::fresh().as_str().clone_into(&mut config.uuid);
+    }
     if matches!(error, Error::Config(_)) {
         return error.into();
     }
     let (code, message) = (Code::of(&error), error.to_string().into());
-    Failure(json!(AcquireResponse::refused(config, error.attempts(), code, message, Some(&error))))
+    let mut body = AcquireResponse::refused(config, error.attempts(), code, message, Some(&error));
+    body.retry_after = retry_after(&error);
+    Failure(json!(body))
 }
 
 /// A grant that JavaScript has not collected yet.

@@ -11,13 +11,16 @@ use everlock::internal::LossCause;
 use everlock::internal::binding::Connection;
 use everlock::internal::prelude::*;
 use everlock_api::Code;
+use foldhash::fast::RandomState;
+use serde_json::json;
 use tokio::runtime::Handle;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::lock::Lock;
 use crate::outcome::{Failure, Outcome, Success, text};
-use crate::queue::{Completion, Event, Queue};
+use crate::queue::{Event, Queue};
+use crate::tasks::{Orders, Task};
 
 /// How long an exit waits for the releases that are under way. Each client then has its own time to drain.
 const CALLS_END_WITHIN: Duration = Duration::from_secs(2);
@@ -29,18 +32,13 @@ const LAST_CHANCE: Duration = Duration::from_millis(5);
 const TOO_LATE: &str =
     "the lock has ended before the event loop had time for it: choose a longer lease or time limit";
 
-struct Call {
-    task: JoinHandle<()>,
-    /// Whether it may wait for a lock, so that an exit ends it.
-    is_wait: bool,
-    is_cancelled: bool,
-}
-
 pub(crate) struct Calls {
     pub(crate) runtime: Handle,
     pub(crate) queue: Arc<Queue>,
-    running: HashMap<u32, Call>,
-    locks: HashMap<u32, Lock>,
+    orders: Orders,
+    /// The calls whose outcome JavaScript has not collected, and whether it has cancelled them.
+    running: HashMap<u32, bool, RandomState>,
+    locks: HashMap<u32, Lock, RandomState>,
     clients: Vec<Weak<Connection>>,
     /// For how long the exit has waited so far. It is `None` before the exit.
     exit_took: Option<Duration>,
@@ -48,8 +46,9 @@ pub(crate) struct Calls {
 
 impl Calls {
     pub(crate) fn new(runtime: Handle, queue: Arc<Queue>) -> Self {
-        let (running, locks) = (HashMap::new(), HashMap::new());
-        Self { runtime, queue, running, locks, clients: Vec::new(), exit_took: None }
+        let (running, locks) = (HashMap::default(), HashMap::default());
+        let orders = Orders::new(&runtime, Arc::clone(&queue));
+        Self { runtime, queue, orders, running, locks, clients: Vec::new(), exit_took: None }
     }
 
     /// Remembers a client for the exit.
@@ -60,22 +59,23 @@ impl Calls {
         self.clients.push(Arc::downgrade(connection));
     }
 
-    pub(crate) fn begin(
+    pub(crate) fn begin<F>(
         &mut self,
         number: u32,
         is_wait: bool,
-        work: impl Future<Output = Outcome> + Send + 'static,
-    ) {
-        let completion = Completion::new(Arc::clone(&self.queue), number);
-        let task = self.runtime.spawn(async move { completion.finish(work.await) });
-        self.running.insert(number, Call { task, is_wait, is_cancelled: false });
+        start: impl FnOnce() -> F + Send + 'static,
+    ) where
+        F: Future<Output = Outcome> + Send,
+    {
+        self.running.insert(number, false);
+        self.orders.give(move |tasks| tasks.spawn(number, is_wait, start));
     }
 
     /// Drops the future of a call, or the grant that it has returned. An upgrade that has succeeded stays.
     pub(crate) fn cancel(&mut self, number: u32) {
-        if let Some(call) = self.running.get_mut(&number) {
-            call.is_cancelled = true;
-            call.task.abort();
+        if let Some(is_cancelled) = self.running.get_mut(&number) {
+            *is_cancelled = true;
+            self.orders.give(move |tasks| tasks.abort(number));
         }
     }
 
@@ -90,17 +90,15 @@ impl Calls {
     /// Ends the renewals of a lock, and leaves it to its lease.
     pub(crate) fn disown(&mut self, number: u32) {
         if let Some(lock) = self.locks.remove(&number) {
-            self.runtime.spawn(async move {
-                lock.held.disown();
-                drop(lock);
-            });
+            self.orders.give(move |_| lock.disown());
         }
     }
 
     /// All events, as a JSON array. Each is an array of its kind, its number and a value.
     pub(crate) fn collect(&mut self) -> String {
-        let mut all = String::from("[");
-        for event in self.queue.take() {
+        let events = self.queue.take();
+        let mut all = String::with_capacity(100 * events.len()) + "[";
+        for event in events {
             let (kind, number, value) = match event {
                 Event::Ended(number, outcome) => match self.end(number, outcome) {
                     Ok(body) => ("done", number, body),
@@ -116,7 +114,7 @@ impl Calls {
     }
 
     fn end(&mut self, number: u32, outcome: Outcome) -> Result<String, Failure> {
-        let is_cancelled = self.running.remove(&number).is_none_or(|call| call.is_cancelled);
+        let is_cancelled = self.running.remove(&number).unwrap_or(true);
         match outcome? {
             Success::Body(body) => Ok(body),
             Success::Converted(number, held, body) => {
@@ -137,7 +135,9 @@ impl Calls {
                 }
                 Err(ended) => {
                     self.discard(ended);
-                    Err(Failure::new(Code::Unavailable.name(), TOO_LATE))
+                    Err(Failure(
+                        json!({ "acquired": false, "code": Code::Unavailable, "message": TOO_LATE, "isLate": true }),
+                    ))
                 }
             },
         }
@@ -154,28 +154,20 @@ impl Calls {
     }
 
     fn discard(&self, value: impl Send + 'static) {
-        self.runtime.spawn(async move { drop(value) });
+        self.orders.give(move |_| drop(value));
     }
 
     /// Ends all waits, and blocks until the nodes have the releases. JavaScript gets no outcome of these calls.
     pub(crate) fn finish(&mut self) {
-        let calls: Vec<_> = self.running.drain().map(|(_, call)| call).collect();
-        calls.iter().filter(|call| call.is_wait).for_each(|call| call.task.abort());
-        // Once the clients have drained, only a wait leaves new work in the background.
-        let drains = self.exit_took.is_none() || calls.iter().any(|call| call.is_wait);
-        let clients = if drains { self.clients.clone() } else { Vec::new() };
-        let queue = Arc::clone(&self.queue);
+        self.running.clear();
+        let (clients, is_first) = (self.clients.clone(), self.exit_took.is_none());
         let (sender, finished) = mpsc::channel::<()>();
-        self.runtime.spawn(async move {
-            let deadline = Instant::now() + CALLS_END_WITHIN;
-            for call in calls {
-                let _ = tokio::time::timeout_at(deadline, call.task).await;
-            }
-            drop(queue.take());
-            let drains =
-                clients.iter().filter_map(Weak::upgrade).map(|it| async move { it.drain().await });
-            drains.collect::<JoinSet<()>>().join_all().await;
-            drop(sender);
+        self.orders.give(move |tasks| {
+            let finishing = finish(tasks.take_all(), Arc::clone(&tasks.queue), clients, is_first);
+            tokio::spawn(async move {
+                finishing.await;
+                drop(sender);
+            });
         });
         let (began, took) = (Instant::now(), self.exit_took.unwrap_or_default());
         let _ = finished.recv_timeout(EXIT_WITHIN.saturating_sub(took).max(LAST_CHANCE));
@@ -188,5 +180,29 @@ impl Calls {
             self.disown(number);
         }
         self.finish();
+    }
+}
+
+async fn finish(
+    tasks: Vec<Task>,
+    queue: Arc<Queue>,
+    clients: Vec<Weak<Connection>>,
+    is_first: bool,
+) {
+    let waits =
+        tasks.iter().filter(|task| task.is_wait).inspect(|task| task.handle.abort()).count();
+    let deadline = Instant::now() + CALLS_END_WITHIN;
+    for task in tasks {
+        let _ = tokio::time::timeout_at(deadline, task.handle).await;
+    }
+    let is_grant = |event: &Event| {
+        matches!(event, Event::Ended(_, Ok(Success::Locked(..) | Success::Timed(_))))
+    };
+    let has_grants = queue.take().iter().any(is_grant);
+    // Once the clients have drained, only a wait leaves new work in the background.
+    if is_first || waits > 0 || has_grants {
+        let drains =
+            clients.iter().filter_map(Weak::upgrade).map(|it| async move { it.drain().await });
+        drains.collect::<JoinSet<()>>().join_all().await;
     }
 }

@@ -84,8 +84,18 @@ struct Warnings(Dispatch, TracingObserver);
 
 impl Observer for Warnings {
     fn event(&self, event: &observer::Event<'_>) {
-        // The signal of a lock tells of its loss, and a revocation is what the caller has asked for.
-        if !matches!(event, observer::Event::LockLost { .. } | observer::Event::Revoking { .. }) {
+        use observer::Event::{Acquired, Attempted, Extended, LockLost, Released, Revoking};
+        // The signal of a lock tells of its loss, and a revocation is what the caller has asked for. The events of each
+        // operation are no warnings, and are too many to look at.
+        if !matches!(
+            event,
+            LockLost { .. }
+                | Revoking { .. }
+                | Attempted { .. }
+                | Acquired { .. }
+                | Extended { .. }
+                | Released { .. }
+        ) {
             tracing::dispatcher::with_default(&self.0, || self.1.event(event));
         }
     }

@@ -49,6 +49,10 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
+    pub(crate) fn disown(self) {
+        self.held.disown();
+    }
+
     pub(crate) async fn extend(self, lease: Duration) -> Outcome {
         self.held.extend(lease).await?;
         Ok(Success::empty())

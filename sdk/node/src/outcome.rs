@@ -1,7 +1,8 @@
 //! How a call has ended. Its JSON is the body that the HTTP API would send.
 
+use everlock::internal::prelude::*;
 use everlock::{ConfigError, Error, Held};
-use everlock_api::{Code, Invalid, free_in};
+use everlock_api::{Code, Invalid, free_in, millis_up};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -63,7 +64,7 @@ impl From<Error> for Failure {
             return error.into();
         }
         let mut failure = Self::new(Code::of(&error).name(), &error.to_string());
-        if let Some(millis) = free_in(&error) {
+        if let Some(millis) = retry_after(&error) {
             failure.0["retryAfter"] = millis.into();
         }
         if let Error::StepOutdated { step } = error {
@@ -71,6 +72,15 @@ impl From<Error> for Failure {
         }
         failure
     }
+}
+
+/// The milliseconds until the holder's lease ends, or else until the pause does.
+pub(crate) fn retry_after(error: &Error) -> Option<u64> {
+    let pause = error
+        .report()
+        .filter(|_| matches!(error, Error::Unavailable { .. }))
+        .and_then(ReportInternal::votes_in);
+    free_in(error).or(pause.map(millis_up))
 }
 
 pub(crate) fn text(value: &impl Serialize) -> String {

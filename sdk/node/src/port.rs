@@ -68,11 +68,11 @@ impl Port {
         let mut calls = self.0.borrow_mut();
         let (connection, queue) = (Arc::clone(&client.connection), Arc::clone(&calls.queue));
         if operation == "lock" {
-            return calls.begin(number, true, async move {
+            return calls.begin(number, true, move || async move {
                 acquire::lock(&connection, &body, queue, number).await
             });
         }
-        calls.begin(number, operation == "acquire", async move {
+        calls.begin(number, operation == "acquire", move || async move {
             match operation.as_str() {
                 "acquire" => acquire::acquire(&connection, &body).await,
                 "extend" => steps::extend(&connection, &body).await,
@@ -96,12 +96,14 @@ impl Port {
         let found =
             if operation == "release" { calls.take_lock(lock) } else { calls.lock(lock).cloned() };
         match (found, operation.as_str()) {
-            (None, _) => calls.begin(number, false, async { Err(Error::Lost.into()) }),
-            (Some(it), "release") => calls.begin(number, false, it.release()),
-            (Some(it), "extend") => calls.begin(number, false, it.extend(time)),
-            (Some(it), "setTimeLimit") => calls.begin(number, false, it.set_time_limit(time)),
-            (Some(it), "upgrade") => calls.begin(number, true, it.upgrade(lock, time)),
-            (Some(it), "downgrade") => calls.begin(number, false, it.downgrade(lock)),
+            (None, _) => calls.begin(number, false, || async { Err(Error::Lost.into()) }),
+            (Some(it), "release") => calls.begin(number, false, move || it.release()),
+            (Some(it), "extend") => calls.begin(number, false, move || it.extend(time)),
+            (Some(it), "setTimeLimit") => {
+                calls.begin(number, false, move || it.set_time_limit(time))
+            }
+            (Some(it), "upgrade") => calls.begin(number, true, move || it.upgrade(lock, time)),
+            (Some(it), "downgrade") => calls.begin(number, false, move || it.downgrade(lock)),
             _ => unreachable!("{operation} is no operation of a lock"),
         }
     }

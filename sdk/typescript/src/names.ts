@@ -35,14 +35,9 @@ export function checkNames(options: unknown): void {
   checkText("note", note ?? "");
 }
 
-/** The keys of a lock, as text. */
-export function keysOf({ key, also }: Pick<HeldLock, "key" | "also">): string[] {
-  return isGiven(also) ? [key, ...also].map(String) : [String(key)];
-}
-
 /** One text for each key of a lock, together with its owner. */
-export function namesOf(lock: Pick<HeldLock, "key" | "also" | "uuid">): string[] {
-  return keysOf(lock).map((key) => JSON.stringify([key, String(lock.uuid)]));
+export function namesOf({ key, also, uuid }: Pick<HeldLock, "key" | "also" | "uuid">): string[] {
+  return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
 }
 
 /** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */

@@ -10,7 +10,7 @@
  */
 
 import { ContendedError } from "./errors.js";
-import { isGiven, keysOf, ownerOf } from "./names.js";
+import { isGiven, namesOf, ownerOf } from "./names.js";
 import { stepOf } from "./operations.js";
 import type { Acquisition, Service } from "./service.js";
 import type { AcquireOptions, ReleaseOptions, Released } from "./types.js";
@@ -21,9 +21,10 @@ const RELEASED = "it was released with its uuid";
 type Keys = Pick<AcquireOptions, "key" | "also">;
 
 /** A call of `lock`, until it fails or its lock ends. */
-interface Claim {
+interface Claim extends Keys {
   readonly uuid: string;
-  readonly keys: readonly string[];
+  /** Its place among the claims that are not indexed yet. */
+  position: number | undefined;
   /** Undefined until the grant. */
   hold: Acquisition | undefined;
   /** The number of calls that began before the grant, and have not failed. */
@@ -99,15 +100,20 @@ async function releasing(claims: readonly Claim[], options: ReleaseOptions, rele
   return released;
 }
 
-/** The claims of one client. */
+/** The claims of one client. Most are never searched for, so they are indexed only before a search. */
 class Claims {
-  /** Most uuids have one claim. One that the caller has chosen may have thousands, so those are also found by key. */
-  readonly #byUuid = new Map<string, Claim | Map<string, Set<Claim>>>();
+  readonly #byName = new Map<string, Set<Claim>>();
+  readonly #unindexed: Claim[] = [];
 
   /** The claims of this owner with one of these keys. */
-  of(lock: Keys, uuid: string): Claim[] {
-    const byKey = this.#byUuid.has(String(uuid)) ? this.#byKey(String(uuid)) : undefined;
-    return [...new Set(keysOf(lock).flatMap((key) => Array.from(byKey?.get(key) ?? [])))];
+  of({ key, also }: Keys, uuid: string): Claim[] {
+    for (const claim of this.#unindexed.splice(0)) {
+      claim.position = undefined;
+      for (const name of namesOf(claim)) {
+        this.#byName.set(name, (this.#byName.get(name) ?? new Set<Claim>()).add(claim));
+      }
+    }
+    return [...new Set(namesOf({ key, also, uuid }).flatMap((name) => Array.from(this.#byName.get(name) ?? [])))];
   }
 
   /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
@@ -115,13 +121,9 @@ class Claims {
     return isGiven(options.uuid) && options.signal?.aborted !== true ? this.of(options, ownerOf(options)) : [];
   }
 
-  add(lock: Keys, uuid: string): Claim {
-    const claim = { uuid: String(uuid), keys: keysOf(lock), hold: undefined, laterCalls: 0 };
-    if (this.#byUuid.has(claim.uuid)) {
-      index(this.#byKey(claim.uuid), claim);
-    } else {
-      this.#byUuid.set(claim.uuid, claim);
-    }
+  add({ key, also }: Keys, uuid: string): Claim {
+    const claim = { key: String(key), also: also?.map(String), uuid, position: this.#unindexed.length, hold: undefined, laterCalls: 0 };
+    this.#unindexed.push(claim);
     return claim;
   }
 
@@ -138,32 +140,20 @@ class Claims {
   }
 
   delete(claim: Claim): void {
-    const found = this.#byUuid.get(claim.uuid);
-    if (found instanceof Map) {
-      for (const key of claim.keys) {
-        const claims = found.get(key);
-        if (claims?.delete(claim) === true && claims.size === 0) {
-          found.delete(key);
-        }
+    if (claim.position !== undefined) {
+      const last = this.#unindexed.pop() as Claim;
+      if (last !== claim) {
+        this.#unindexed[claim.position] = last;
+        last.position = claim.position;
+      }
+      claim.position = undefined;
+      return;
+    }
+    for (const name of namesOf(claim)) {
+      const claims = this.#byName.get(name);
+      if (claims?.delete(claim) === true && claims.size === 0) {
+        this.#byName.delete(name);
       }
     }
-    if (found === claim || (found instanceof Map && found.size === 0)) {
-      this.#byUuid.delete(claim.uuid);
-    }
   }
-
-  /** The claims of a uuid that has some. */
-  #byKey(uuid: string): Map<string, Set<Claim>> {
-    const found = this.#byUuid.get(uuid);
-    const byKey = found instanceof Map ? found : index(new Map(), found as Claim);
-    this.#byUuid.set(uuid, byKey);
-    return byKey;
-  }
-}
-
-function index(byKey: Map<string, Set<Claim>>, claim: Claim): Map<string, Set<Claim>> {
-  for (const key of claim.keys) {
-    byKey.set(key, (byKey.get(key) ?? new Set<Claim>()).add(claim));
-  }
-  return byKey;
 }

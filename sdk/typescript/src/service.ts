@@ -4,6 +4,7 @@ import type { EverlockError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import type {
   Abortable,
+  AcquireConfig,
   AcquireOptions,
   Acquired,
   ExtendOptions,
@@ -36,7 +37,9 @@ export interface Service {
 
 /** The time from one grant to the next conversion. */
 export interface Granted {
-  readonly grant: Acquired;
+  readonly grant: Pick<Acquired, "fencingToken" | "fencingTokens" | "permit" | "permitNumbers" | "lockAcquisitionAttempts"> & {
+    config: Pick<AcquireConfig, "key" | "uuid" | "lease" | "also" | "permits" | "minHold">;
+  };
 }
 
 /** A lock from its grant to its release. Its methods take only terms that it has returned. */

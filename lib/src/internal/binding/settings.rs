@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::api::{Redlock, RedlockBuilder};
 use crate::config::NodeTls;
-use crate::config::scope::{Scope, Spelling};
+use crate::config::scope::{GivenScope, Spelling};
 use crate::error::ConfigError;
 use crate::node::redis::not_initialised;
 
@@ -46,7 +46,7 @@ impl ClientSettings {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<(), ConfigError> {
         let of_url = || self.builder().identity_of_url().map(str::to_owned);
-        let scope = Scope {
+        let scope = GivenScope {
             global_prefix: self.global_prefix.clone(),
             identity: self.identity.clone().or_else(of_url),
             prefix: Some(String::new()),

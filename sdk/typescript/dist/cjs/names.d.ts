@@ -7,10 +7,8 @@
 import type { AcquireOptions, HeldLock } from "./types.js";
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 export declare function checkNames(options: unknown): void;
-/** The keys of a lock, as text. */
-export declare function keysOf({ key, also }: Pick<HeldLock, "key" | "also">): string[];
 /** One text for each key of a lock, together with its owner. */
-export declare function namesOf(lock: Pick<HeldLock, "key" | "also" | "uuid">): string[];
+export declare function namesOf({ key, also, uuid }: Pick<HeldLock, "key" | "also" | "uuid">): string[];
 /** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
 export declare function ownerOf(options: AcquireOptions, defaultNote?: string): string;
 /** Whether an optional value is present. */

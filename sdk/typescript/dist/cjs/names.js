@@ -7,7 +7,6 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.checkNames = checkNames;
-exports.keysOf = keysOf;
 exports.namesOf = namesOf;
 exports.ownerOf = ownerOf;
 exports.isGiven = isGiven;
@@ -33,13 +32,9 @@ function checkNames(options) {
     checkText("uuid", uuid ?? "");
     checkText("note", note ?? "");
 }
-/** The keys of a lock, as text. */
-function keysOf({ key, also }) {
-    return isGiven(also) ? [key, ...also].map(String) : [String(key)];
-}
 /** One text for each key of a lock, together with its owner. */
-function namesOf(lock) {
-    return keysOf(lock).map((key) => JSON.stringify([key, String(lock.uuid)]));
+function namesOf({ key, also, uuid }) {
+    return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
 }
 /** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
 function ownerOf(options, defaultNote) {

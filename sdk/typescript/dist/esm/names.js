@@ -24,13 +24,9 @@ export function checkNames(options) {
     checkText("uuid", uuid ?? "");
     checkText("note", note ?? "");
 }
-/** The keys of a lock, as text. */
-export function keysOf({ key, also }) {
-    return isGiven(also) ? [key, ...also].map(String) : [String(key)];
-}
 /** One text for each key of a lock, together with its owner. */
-export function namesOf(lock) {
-    return keysOf(lock).map((key) => JSON.stringify([key, String(lock.uuid)]));
+export function namesOf({ key, also, uuid }) {
+    return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
 }
 /** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
 export function ownerOf(options, defaultNote) {

@@ -9,7 +9,7 @@
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 import { ContendedError } from "./errors.js";
-import { isGiven, keysOf, ownerOf } from "./names.js";
+import { isGiven, namesOf, ownerOf } from "./names.js";
 import { stepOf } from "./operations.js";
 const TAKEN_OVER = "a later call of this client has asked for it with the same uuid. Leave out uuid, so that each call has its own";
 const RELEASED = "it was released with its uuid";
@@ -80,27 +80,27 @@ async function releasing(claims, options, release) {
     tell();
     return released;
 }
-/** The claims of one client. */
+/** The claims of one client. Most are never searched for, so they are indexed only before a search. */
 class Claims {
-    /** Most uuids have one claim. One that the caller has chosen may have thousands, so those are also found by key. */
-    #byUuid = new Map();
+    #byName = new Map();
+    #unindexed = [];
     /** The claims of this owner with one of these keys. */
-    of(lock, uuid) {
-        const byKey = this.#byUuid.has(String(uuid)) ? this.#byKey(String(uuid)) : undefined;
-        return [...new Set(keysOf(lock).flatMap((key) => Array.from(byKey?.get(key) ?? [])))];
+    of({ key, also }, uuid) {
+        for (const claim of this.#unindexed.splice(0)) {
+            claim.position = undefined;
+            for (const name of namesOf(claim)) {
+                this.#byName.set(name, (this.#byName.get(name) ?? new Set()).add(claim));
+            }
+        }
+        return [...new Set(namesOf({ key, also, uuid }).flatMap((name) => Array.from(this.#byName.get(name) ?? [])))];
     }
     /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
     before(options) {
         return isGiven(options.uuid) && options.signal?.aborted !== true ? this.of(options, ownerOf(options)) : [];
     }
-    add(lock, uuid) {
-        const claim = { uuid: String(uuid), keys: keysOf(lock), hold: undefined, laterCalls: 0 };
-        if (this.#byUuid.has(claim.uuid)) {
-            index(this.#byKey(claim.uuid), claim);
-        }
-        else {
-            this.#byUuid.set(claim.uuid, claim);
-        }
+    add({ key, also }, uuid) {
+        const claim = { key: String(key), also: also?.map(String), uuid, position: this.#unindexed.length, hold: undefined, laterCalls: 0 };
+        this.#unindexed.push(claim);
         return claim;
     }
     /** Returns the lock, unless a later call has it too, or may get it. */
@@ -115,30 +115,20 @@ class Claims {
         return hold;
     }
     delete(claim) {
-        const found = this.#byUuid.get(claim.uuid);
-        if (found instanceof Map) {
-            for (const key of claim.keys) {
-                const claims = found.get(key);
-                if (claims?.delete(claim) === true && claims.size === 0) {
-                    found.delete(key);
-                }
+        if (claim.position !== undefined) {
+            const last = this.#unindexed.pop();
+            if (last !== claim) {
+                this.#unindexed[claim.position] = last;
+                last.position = claim.position;
+            }
+            claim.position = undefined;
+            return;
+        }
+        for (const name of namesOf(claim)) {
+            const claims = this.#byName.get(name);
+            if (claims?.delete(claim) === true && claims.size === 0) {
+                this.#byName.delete(name);
             }
         }
-        if (found === claim || (found instanceof Map && found.size === 0)) {
-            this.#byUuid.delete(claim.uuid);
-        }
     }
-    /** The claims of a uuid that has some. */
-    #byKey(uuid) {
-        const found = this.#byUuid.get(uuid);
-        const byKey = found instanceof Map ? found : index(new Map(), found);
-        this.#byUuid.set(uuid, byKey);
-        return byKey;
-    }
-}
-function index(byKey, claim) {
-    for (const key of claim.keys) {
-        byKey.set(key, (byKey.get(key) ?? new Set()).add(claim));
-    }
-    return byKey;
 }

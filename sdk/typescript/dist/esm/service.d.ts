@@ -1,7 +1,7 @@
 /** What `Everlock` and `Lock` need from a source of locks: a proxy, the addon of `@everlock/node`, or the test double. */
 import type { EverlockError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
-import type { Abortable, AcquireOptions, Acquired, ExtendOptions, Extended, LockOptions, ReleaseOptions, Released, StatusOptions, StatusResponse } from "./types.js";
+import type { Abortable, AcquireConfig, AcquireOptions, Acquired, ExtendOptions, Extended, LockOptions, ReleaseOptions, Released, StatusOptions, StatusResponse } from "./types.js";
 /** The private option of a client that replaces its proxy. */
 export declare const SERVICE: unique symbol;
 /** Gets the error of a release that nobody waits for. */
@@ -20,7 +20,9 @@ export interface Service {
 }
 /** The time from one grant to the next conversion. */
 export interface Granted {
-    readonly grant: Acquired;
+    readonly grant: Pick<Acquired, "fencingToken" | "fencingTokens" | "permit" | "permitNumbers" | "lockAcquisitionAttempts"> & {
+        config: Pick<AcquireConfig, "key" | "uuid" | "lease" | "also" | "permits" | "minHold">;
+    };
 }
 /** A lock from its grant to its release. Its methods take only terms that it has returned. */
 export interface Acquisition {

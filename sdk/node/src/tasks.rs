@@ -1,0 +1,91 @@
+//! Takes calls from the event loop to the library's thread, which runs a task for each.
+//!
+//! A task that another thread spawns costs a system call. Here, only the first of a series of calls does.
+//!
+//! Invariant: the library's thread follows the orders in the order in which they were given.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use foldhash::fast::RandomState;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinHandle;
+
+use crate::outcome::Outcome;
+use crate::queue::{Completion, Queue};
+
+type Order = Box<dyn FnOnce(&mut Tasks) + Send>;
+
+/// The event loop's end.
+pub(crate) struct Orders(UnboundedSender<Order>);
+
+impl Orders {
+    pub(crate) fn new(runtime: &Handle, queue: Arc<Queue>) -> Self {
+        let (sender, mut orders) = unbounded_channel::<Order>();
+        runtime.spawn(async move {
+            let mut tasks = Tasks { queue, running: HashMap::default(), tidy_at: 0 };
+            while let Some(order) = orders.recv().await {
+                order(&mut tasks);
+            }
+        });
+        Self(sender)
+    }
+
+    /// Calls a function on the library's thread. It must not panic.
+    pub(crate) fn give(&self, order: impl FnOnce(&mut Tasks) + Send + 'static) {
+        let _ = self.0.send(Box::new(order));
+    }
+}
+
+pub(crate) struct Task {
+    pub(crate) handle: JoinHandle<()>,
+    /// Whether it may wait for a lock, so that an exit ends it.
+    pub(crate) is_wait: bool,
+}
+
+/// The library's end.
+pub(crate) struct Tasks {
+    pub(crate) queue: Arc<Queue>,
+    /// By the numbers of their calls. Some may have ended.
+    running: HashMap<u32, Task, RandomState>,
+    /// At this length, the tasks that have ended are forgotten.
+    tidy_at: usize,
+}
+
+impl Tasks {
+    /// The task makes its future itself, so that it has no room for a second copy of that. Without the box, tokio would
+    /// copy its kilobytes several times, and keep them until the task is forgotten.
+    pub(crate) fn spawn<F>(
+        &mut self,
+        number: u32,
+        is_wait: bool,
+        start: impl FnOnce() -> F + Send + 'static,
+    ) where
+        F: Future<Output = Outcome> + Send,
+    {
+        if self.running.len() >= self.tidy_at {
+            self.running.retain(|_, task| !task.handle.is_finished());
+            self.tidy_at = 2 * self.running.len() + 16;
+            self.running.shrink_to(2 * self.tidy_at);
+        }
+        let completion = Completion::new(Arc::clone(&self.queue), number);
+        let handle = tokio::spawn(Box::pin(async move { completion.finish(start().await) }));
+        self.running.insert(number, Task { handle, is_wait });
+    }
+
+    pub(crate) fn abort(&self, number: u32) {
+        if let Some(task) = self.running.get(&number) {
+            task.handle.abort();
+        }
+    }
+
+    /// Hands over the tasks that have not ended.
+    pub(crate) fn take_all(&mut self) -> Vec<Task> {
+        self.running
+            .drain()
+            .map(|(_, task)| task)
+            .filter(|task| !task.handle.is_finished())
+            .collect()
+    }
+}
