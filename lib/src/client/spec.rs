@@ -25,6 +25,7 @@ use crate::protocol::want::Want;
 
 /// What a request asks for, and how it waits.
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Spec {
     /// The kind of lock.
     pub want: Want,

@@ -141,7 +141,7 @@ impl Held {
             LossReason::Gone => LossCause::Gone,
             LossReason::HeldTooLong if self.has_max_hold => LossCause::MaxHold,
             LossReason::HeldTooLong => LossCause::TimeLimit,
-            _ => LossCause::Expired,
+            LossReason::Expired => LossCause::Expired,
         })
     }
 

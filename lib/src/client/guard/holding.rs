@@ -338,8 +338,8 @@ impl Holding {
 
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let signal = Arc::clone(&self.signal);
-        let (hold, has_max_hold) = (Arc::<Self>::downgrade(self), self.tenure.max_hold.is_some());
-        let held = Held { grant: grant.clone(), signal, hold, has_max_hold };
+        let (weak, has_max_hold) = (Arc::<Self>::downgrade(self), self.tenure.max_hold.is_some());
+        let held = Held { grant: grant.clone(), signal, hold: weak, has_max_hold };
         let (renewals, first) = Renewals::begin(
             &self.renewer,
             &grant,
