@@ -32,6 +32,13 @@ describe("in an outage", { concurrency: true }, () => {
     assert.match(warnings.join(), /new locks are paused/);
   });
 
+  test("a wait ends when the server is back, and allows only a shorter lease", async () => {
+    const { server } = await outage();
+    const waiting = client(`${server.url}?init=2s`, { onWarning() {} }).lock({ key: "job", lease: 60_000, wait: Infinity, signal: AbortSignal.timeout(SOON) });
+    assert.equal(await Promise.race([waiting, sleep(2_000, "waits")]), "waits");
+    await Promise.all([server.start(), assert.rejects(waiting, { name: "InvalidRequestError", message: /^lease is 60000 ms: it takes 10 to 2000 ms/ })]);
+  });
+
   test("a wait lasts until a quorum is back", async () => {
     const servers = await nodes(3);
     const everlock = client(servers.map(({ url }) => url), { nodeTimeoutMs: 500 });

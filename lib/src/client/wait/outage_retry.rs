@@ -7,8 +7,9 @@ use super::Waiters;
 use crate::client::attempt::Acquired;
 use crate::client::attempt::request::Request;
 use crate::clock::Moment;
+use crate::config::MIN_LEASE;
 use crate::entropy::roll;
-use crate::error::Error;
+use crate::error::{ConfigError, Error};
 use crate::protocol::wait::outage_retry::{Obstacle, OutageRetry, Outlasts};
 
 impl Waiters {
@@ -40,6 +41,14 @@ impl Waiters {
     ) -> Result<Acquired, Error> {
         let (group, mut outage_retry) = (self.group(), self.outage_retry(request));
         while let Some(cause) = obstacle(request, &error) {
+            if request.spec.is_patient {
+                // A client that has started in an outage learns the maximum only now. No wait would get it a longer lease.
+                ConfigError::check_lease(
+                    "lease",
+                    request.spec.lease,
+                    MIN_LEASE..=group.max_lease(),
+                )?;
+            }
             let since = request.progress.lock().last_failure.since;
             let (now, roll) = (group.clock.now(), roll(&*group.entropy));
             let Some(next) = outage_retry.next(cause, (since, request.end()), now, roll) else {
