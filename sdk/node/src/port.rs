@@ -100,7 +100,7 @@ impl Port {
             (Some(it), "release") => calls.begin(number, false, move || it.release()),
             (Some(it), "extend") => calls.begin(number, false, move || it.extend(time)),
             (Some(it), "setTimeLimit") => {
-                calls.begin(number, false, move || it.set_time_limit(time))
+                calls.begin(number, false, move || it.set_time_limit(time));
             }
             (Some(it), "upgrade") => calls.begin(number, true, move || it.upgrade(lock, time)),
             (Some(it), "downgrade") => calls.begin(number, false, move || it.downgrade(lock)),
