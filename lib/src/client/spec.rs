@@ -52,7 +52,8 @@ pub struct Spec {
     pub is_renewed: bool,
     /// How long it waits, and how often it tries.
     pub wait: Wait,
-    /// Whether it waits through any outage that may end by itself, whatever the client's patience is.
+    /// Whether it waits through any outage that may end by itself, whatever the client's patience is. A single try outlasts
+    /// only a short one.
     pub is_patient: bool,
     /// Whether it waits with a ticket, in the strict order of all processes.
     pub fifo: bool,

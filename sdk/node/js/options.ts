@@ -26,7 +26,7 @@ export interface ClientOptions extends Omit<HttpOptions, "endpoint" | "apiKey" |
   readonly globalPrefix?: string | undefined;
   /** Milliseconds within which each server must respond. Default 300. */
   readonly nodeTimeoutMs?: number | undefined;
-  /** Milliseconds for which a request retries in an outage, also with `wait: 0`. By default, it retries for its whole wait. */
+  /** Milliseconds for which a request retries in an outage, within its wait. By default, that is the whole wait, and 1500 with `wait: 0`. */
   readonly patienceMs?: number | undefined;
   /** A file with the password of the servers. It is read again for each new connection. */
   readonly passwordFile?: string | undefined;
@@ -51,6 +51,9 @@ export const OPTIONS: Synonyms<ClientOptions> = {
   certFile: "cert",
   keyFile: "",
 };
+
+/** A hundred years, which is the addon's longest wait. JSON has no `Infinity`. */
+export const FOREVER: number = 100 * 365 * 86_400_000;
 
 /** Other commas belong to a password, or to the hosts of one URL. */
 const BETWEEN_URLS = /[,\s]+(?=[a-z+]+:\/\/)/i;
@@ -95,7 +98,8 @@ function isUrls(value: unknown): value is Urls {
 
 /** The fields of `Options` in `src/client.rs`. For locks in memory, `urls` is null. */
 export function nativeOptions(options: ClientOptions): { readonly urls: string[] | null } {
-  const { globalPrefix, identity, nodeTimeoutMs, patienceMs, certFile, keyFile, onWarning, onReleaseFailure } = options;
+  const { globalPrefix, identity, nodeTimeoutMs, certFile, keyFile, onWarning, onReleaseFailure } = options;
+  const patienceMs = options.patienceMs === Infinity ? FOREVER : options.patienceMs;
   const urls = urlsOf(options.endpoint);
   for (const [name, value] of Object.entries({ nodeTimeoutMs, patienceMs })) {
     if (isGiven(value) && !(Number.isSafeInteger(value) && value >= 0)) {

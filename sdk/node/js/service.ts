@@ -12,11 +12,9 @@ import type { Warnings } from "../../typescript/src/warnings.js";
 import { bodyOf } from "./errors.js";
 import { NativeHold, READERS, type Source } from "./hold.js";
 import type { NativeClient, Operation } from "./native.js";
+import { FOREVER } from "./options.js";
 import { type Call, type Outcome, port } from "./port.js";
 import { Rivals } from "./rivals.js";
-
-/** A hundred years, which is the addon's longest wait. JSON has no `Infinity`. */
-const FOREVER = 100 * 365 * 86_400_000;
 
 /** The grant of `lock`. Only a lock with several holders has permits, and only one with several keys has their tokens. */
 type Locked = readonly [uuid: string, token: number, attempts: number, lease: number, permits: number[] | null, tokens: [string, number][] | null];
@@ -26,7 +24,7 @@ export interface Settings {
   readonly client: NativeClient;
   /** It is empty, or ends with a colon. */
   readonly prefix: string;
-  /** Whether a wait outlasts outages, unless it has `retryAttempts`. */
+  /** Whether a wait outlasts outages, unless it has a number of retries. */
   readonly isPatient: boolean;
   /** The port keeps them only for as long as the client exists. */
   readonly warnings: Warnings;
@@ -140,7 +138,7 @@ function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }:
     maxHold: maxHold === Infinity ? undefined : maxHold,
     timeLimit: timeLimit === Infinity ? undefined : timeLimit,
     renew: options.renew,
-    patientFor: isPatient && !isGiven(retryAttempts) && wait !== 0 ? Math.min(longestWaitOf(options), FOREVER) || 0 : undefined,
+    patientFor: isPatient && !retryAttempts ? Math.min(longestWaitOf(options), FOREVER) || 0 : undefined,
   };
   checkFinite(request);
   return request;

@@ -100,7 +100,9 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Invalid> {
             .rsplit_once(", expected ")
             .and_then(|(_, end)| end.split(" at line ").next())
         {
-            Some(kind) => format!("{option} has the wrong type: it takes {kind}"),
+            Some(kind) => {
+                format!("{option} has the wrong type: it takes {}", kind.replace("JSON ", ""))
+            }
             None => format!("{option} is not valid Unicode: it has half of a surrogate pair"),
         };
         Invalid { message: message.into(), max_wait: None }

@@ -39,6 +39,12 @@ describe("in an outage", { concurrency: true }, () => {
     await Promise.all([server.start(), assert.rejects(waiting, { name: "InvalidRequestError", message: /^lease is 60000 ms: it takes 10 to 2000 ms/ })]);
   });
 
+  test("a request without a wait retries for a moment, as over HTTP", async () => {
+    const { url } = await outage();
+    const times = await Promise.all([{ wait: 0 }, { retryAttempts: 0 }].map((options) => givesUp(client(url), options)));
+    assert.ok(Math.min(...times) >= 1_400, `it gave up after ${times} ms`);
+  });
+
   test("a wait lasts until a quorum is back", async () => {
     const servers = await nodes(3);
     const everlock = client(servers.map(({ url }) => url), { nodeTimeoutMs: 500 });

@@ -156,6 +156,10 @@ impl Held {
 /// Why a lock is lost, in more detail than [`LossReason`] has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
+#[cfg_attr(
+    not(feature = "internal"),
+    allow(unnameable_types, reason = "no public signature has it")
+)]
 pub enum LossCause {
     /// No renewal has succeeded in time, or the lock is not renewed.
     Expired,

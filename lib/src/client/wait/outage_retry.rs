@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::Waiters;
 use crate::client::attempt::Acquired;
@@ -10,13 +11,19 @@ use crate::clock::Moment;
 use crate::config::MIN_LEASE;
 use crate::entropy::roll;
 use crate::error::{ConfigError, Error};
+use crate::protocol::vote::Report;
 use crate::protocol::wait::outage_retry::{Obstacle, OutageRetry, Outlasts};
+
+/// A patient request that tries once outlasts an outage of this length, as one of an HTTP client does.
+const GRACE: Duration = Duration::from_millis(1_500);
 
 impl Waiters {
     fn outage_retry(&self, request: &Request) -> OutageRetry {
         let settings = &self.group().settings;
         if request.spec.wait.is_single_try() {
-            let patient_until = request.began + settings.given_patience.unwrap_or_default();
+            let grace = request.spec.is_patient.then_some(GRACE);
+            let patient_until =
+                request.began + settings.given_patience.or(grace).unwrap_or_default();
             let reconnects = request.spec.caller.outlasts() == Outlasts::Everything
                 || self.rests.lock().precede(request.began)
                 || self.group().background.has_outlived_runtime();
@@ -76,7 +83,9 @@ pub(super) fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
         {
             None
         }
-        Error::Unavailable { report, .. } if request.spec.is_patient && report.needs_remedy() => {
+        Error::Unavailable { report, .. }
+            if request.spec.is_patient && is_hopeless(request, report) =>
+        {
             None
         }
         Error::Unavailable { report, .. } if !error.is_overloaded() => Some(
@@ -89,4 +98,10 @@ pub(super) fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
         Error::QueueFull { .. } => Some(Obstacle::FullQueue),
         _ => None,
     }
+}
+
+/// Whether a patient request can't outlast the cause of this report: a wrong setting, or a pause if it tries once.
+fn is_hopeless(request: &Request, report: &Report) -> bool {
+    let is_paused_for_long = || report.votes_in().is_some_and(|left| left > GRACE);
+    report.needs_remedy() || request.spec.wait.is_single_try() && is_paused_for_long()
 }
