@@ -1,4 +1,5 @@
-# Packs a compiled program for scripts/release. maturin can't do that, since it packs only what it compiles itself.
+# Packs a compiled program or addon for scripts/release. maturin can't pack the program, since it packs only what it
+# compiles itself.
 # shellcheck shell=bash
 
 readonly SUMMARY="The program everlock: distributed locks on Redis, as a command and an HTTP proxy."
@@ -119,4 +120,16 @@ pack_npm() {
 END
     npm_pack "$dir" "$dir"
     mv "$dir"/*.tgz "$stage/out/everlock-cli-$version-$platform.tgz"
+}
+
+# pack_addon FILE: the package that brings the addon of @everlock/node to the systems of `target`.
+pack_addon() {
+    node sdk/node/scripts/stage.mjs "$stage/addon" "${target:?}" "$1"
+    npm_pack "$stage/addon" "$stage/out"
+}
+
+pack_node() {
+    node sdk/node/scripts/build.mjs
+    node sdk/node/scripts/stage.mjs "$stage/node" "${origin:?}"
+    npm_pack "$stage/node" "$stage/out"
 }

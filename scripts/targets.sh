@@ -53,3 +53,27 @@ prepare_zig() {
     prepare_from_pypi cargo-zigbuild==0.24.1 cargo-zigbuild ziglang==0.17.1
     export CARGO_ZIGBUILD_PYTHON_PATH=$tools/cargo-zigbuild-0.24.1/bin/python
 }
+
+# prepare_addon TARGET: lets cargo link the addon for Node.js.
+prepare_addon() {
+    case $1 in
+        # By default, these targets have no shared libraries.
+        *-musl) export RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=-crt-static" ;;
+        # napi insists on linking this library, but the addon finds its functions in node.exe. So an empty one does.
+        *-windows-gnu)
+            export LIBNODE_PATH=$tools/libnode
+            mkdir -p "$LIBNODE_PATH"
+            echo '!<arch>' | tee "$LIBNODE_PATH/libnode.dll" >"$LIBNODE_PATH/libnode.a"
+            ;;
+    esac
+}
+
+# addon_file FOLDER: prints the path of the addon that cargo has built there.
+addon_file() {
+    local file
+    for file in "$1"/{libeverlock_node.{so,dylib},everlock_node.dll}; do
+        if [[ -f $file ]]; then echo "$file" && return; fi
+    done
+    echo "$1 has no addon for Node.js" >&2
+    return 1
+}

@@ -59,13 +59,13 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04, parts: --program --python }
-          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04, parts: --program --python }
-          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm, parts: --program --python }
-          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm, parts: --program --python }
-          - { target: aarch64-apple-darwin, runner: macos-15, parts: --program --python }
-          - { target: x86_64-apple-darwin, runner: macos-15-intel, parts: --program --python }
-          - { target: x86_64-pc-windows-gnu, runner: ubuntu-24.04, parts: --python }
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04, parts: --program --python --node }
+          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04, parts: --program --python --node }
+          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm, parts: --program --python --node }
+          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm, parts: --program --python --node }
+          - { target: aarch64-apple-darwin, runner: macos-15, parts: --program --python --node }
+          - { target: x86_64-apple-darwin, runner: macos-15-intel, parts: --program --python --node }
+          - { target: x86_64-pc-windows-gnu, runner: ubuntu-24.04, parts: --python --node }
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v7
@@ -136,6 +136,32 @@ jobs:
           NETWORK: ${{ job.services.redis.network }}
           IMAGE: quay.io/pypa/${{ matrix.system.image }}_${{ matrix.cpu }}
 
+  node:
+    needs: packages
+    strategy:
+      fail-fast: false
+      matrix:
+        cpu: [x86_64, aarch64]
+        node: [20, 24]
+        system: [{ libc: gnu, image: slim }, { libc: musl, image: alpine }]
+    runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
+    services:
+      redis:
+        image: redis:7
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: ${{ matrix.cpu }}-unknown-linux-${{ matrix.system.libc }}
+          path: dist
+      - run: docker run --network "$NETWORK" --volume "$PWD:/src" "$IMAGE" sh /src/testing/platforms/probe/node.sh /src/dist "$URL"
+        env:
+          NETWORK: ${{ job.services.redis.network }}
+          IMAGE: node:${{ matrix.node }}-${{ matrix.system.image }}
+          URL: redis://redis?init=test
+
   macos:
     needs: packages
     strategy:
@@ -159,6 +185,7 @@ jobs:
           venv/bin/pip install dist/*.whl
           venv/bin/python testing/platforms/probe/probe.py 'redis://localhost?init=test' ./everlock-*/everlock
           venv/bin/python testing/platforms/probe/exits.py 'redis://localhost?init=test' 50
+          sh testing/platforms/probe/node.sh dist 'redis://localhost?init=test'
 
   windows:
     needs: packages
@@ -185,13 +212,14 @@ jobs:
       - run: |
           pip install dist/*.whl
           python testing/platforms/probe/probe.py "$NODE"
+          sh testing/platforms/probe/node.sh dist "$NODE"
           cargo run --locked -p everlock-probe -- "$NODE"
         shell: bash
         env:
           NODE: redis://localhost:6380?init=test
 
   draft:
-    needs: [ci, checks, wheel, linux, macos, windows]
+    needs: [ci, checks, wheel, linux, node, macos, windows]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -39,6 +39,16 @@ install_wheels() {
         --only-binary :all: --platform "$1" --target "$2" "${@:3}"
 }
 
+# install_addon OS MACHINE FOLDER PACKAGES [OPTION…]: installs @everlock/node and its probe for another system. npm
+# leaves out an optional package whose manifest does not fit that system.
+install_addon() {
+    local cpu=${2/x86_64/x64}
+    mkdir "$3"
+    cp testing/platforms/probe/probe.mjs "$3"
+    npm install --prefix "$3" --offline --no-audit --no-fund --save-optional --os "$1" --cpu "${cpu/aarch64/arm64}" \
+        "${@:5}" "$4"/everlock-node-*.tgz
+}
+
 clean_up() {
     if ((${#servers[@]})); then kill "${servers[@]}" || true; fi
     wait

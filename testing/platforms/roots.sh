@@ -1,25 +1,44 @@
-# Small root directories of other kinds of Linux, each with a Python in /python. They stay in target/tools.
+# Small root directories of other kinds of Linux, each with a Python in /python or a Node.js in /node. They stay in
+# target/tools.
 # shellcheck shell=bash
 
 roots=${tools:?}/roots
 
 # prepare_root MACHINE LIBC: sets `root`. LIBC is `musl`, or a version of glibc.
 prepare_root() {
-    root=$roots/$1-$2
-    if [[ $1 != "$(uname -m)" ]]; then have "qemu-$1-static" || install qemu-user-static; fi
+    make_root "$1-$2" add_python "$@"
+}
+
+# prepare_node_root MACHINE: the same with Node.js and glibc 2.17.
+prepare_node_root() {
+    make_root "$1-gnu-node" add_node "$1"
+}
+
+# make_root NAME FUNCTION MACHINE [LIBC]: the function fills the root, unless an earlier run has done that.
+make_root() {
+    root=$roots/$1
+    if [[ $3 != "$(uname -m)" ]]; then have "qemu-$3-static" || install qemu-user-static; fi
     [[ ! -e $root/etc/hosts ]] || return 0
     rm -rf "$root"
     mkdir -p "$root"/{dev,etc,proc,opt}
-    if [[ $2 == musl ]]; then add_musl "$1"; else add_glibc "$1" "$2"; fi
+    "${@:2}"
     echo '127.0.0.1 redis.localhost' >"$root/etc/hosts"
 }
 
-# add_glibc MACHINE VERSION
+add_python() {
+    if [[ $2 == musl ]]; then add_musl "$1"; else add_glibc "$1" "$2" python python=3.11; fi
+}
+
+add_node() {
+    add_glibc "$1" 2.17 node nodejs=20
+}
+
+# add_glibc MACHINE VERSION FOLDER PACKAGE: installs it in this folder of the root, with a package of conda-forge.
 add_glibc() {
     local platform=linux-${1#x86_}
-    CONDA_OVERRIDE_GLIBC=2.17 micromamba create -y -q -p "$root/python" --platform "$platform" --no-pyc \
-        -c conda-forge python=3.11 "sysroot_$platform=$2" >/dev/null
-    cp -al "$root/python/$1-conda-linux-gnu/sysroot/lib64" "$root"
+    CONDA_OVERRIDE_GLIBC=2.17 micromamba create -y -q -p "$root/$3" --platform "$platform" --no-pyc \
+        -c conda-forge "$4" "sysroot_$platform=$2" >/dev/null
+    cp -al "$root/$3/$1-conda-linux-gnu/sysroot/lib64" "$root"
     ln -s lib64 "$root/lib"
     if [[ $2 == 2.17 ]]; then
         echo 'hosts: files' >"$root/etc/nsswitch.conf"
