@@ -1,6 +1,7 @@
 /** The options of a client, and their checks. The library checks the URLs and the other settings of the connections. */
 
 import { resolve } from "node:path";
+import { env } from "node:process";
 import { ConfigurationError } from "../../typescript/src/errors.js";
 import { describe, isGiven } from "../../typescript/src/names.js";
 import type { ClientOptions as HttpOptions } from "../../typescript/src/types.js";
@@ -129,7 +130,7 @@ export function nativeOptions(options: ClientOptions): { readonly urls: string[]
   }
   checkIdentity(options, urls);
   const files = (["passwordFile", "caFile", "certFile", "keyFile"] as const).map((name) => [name, pathOf(name, options[name])]);
-  const variables = Object.fromEntries(VARIABLES.map((name) => [name, process.env[name]]));
+  const variables = Object.fromEntries(VARIABLES.map((name) => [name, env[name]]));
   return { urls, globalPrefix, identity, nodeTimeoutMs, patienceMs, variables, ...Object.fromEntries(files) };
 }
 
