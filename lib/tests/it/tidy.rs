@@ -177,7 +177,7 @@ fn the_methods_of_each_type_are_in_its_folder() {
 
 #[test]
 fn no_modules_import_each_other_in_a_circle() {
-    for root in ["", "../api", "../proxy", "../testing/chaos"] {
+    for root in ["", "../api", "../proxy", "../sdk/node", "../testing/chaos"] {
         let circles = imports::circles(&sources(root));
         assert!(circles.is_empty(), "{}", circles.join("\n"));
     }

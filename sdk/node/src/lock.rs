@@ -5,10 +5,7 @@ use std::time::Duration;
 
 use everlock::internal::prelude::*;
 use everlock::{Error, Guard, Held};
-use serde_json::json;
 use tokio::sync::Mutex;
-
-use crate::outcome::{Outcome, Success};
 
 /// A guard that JavaScript has not collected yet. No work has run under it, so dropping it also ends its minimum hold.
 pub(crate) struct Uncollected {
@@ -53,45 +50,23 @@ impl Lock {
         self.held.disown();
     }
 
-    pub(crate) async fn extend(self, lease: Duration) -> Outcome {
-        self.held.extend(lease).await?;
-        Ok(Success::empty())
-    }
-
-    pub(crate) async fn set_time_limit(self, time: Duration) -> Outcome {
-        self.held.set_time_limit(time).await?;
-        Ok(Success::empty())
-    }
-
-    /// If the future is dropped, the reader keeps its lock.
-    pub(crate) async fn upgrade(self, number: u32, wait: Duration) -> Outcome {
+    /// Returns the new term. If the future is dropped, the reader keeps its lock.
+    pub(crate) async fn upgrade(self, wait: Duration) -> Result<Held, Error> {
         let mut guard = self.guard.lock().await;
         let guard = guard.as_mut().ok_or(Error::Lost)?;
         guard.become_writer(wait).await?;
-        Ok(converted(number, guard))
+        Ok(guard.held())
     }
 
-    pub(crate) async fn downgrade(self, number: u32) -> Outcome {
+    /// Returns the new term.
+    pub(crate) async fn downgrade(self) -> Result<Held, Error> {
         let mut guard = self.guard.lock().await;
         let reader = guard.take().ok_or(Error::Lost)?.downgrade().await?;
-        Ok(converted(number, guard.insert(reader)))
+        Ok(guard.insert(reader).held())
     }
 
-    pub(crate) async fn release(self) -> Outcome {
-        let guard = self.guard.lock().await.take();
-        if let Some(guard) = guard {
-            guard.release().await?;
-        }
-        Ok(Success::empty())
+    pub(crate) async fn release(self) -> Result<(), Error> {
+        let Some(guard) = self.guard.lock().await.take() else { return Ok(()) };
+        guard.release().await
     }
-}
-
-/// Has the fields in which the new grant differs from the last one.
-fn converted(number: u32, guard: &Guard) -> Success {
-    let body = json!({
-        "fencingToken": guard.token().as_u64(),
-        "permit": guard.permit(),
-        "lockAcquisitionAttempts": guard.attempts(),
-    });
-    Success::Converted(number, Box::new(guard.held()), body.to_string())
 }

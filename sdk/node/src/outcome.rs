@@ -26,6 +26,16 @@ impl Success {
         Self::Body(text(body))
     }
 
+    /// The body has the fields in which the new grant differs from the last one.
+    pub(crate) fn converted(lock: u32, term: Held) -> Self {
+        let body = json!({
+            "fencingToken": term.token().as_u64(),
+            "permit": term.permit(),
+            "lockAcquisitionAttempts": term.attempts(),
+        });
+        Self::Converted(lock, Box::new(term), body.to_string())
+    }
+
     pub(crate) fn empty() -> Self {
         Self::Body("null".to_owned())
     }

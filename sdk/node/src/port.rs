@@ -95,15 +95,26 @@ impl Port {
         let (mut calls, time) = (self.0.borrow_mut(), duration(millis));
         let found =
             if operation == "release" { calls.take_lock(lock) } else { calls.lock(lock).cloned() };
-        match (found, operation.as_str()) {
-            (None, _) => calls.begin(number, false, || async { Err(Error::Lost.into()) }),
-            (Some(it), "release") => calls.begin(number, false, move || it.release()),
-            (Some(it), "extend") => calls.begin(number, false, move || it.extend(time)),
-            (Some(it), "setTimeLimit") => {
-                calls.begin(number, false, move || it.set_time_limit(time));
-            }
-            (Some(it), "upgrade") => calls.begin(number, true, move || it.upgrade(lock, time)),
-            (Some(it), "downgrade") => calls.begin(number, false, move || it.downgrade(lock)),
+        let found = move || found.ok_or(Error::Lost);
+        match operation.as_str() {
+            "release" => calls.begin(number, false, move || async move {
+                found()?.release().await?;
+                Ok(Success::empty())
+            }),
+            "extend" => calls.begin(number, false, move || async move {
+                found()?.held.extend(time).await?;
+                Ok(Success::empty())
+            }),
+            "setTimeLimit" => calls.begin(number, false, move || async move {
+                found()?.held.set_time_limit(time).await?;
+                Ok(Success::empty())
+            }),
+            "upgrade" => calls.begin(number, true, move || async move {
+                Ok(Success::converted(lock, found()?.upgrade(time).await?))
+            }),
+            "downgrade" => calls.begin(number, false, move || async move {
+                Ok(Success::converted(lock, found()?.downgrade().await?))
+            }),
             _ => unreachable!("{operation} is no operation of a lock"),
         }
     }

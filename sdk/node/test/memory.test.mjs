@@ -127,7 +127,7 @@ describe("the addon", { concurrency: true }, () => {
         // The first panics on the library's thread, and the second on that of the event loop.
         const outcome = await port().call(port().client({ urls: null }, {}), "unknown", {}).outcome;
         assert.throws(() => bodyOf(outcome), { name: "EverlockError", code: "panic" });
-        assert.throws(() => port().change([...port().locks.keys()][0], "unknown"), /no operation of a lock/);
+        assert.throws(() => port().change(0, "unknown"), /no operation of a lock/);
         await lock.extend(lease);
         waiter.then((next) => next.release()).then(() => say("passed on"));
       });

@@ -5,7 +5,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::pauses::{Cause, Pause, Shares, Target, Wait};
-use crate::processes::PROXIES;
 
 /// The ways in which the locks can fail their users without being unsafe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -45,10 +44,10 @@ impl Outage {
 
     /// The outage with its shares. A late node also gets the pauses of each proxy. They excuse nothing, but show
     /// whether those that rebuild it had a CPU.
-    pub(crate) fn describe(&self, pauses: &[Pause]) -> String {
+    pub(crate) fn describe(&self, pauses: &[Pause], proxies: usize) -> String {
         let mut parts = vec![self.to_string(), self.shares(pauses).to_string()];
         if self.kind == OutageKind::Late {
-            parts.extend((0..PROXIES).map(|proxy| {
+            parts.extend((0..proxies).map(|proxy| {
                 let own = pauses.iter().filter(|pause| pause.target == Target::Proxy(proxy));
                 let shares =
                     Shares::of(&(self.from..self.until), &own.cloned().collect::<Vec<_>>());
@@ -115,7 +114,7 @@ mod tests {
         let late = Outage { kind, from: 100, until: 200, client: None, waits: Vec::new(), detail };
         let pauses = [Pause { cause: Cause::BusyMachine, target: Target::Proxy(1), time: 0..180 }];
         assert!(!late.shares(&pauses).excuse());
-        let text = late.describe(&pauses);
+        let text = late.describe(&pauses, 2);
         assert!(text.contains("proxy 0 was paused for 0 %"), "{text}");
         assert!(text.contains("proxy 1 was paused for 80 %"), "{text}");
     }

@@ -15,6 +15,7 @@ use crate::order;
 use crate::outage::{Outage, OutageKind};
 use crate::pauses::{Cause, Pause, Shares};
 use crate::processes::LOG;
+use crate::processes::PROXIES;
 use crate::record::{self, Note, Waited};
 use crate::register::{Tallies, Tally};
 
@@ -98,7 +99,7 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
         if counted.len() as u64 > allowed {
             faults.push(format!("{} locks were lost, and {allowed} are allowed", counted.len()));
         }
-        let with_shares = |outage: &&Outage| outage.describe(&facts.pauses);
+        let with_shares = |outage: &&Outage| outage.describe(&facts.pauses, PROXIES);
         faults.extend(failed.iter().filter(|_| !facts.allows_outages).map(with_shares));
         faults.extend(violations.iter().take(MOST_VIOLATIONS).map(Finding::to_string));
         faults.extend(facts.journal.missing.iter().cloned());
