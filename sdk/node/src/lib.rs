@@ -20,7 +20,3 @@ mod port;
 mod queue;
 mod steps;
 mod tasks;
-
-/// One thread frees much of what the other has allocated, which is slow with the allocators of glibc and musl.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

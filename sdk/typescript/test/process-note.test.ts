@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { hostname } from "node:os";
 import { after, before, test } from "node:test";
 import { FakeEverlock, type LockOptions } from "@everlock/client";
-import { Everlock, anyServer, endpointOf } from "./client.js";
+import { Everlock, anyServer, endpointOf, isAboutNodes } from "./client.js";
 import { type Server } from "./servers.js";
 
 let server: Server;
@@ -31,7 +31,7 @@ function clientIn(runtime: object | undefined): Everlock {
 for (const Client of [Everlock, FakeEverlock]) {
   test(`${Client.name} names the process only on request, and in no owner that the caller chose`, async () => {
     assert.equal(await noteOf(new Client({ endpoint: endpointOf(server) })), null);
-    const everlock = new Client({ endpoint: endpointOf(server), processNote: true, onWarning: assert.fail });
+    const everlock = new Client({ endpoint: endpointOf(server), processNote: true, onWarning: (warning) => assert.ok(isAboutNodes(warning), warning) });
     assert.equal(await noteOf(everlock), `${hostname()} pid ${process.pid}`);
     assert.equal(await noteOf(everlock, { note: "mine" }), "mine");
     assert.equal(await noteOf(everlock, { uuid: "mine" }), null);

@@ -191,8 +191,13 @@ test("many reports of progress at once share their renewals, and cause no warnin
 });
 
 test("the response to an earlier move does not outlast a later limit", async () => {
-  await using lock = await new Everlock({ endpoint: endpointOf(server) }).lock({ key: "overtaken", lease: HOUR, timeLimit: MINUTE });
-  await Promise.all([lock.setTimeLimit(HOUR), lock.setTimeLimit(20 * MINUTE)]);
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
+  await using lock = await everlock.lock({ key: "overtaken", lease: HOUR, timeLimit: MINUTE });
+  // The addon's thread could otherwise have the first response before the second move. An invalid request follows both.
+  server.pause(1);
+  const moves = [lock.setTimeLimit(HOUR), lock.setTimeLimit(20 * MINUTE)];
+  await assert.rejects(everlock.status({ key: "" }), { code: "invalid_request" }).finally(() => server.resume());
+  await Promise.all(moves);
   assert.equal(minutesOf(lock), 20);
 });
 
