@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, beforeEach, test } from "node:test";
 import { ConfigurationError, InvalidRequestError } from "@everlock/client";
-import { Everlock, type Link, anyServer, isHttp, linkTo } from "./client.js";
+import { Everlock, type Link, anyServer, isAboutNodes, isHttp, linkTo } from "./client.js";
 import { type Server, isFree } from "./servers.js";
 
 // Passes a value that the types refuse.
@@ -13,7 +13,7 @@ let server: Server;
 let proxy: Link;
 let everlock: Everlock;
 const warnings: string[] = [];
-const onWarning = (message: string): void => void warnings.push(message);
+const onWarning = (message: string): void => void (isAboutNodes(message) || warnings.push(message));
 before(async () => {
   server = await anyServer();
   proxy = await linkTo(server);
