@@ -170,10 +170,14 @@ impl Gate {
     }
 
     /// The last attempt, if the line is slow because no quorum of nodes replies.
+    ///
+    /// The attempts of one window also fail together if the process stalls. So a later one must have failed, too, or none
+    /// has got its replies for a period. Nodes that hang confirm no undo, so the next window begins only after two periods.
     pub(crate) fn outage(&self) -> Option<FailedAttempt> {
-        let least = self.environment.settings.node_timeout.min(self.environment.settings.patience);
-        // The attempts of one window fail together if the process stalls.
-        self.state.lock().outage.clone().filter(|last| last.since + least <= last.at)
+        let Environment { settings, clock, .. } = &*self.environment;
+        let (least, now) = (settings.node_timeout.min(settings.patience), clock.now());
+        let lasts = |last: &FailedAttempt| last.since + least <= last.at || last.at + PERIOD <= now;
+        self.state.lock().outage.clone().filter(lasts)
     }
 
     /// Saves a request the cost of a pass, unless many are under way.

@@ -167,6 +167,18 @@ async fn attempts_that_time_out_leave_no_key() {
     assert_eq!(left(), 0);
 }
 
+/// Only the first window of attempts fails while the others wait, since its passes end only after their wait.
+#[tokio::test]
+async fn requests_that_wait_behind_attempts_on_hung_nodes_get_the_outage_and_no_overload() {
+    let nodes = RedisCluster::start(3);
+    let proxy = Proxy::over(&nodes, &["--node-timeout", "200ms"]).await.ready().await;
+    let client = proxy.client();
+    (1..3).for_each(|node| nodes.pause(node));
+    let attempt = async |number| client.try_acquire(&format!("k{number}"), "u").await.status;
+    let statuses = join_all((0..200).map(attempt)).await;
+    assert!(statuses.iter().all(|status| *status == 503), "{statuses:?}");
+}
+
 #[tokio::test]
 async fn an_extension_that_outlasts_its_stated_validity_does_not_deny_the_lock() {
     let nodes = RedisCluster::start(3);
