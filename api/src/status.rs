@@ -49,6 +49,10 @@ pub struct StatusResponse {
     pub remaining: Option<u64>,
     /// The number of requests that wait with `fifo`.
     pub queue_length: u32,
+    /// At least this many requests wait, counted as in a list. Only if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub waiters: Option<u32>,
     /// The number of owners that hold the lock with `permits` or `shared`.
     pub permits_held: u32,
     /// Only if it is true: the holder has released the lock, which stays for the rest of its `minHold`.
@@ -113,6 +117,7 @@ impl From<LockStatus> for StatusResponse {
             remaining: holder.and_then(|holder| holder.remaining).map(millis_up),
             note: status.holder.and_then(|holder| holder.note),
             queue_length: status.queue_length,
+            waiters: Some(status.waiters.max(status.queue_length)).filter(|count| *count > 0),
             blocked: status.is_blocked,
             leftovers: status.leftovers.into_iter().map(Into::into).collect(),
             permits_held: status.permits_held,

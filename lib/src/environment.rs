@@ -13,6 +13,7 @@ use crate::config::process_note::ProcessNote;
 use crate::config::scope::Sign;
 use crate::entropy::Entropy;
 use crate::names::OwnerId;
+use crate::observe::lock_events::OnEvent;
 use crate::observer::{Event, Observer, Trace};
 use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::members::short_pause::short_wait;
@@ -29,6 +30,7 @@ pub(crate) struct Environment {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
+    pub(crate) on_event: Option<OnEvent>,
     pub(crate) background: Arc<Background>,
     /// Notified when the markers of all nodes should be compared soon.
     pub(crate) maintenance_due: Arc<Notify>,

@@ -22,8 +22,8 @@ use crate::runtime::misuse::advice_for_loss;
 #[derive(Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Others held the lock during all attempts. Nothing is held.
-    #[error("the lock is held by others{}", try_again(*.retry_after))]
+    /// Others held the lock during all attempts. Nothing is held. [`holder`](Self::holder) says who has it.
+    #[error("the lock is held by {}{}", holder_in(report), try_again(*.retry_after))]
     Contended {
         /// Attempts made.
         attempts: u32,
@@ -122,6 +122,11 @@ fn is_backlog(report: &Report) -> bool {
         && votes.all(|vote| matches!(vote, Some(Vote::Failed(it)) if it.kind == FaultKind::Backlog))
 }
 
+/// The note is another program's text, so it is quoted and escaped.
+fn holder_in(report: &Report) -> String {
+    report.holder.as_ref().map_or_else(|| "others".to_owned(), |note| format!("{note:?}"))
+}
+
 fn cause_of_loss() -> String {
     advice_for_loss().map_or_else(String::new, |advice| format!(", since {advice}"))
 }
@@ -186,11 +191,29 @@ impl Error {
         }
     }
 
+    /// The [note](crate::Mutex::note) of the holder that the last attempt has found, such as `web-1 pid 977`, if the error is
+    /// [`Error::Contended`]. Of the holders of a full semaphore, it is the one whose lease ends first.
+    ///
+    /// It is `None` if the holder has no note, or if the attempt has not seen one holder, as with a writer that waits for
+    /// readers: [`status`](crate::Redlock::status) shows those. The note is another program's text, so escape it before
+    /// you print it.
+    pub fn holder(&self) -> Option<&str> {
+        self.report()?.holder.as_deref()
+    }
+
     /// Whether the request has got no turn on the nodes within its wait, since this client has too many others.
     ///
     /// The error is then [`Error::Unavailable`], with [`FaultKind::Backlog`] for each node.
     pub fn is_overloaded(&self) -> bool {
         matches!(self, Self::Unavailable { report, .. } if is_backlog(report))
+    }
+
+    /// Whether this error of a release shows that the lock was not held until then.
+    pub(crate) const fn shows_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::Lost | Self::NotHeld { .. } | Self::HeldByAnother { .. } | Self::NotALock { .. }
+        )
     }
 
     /// Whether a node has answered that readers or permits hold the lock.

@@ -22,6 +22,7 @@ pub use crate::config::{
 };
 pub use crate::entropy::{Entropy, SystemEntropy};
 pub use crate::names::MAX_OWNER_BYTES;
+pub use crate::node::redis::server::clients::Connected;
 pub use crate::node::redis::{DataNode, not_initialised};
 pub use crate::observer::health::{ClusterMonitor, NodeHealth};
 pub use crate::protocol::members::admission::ServerFacts;

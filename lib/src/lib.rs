@@ -50,6 +50,7 @@ pub use crate::client::hold::{Extension, Released};
 pub use crate::config::{AcquireOptions, Credentials, NodeTls};
 pub use crate::error::{ConfigError, Error};
 pub use crate::names::{InvalidName, NodeId, OwnerId, Resource};
+pub use crate::observe::lock_events::{LockEvent, LockEventKind};
 #[cfg(feature = "metrics")]
 pub use crate::observe::metrics;
 pub use crate::observe::observer;

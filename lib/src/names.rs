@@ -181,6 +181,11 @@ impl OwnerId {
         Self::new(format!("{}{NOTE_MARK}{note}", self.0))
     }
 
+    /// The text after the first `#`. Unlike the id, it may be shown to others.
+    pub fn note(&self) -> Option<&str> {
+        note(&self.0)
+    }
+
     /// The id.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -3,7 +3,7 @@
 //! Invariant: the key of a lock on the nodes contains the identity of its client, so clients of
 //! different identities never share a lock.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use everlock::clock::Moment;
@@ -17,6 +17,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::audit::AuditLog;
 use crate::identity::{Authenticator, Identity, IdentityLimits, Storage, StorageLimit};
 use crate::insights::Insights;
 use crate::problem::Problem;
@@ -65,6 +66,8 @@ pub struct App {
     /// The time of the last health check of the nodes, and its result.
     pub(crate) checked: Mutex<Option<(Moment, Arc<[Readiness]>)>>,
     pub(crate) insights: Arc<Insights>,
+    /// It is set before the first request, or never.
+    pub(crate) audit: OnceLock<AuditLog>,
     /// One permit for each acquire in progress.
     waiters: Semaphore,
     pub(crate) turns: Turns,
@@ -97,6 +100,7 @@ impl App {
             authenticator,
             identity_limits: IdentityLimits::new(limits.identity_rate, limits.identity_max_waiters),
             checked: Mutex::default(),
+            audit: OnceLock::new(),
             redlock,
             waiters: Semaphore::new(limits.max_waiters),
             turns: Turns::new(),

@@ -21,7 +21,8 @@
 //! 12. `problem`: the responses and the errors of the API.
 //! 13. `http_client`: the HTTP client for Polar and for proxies.
 //! 14. `settings`: flags, variables and the file.
-//! 15. `printable`: the escaping of users' text.
+//! 15. `audit`: the audit log.
+//! 16. `printable`: the escaping of users' text.
 //!
 //! The requests and responses of the lock routes are in the crate `everlock-api`.
 //!
@@ -30,6 +31,7 @@
 
 pub mod admin;
 mod app;
+mod audit;
 mod client;
 pub mod command;
 pub mod http;

@@ -178,6 +178,10 @@ pub struct Settings {
     /// Log level: error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: tracing::Level,
+    /// Append a line of JSON to this file for each grant, refusal, release and revocation, with the
+    /// lock's name and its holder's note. - is standard output
+    #[arg(long, value_name = "FILE")]
+    pub(crate) audit_log: Option<PathBuf>,
     /// Mistakes that don't keep the service from starting.
     #[arg(skip)]
     pub warnings: Vec<String>,

@@ -90,6 +90,10 @@ pub struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub retry_after: Option<u64>,
+    /// With `contended`: the holder's note, if it has one. Of several holders, it is the one whose lease ends first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub holder: Option<String>,
     /// With `invalid_request`, if the wait is out of bounds: the longest wait in milliseconds, unless it is 300000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
@@ -160,6 +164,7 @@ impl AcquireResponse {
             code: Some(code),
             message: Some(message),
             retry_after: error.and_then(free_in),
+            holder: error.and_then(Error::holder).map(str::to_owned),
             step,
             position,
             ..Self::default()

@@ -25,6 +25,7 @@ use crate::cluster::InitOptions;
 use crate::config::scope::GivenScope;
 use crate::config::{DEFAULT_NODE_TIMEOUT, NodeTls, Provider};
 use crate::entropy::{Entropy, SystemEntropy};
+use crate::observe::lock_events::OnEvent;
 use crate::observer::Observer;
 use crate::protocol::validity::DEFAULT_DRIFT_FACTOR;
 
@@ -60,6 +61,7 @@ pub struct RedlockBuilder {
     placement: RuntimeChoice,
     entropy: Arc<dyn Entropy>,
     observer: Option<Arc<dyn Observer>>,
+    on_event: Option<OnEvent>,
 }
 
 impl Default for RedlockBuilder {
@@ -86,6 +88,7 @@ impl Default for RedlockBuilder {
             placement: RuntimeChoice::Automatic,
             entropy: Arc::new(SystemEntropy),
             observer: None,
+            on_event: None,
         }
     }
 }

@@ -27,6 +27,7 @@ use super::hold::Holds;
 use super::spec::{CallState, Locks, Spec};
 use crate::config::QueuePlace;
 use crate::error::Error;
+use crate::observe::lock_events::Stopwatch;
 use crate::runtime::alarms::Alarms;
 
 /// A held lock that is renewed in the background until it is released or dropped.
@@ -68,6 +69,8 @@ pub struct Guard {
     /// The present term.
     held: Held,
     may_upgrade: bool,
+    /// `None` if the client has no hook for events.
+    stopwatch: Option<Box<Stopwatch>>,
 }
 
 impl Guard {
@@ -82,8 +85,20 @@ impl Guard {
     /// of [`Guard::held`] are no longer valid, even after an error. Within
     /// [`min_hold`](crate::AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
     /// continues in the background.
-    pub async fn release(self) -> Result<(), Error> {
-        self.hold.release().await
+    pub async fn release(mut self) -> Result<(), Error> {
+        self.end_hold();
+        let released = self.hold.release().await;
+        if let (Some(stopwatch), Err(error)) = (&mut self.stopwatch, &released) {
+            stopwatch.stop(error.shows_loss());
+        }
+        released
+    }
+
+    /// The first call says how the hold has ended. The hook hears of it once the guard is gone.
+    fn end_hold(&mut self) {
+        if let Some(stopwatch) = self.stopwatch.as_mut().filter(|it| it.is_running()) {
+            stopwatch.stop(self.held.loss().is_some());
+        }
     }
 
     /// Releases in the background a lock under which no work has run. So it does not stay for its minimum hold.
@@ -107,6 +122,7 @@ impl Deref for Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
+        self.end_hold();
         self.hold.abandon();
         self.hold.renewer.owners.remove(&self.hold, &self.held.grant);
     }
@@ -147,14 +163,25 @@ impl Renewer {
     ) -> Result<Guard, Error> {
         let claim = self.owners.claim(locks.names(), &spec);
         let mut tenure = self.prepare_guard(&mut spec)?;
+        let (on_event, name) = (self.group.on_event.as_ref(), locks.names().first());
+        let stopwatch =
+            on_event.zip(name).map(|(it, name)| Stopwatch::start(it, &self.group.clock, name));
+        let refused = |error: Error| {
+            stopwatch.iter().for_each(|it| it.refused(&error));
+            error
+        };
         let state = CallState { place, ..CallState::default() };
-        let grant = self.acquirer.enter(locks, spec, state).await?.take();
+        let grant = self.acquirer.enter(locks, spec, state).await.map_err(refused)?.take();
         tenure.follow_default(self);
         let (hold, first) = Holding::begin(self, grant, tenure);
         if !claim.grant(&hold, &first.grant) {
             hold.leave_to_successor();
-            return Err(Error::Lost);
+            return Err(refused(Error::Lost));
         }
-        Ok(Guard { hold, held: first, may_upgrade: tenure.is_upgradable })
+        let mut guard = Guard { hold, held: first, may_upgrade: tenure.is_upgradable, stopwatch };
+        if let Some(stopwatch) = &mut guard.stopwatch {
+            stopwatch.acquired(guard.held.token());
+        }
+        Ok(guard)
     }
 }

@@ -1,5 +1,8 @@
 //! The methods of a cluster for the proxy and its commands. The modules `internal` and `testing` export them.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 
 use super::status::extension_problem;
@@ -7,6 +10,8 @@ use super::{Cluster, STEP_TIMEOUT, within};
 use crate::config::mistakes::evicted;
 use crate::error::ConfigError;
 use crate::node::redis::DataNode;
+use crate::node::redis::server::Server;
+use crate::node::redis::server::clients::Connected;
 use crate::protocol::members::marker::change::Change;
 
 impl Cluster {
@@ -39,6 +44,19 @@ impl Cluster {
             Some((node.id().to_string(), server.failover_warning()?))
         });
         join_all(all).await.into_iter().flatten().collect()
+    }
+
+    /// The connections of all servers that show them. It relies on an earlier request to the nodes.
+    pub(crate) async fn clients(&self) -> Vec<Connected> {
+        let groups = self.own_groups().await.unwrap_or_default();
+        let nodes = groups.iter().flat_map(Self::nodes).filter(|node| node.serves());
+        let servers = join_all(nodes.map(|node| within(STEP_TIMEOUT, node.server()))).await;
+        // The nodes of a Redis Cluster share their servers.
+        let by_run = |server: Server| (Arc::clone(&server.0.run_id), server);
+        let mut servers: HashMap<_, _> =
+            servers.into_iter().flatten().flatten().map(by_run).collect();
+        let lists = servers.values_mut().map(|it| tokio::time::timeout(STEP_TIMEOUT, it.clients()));
+        join_all(lists).await.into_iter().flatten().flatten().flatten().collect()
     }
 
     /// The error for nodes that are not initialised, if an eviction is the likely cause.

@@ -7,10 +7,12 @@ use futures_util::future::join_all;
 use super::{Admissions, Cluster};
 use crate::error::ConfigError;
 use crate::names::NodeId;
+use crate::protocol::members::generation::{FIRST_GENERATION, time_of};
 use crate::protocol::members::marker::stored::{Marked, Phase};
 use crate::protocol::members::marker::{Cause, NotVoting};
 use crate::protocol::members::recovery::Markers;
 use crate::protocol::vote::{Fault, FaultKind, majority};
+use crate::time::WallTime;
 
 /// The limits of a cluster, and the recovery of its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +46,34 @@ pub struct NodeOverview {
     /// Whether its server has evicted keys since its start or its last `CONFIG RESETSTAT`, and has a policy that lets it
     /// evict more. Each eviction takes the node's vote until it is rebuilt, so don't count on such a node.
     pub evicts: bool,
+    /// The last time for which it did not vote, since it may have lost data. `None` until that time is over.
+    pub last_wait: Option<LastWait>,
+}
+
+/// A time for which a node did not vote. Its marker has only the last one, by the node's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LastWait {
+    /// When a client noticed the loss. The server may have been down before. It is not known for an eviction.
+    pub from: Option<WallTime>,
+    /// When the node voted again.
+    pub until: WallTime,
+    /// How it lost its data. `None` if its server has evicted keys, or has hidden that by a reset of its statistics.
+    pub cause: Option<Cause>,
+}
+
+impl LastWait {
+    fn of(marked: &Marked) -> Option<Self> {
+        let (recovery, cause) = (marked.recovery()?, marked.marker()?.cause);
+        let Phase::VotesFrom { time: until, .. } = recovery.phase else { return None };
+        let (generation, is_eviction) = (recovery.generations.own, recovery.evictions.is_cause);
+        let has_waited = generation != FIRST_GENERATION && (cause.is_some() || is_eviction);
+        (has_waited && until <= marked.time).then(|| Self {
+            from: (!is_eviction).then(|| time_of(generation).min(until)),
+            until,
+            cause,
+        })
+    }
 }
 
 /// Whether a node votes, or when it will.
@@ -162,7 +192,8 @@ impl Cluster {
                 marked.as_ref().and_then(|marked| Some(marked.recovery()?.settings.format()));
             let record = marked.as_ref().and_then(Marked::recovery).map(|it| it.evictions);
             let evicts = record.is_some_and(|it| it.is_watched && it.counters.evicted_keys > 0);
-            NodeOverview { id, group: 0, format, recovery, evicts }
+            let last_wait = marked.as_ref().and_then(LastWait::of);
+            NodeOverview { id, group: 0, format, recovery, evicts, last_wait }
         };
         Ok(Overview {
             max_lease,
@@ -218,7 +249,14 @@ fn away(group: &Cluster, error: &ConfigError) -> Vec<NodeOverview> {
     let nodes = group.nodes().iter().map(|node| {
         let own = known.iter().find(|(id, _)| id == node.id()).map(|(_, fault)| fault.clone());
         let recovery = Recovery::Away(own.unwrap_or_else(|| error.to_fault()));
-        NodeOverview { id: node.id().clone(), group: 0, format: None, recovery, evicts: false }
+        NodeOverview {
+            id: node.id().clone(),
+            group: 0,
+            format: None,
+            recovery,
+            evicts: false,
+            last_wait: None,
+        }
     });
     nodes.collect()
 }

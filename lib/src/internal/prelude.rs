@@ -24,6 +24,7 @@ use crate::error::{ConfigError, Error};
 use crate::names::{NodeId, OwnerId, Resource};
 use crate::node::Node;
 use crate::node::redis::DataNode;
+use crate::node::redis::server::clients::Connected;
 use crate::protocol::hold::receipt::Receipt;
 use crate::protocol::inspect::survey::Acquisition;
 use crate::protocol::step::Step;
@@ -37,6 +38,7 @@ methods! {
     fn data_nodes(self: &Self) -> impl Future<Output = Result<Vec<DataNode>, ConfigError>>;
     fn url_problem(self: &Self) -> impl Future<Output = Option<String>>;
     fn failover_warnings(self: &Self) -> impl Future<Output = Vec<(String, &'static str)>>;
+    fn clients(self: &Self) -> impl Future<Output = Vec<Connected>>;
     fn eviction_problem(self: &Self) -> impl Future<Output = Option<String>>;
     fn try_extensions(self: &Self) -> impl Future<Output = Result<(), ConfigError>>;
     fn placement(self: &Self) -> impl Future<Output = Result<Option<Placement>, ConfigError>>;

@@ -65,6 +65,7 @@ impl State {
             generations: marker.and_then(|stored| stored.generations().cloned()),
             permits: self.node.permits_of(op, vote).map(Arc::new),
             number: self.node.number_of(op),
+            note: self.node.note_of(op, vote).map(Arc::from),
         }
     }
 

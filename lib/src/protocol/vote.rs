@@ -287,9 +287,16 @@ pub struct Report {
     /// The nodes in the order of the configuration, and their votes. `None` for a node that had not answered
     /// when the operation was decided.
     pub nodes: Vec<(NodeId, Option<Vote>)>,
+    /// See [`Error::holder`](crate::Error::holder).
+    pub(crate) holder: Option<Arc<str>>,
 }
 
 impl Report {
+    /// The report with these [`nodes`](Self::nodes).
+    pub const fn new(nodes: Vec<(NodeId, Option<Vote>)>) -> Self {
+        Self { nodes, holder: None }
+    }
+
     /// How many waiters were ahead in the queue: the highest number of all nodes. `None` if there is none.
     pub(crate) fn position(&self) -> Option<u32> {
         let position = |(_, vote): &(NodeId, Option<Vote>)| match vote {

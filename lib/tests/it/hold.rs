@@ -14,6 +14,7 @@ pub(crate) mod copy_retry;
 pub(crate) mod downgrades;
 mod dropped_guards;
 pub(crate) mod ending;
+mod events;
 pub(crate) mod handles;
 pub(crate) mod leftovers;
 pub(crate) mod loss_handlers;

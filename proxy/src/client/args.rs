@@ -63,6 +63,11 @@ impl KeyArgs {
     pub(crate) const fn new(key: String) -> Self {
         Self { key, also: Vec::new(), permits: None, shared: false }
     }
+
+    /// All keys of the lock, without the client's prefix.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.key).chain(&self.also).map(String::as_str)
+    }
 }
 
 #[derive(Args)]
@@ -210,7 +215,7 @@ impl ClientArgs {
     }
 
     /// The text before each key.
-    fn key_prefix(&self) -> Result<String> {
+    pub(crate) fn key_prefix(&self) -> Result<String> {
         Ok(before_names(self.prefix.as_deref().unwrap_or_default()).map_err(|it| it.to_string())?)
     }
 

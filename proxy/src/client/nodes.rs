@@ -162,6 +162,9 @@ impl From<Error> for Failure {
             Error::StepOutdated { step } => failure = failure.with("step", step.to_string()),
             _ => {}
         }
+        if let Some(holder) = error.holder() {
+            failure = failure.with("holder", holder);
+        }
         if let Some(position) = error.report().and_then(Report::position) {
             failure = failure.with("position", position);
         }

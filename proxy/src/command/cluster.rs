@@ -1,6 +1,8 @@
 //! `everlock cluster …`: the arguments and errors that its commands share.
 
 mod assessment;
+mod clients;
+mod history;
 mod init;
 mod known_locks;
 mod moving;

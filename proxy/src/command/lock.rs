@@ -2,6 +2,7 @@
 //!
 //! Invariant: the command starts under a valid lock, and `supervise` ends it before the lock expires.
 
+mod audit;
 mod descendants;
 mod held;
 mod job;
@@ -14,7 +15,7 @@ mod warden;
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -23,16 +24,19 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_MIN_HOLD};
 use everlock::{Error, OwnerId};
 
+use self::audit::Audit;
 use self::held::HeldLock;
 use self::processes::Program;
 use self::supervise::supervise;
 pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
+use crate::audit::Event;
 use crate::client::waiting::wait_for;
 use crate::client::{
-    ClientArgs, KeyArgs, MAX_NOTE_BYTES, MAX_WAIT, Options, Owner, RetryArgs, nesting, note,
+    ClientArgs, KeyArgs, LockClient, MAX_NOTE_BYTES, MAX_WAIT, Options, Owner, RetryArgs, nesting,
+    note,
 };
 use crate::settings::{duration, shown};
-use crate::terminal::output::{Result, print_stderr};
+use crate::terminal::output::{Failure, Result, print_stderr};
 use crate::terminal::signals::{OF_USERS, Signals, end_by};
 
 /// The library's default for a lock that renews itself replaces this one if it is longer.
@@ -96,6 +100,10 @@ pub(super) struct LockArgs {
     /// Show no host, command or process id to others
     #[arg(long, conflicts_with = "note")]
     no_note: bool,
+    /// Append lines of JSON to this file: whether the job got the lock, who had it otherwise, and how
+    /// the job ended
+    #[arg(long, value_name = "FILE", env = "EVERLOCK_AUDIT_LOG")]
+    audit_log: Option<PathBuf>,
     #[command(flatten)]
     retry: RetryArgs,
     #[command(flatten)]
@@ -115,15 +123,24 @@ impl LockArgs {
         Ok(lease)
     }
 
+    fn open_audit(&self, matches: &ArgMatches, owner: &OwnerId) -> Result<Option<Audit>> {
+        let Some(path) = &self.audit_log else { return Ok(None) };
+        let (identity, prefix) = (self.client.identity(matches)?, self.client.key_prefix()?);
+        Audit::open(path, identity, (&prefix, &self.keys), owner).map(Some)
+    }
+
     pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
         let lease = self.checked_lease()?;
         let min_hold = self.min_hold.unwrap_or_default();
-        let note = self.note.unwrap_or_else(|| default_note(&self.command));
+        let note = self.note.clone().unwrap_or_else(|| default_note(&self.command));
         let uuid = if self.no_note {
             OwnerId::fresh()
         } else {
             OwnerId::fresh().with_note(&note).map_err(Error::from)?
         };
+        let audit = self.open_audit(matches, &uuid)?;
+        let refused =
+            |failure: &Failure| audit.iter().for_each(|it| it.failed(Event::Refused, failure));
         let no_wait = self.if_held.map(|_| Duration::ZERO);
         let mut options = Options {
             lease,
@@ -135,10 +152,11 @@ impl LockArgs {
         };
         let opening =
             self.client.open_to_acquire(matches, &self.keys, Owner::own(uuid), &mut options);
-        let client = opening.await?;
+        let client = opening.await.inspect_err(refused)?;
         let mut signals = Signals::listen()?;
         signals.add(&OF_USERS)?;
-        let mut acquired = match wait_for(&client, &options, &mut signals).await {
+        let waited = wait_for(&client, &options, &mut signals).await;
+        let mut acquired = match waited.map(|it| it.inspect_err(refused)) {
             Ok(Ok(acquired)) => acquired,
             Ok(Err(failure)) if failure.is_contended() && self.if_held == Some(IfHeld::Skip) => {
                 client.finish_rebuilds().await;
@@ -148,6 +166,8 @@ impl LockArgs {
             Err(signal) => return Ok(end_by(signal.as_raw())),
         };
         let acquired_at = SystemClock.now();
+        let token = acquired.answer.known.fencing_token;
+        audit.iter().for_each(|it| it.acquired(token));
         // Renewals need not cover the shortest time again.
         let raised = Duration::from_millis(acquired.answer.known.renewal_lease.unwrap_or(0));
         acquired.lease = acquired.lease.min(lease).max(raised);
@@ -164,7 +184,7 @@ impl LockArgs {
                 variables.push((variable, value.to_string()));
             }
         }
-        let held = HeldLock::new(&client, &acquired, self.max_hold, kill_after);
+        let held = HeldLock::new(&client, &acquired, self.max_hold, kill_after, audit.as_ref());
         let program = Program { command: self.command, variables };
         let ended = supervise(program, &held, kill_after, &mut signals).await;
         // A command that can't run here may run on another machine.
@@ -172,8 +192,8 @@ impl LockArgs {
             Ok(status) => !matches!(status.code(), Some(126 | 127)),
             Err(_) => held.has_started(),
         };
-        let is_within_minimum = SystemClock.now().saturating_since(acquired_at) < min_hold;
-        let keeps_minimum = is_within_minimum && has_run && !held.is_revoked();
+        let held_for = SystemClock.now().saturating_since(acquired_at);
+        let keeps_minimum = held_for < min_hold && has_run && !held.is_revoked();
         // Only the lease covers a minimum that the nodes don't keep.
         let must_stay = keeps_minimum && acquired.min_hold.is_zero();
         let released = if !has_run || held.is_revoked() {
@@ -183,27 +203,13 @@ impl LockArgs {
         } else {
             client.finish(acquired.min_hold).await
         };
-        let (status, key) = (ended?, &client.lock.key);
-        match released {
-            Err(failure) if !failure.is_not_held() && must_stay => {
-                print_stderr(&format!(
-                    "warning: the minimum hold may be lost: {failure} (key {key:?})"
-                ));
-            }
-            Err(failure) if !failure.is_not_held() => {
-                let lease = shown(acquired.lease.max(min_hold));
-                print_stderr(&format!(
-                    "the lock could not be released, and ends within {lease}: {failure} (key {key:?})"
-                ));
-            }
-            _ if keeps_minimum
-                && (released.is_err() || client.lock.owner.has_lost_minimum.get()) =>
-            {
-                print_stderr(&format!(
-                    "warning: the minimum hold is lost, since the nodes no longer have the lock: the job {key:?} can run again"
-                ));
-            }
-            _ => {}
+        audit.iter().for_each(|it| it.ended((token, held_for), &ended, &released));
+        let status = ended?;
+        let lease = acquired.lease.max(min_hold);
+        if let Some(problem) =
+            problem_of_release(&client, released, lease, (keeps_minimum, must_stay))
+        {
+            print_stderr(&problem);
         }
         if status.signal().is_none() {
             client.finish_rebuilds().await;
@@ -213,6 +219,34 @@ impl LockArgs {
             (code, _) => ExitCode::from(code.and_then(|code| code.try_into().ok()).unwrap_or(1)),
         })
     }
+}
+
+/// What the user must know of a release. The lock `keeps_minimum` within its minimum hold, and `must_stay` if only its
+/// `lease` covers that.
+fn problem_of_release(
+    client: &LockClient,
+    released: Result<()>,
+    lease: Duration,
+    (keeps_minimum, must_stay): (bool, bool),
+) -> Option<String> {
+    let key = &client.lock.key;
+    Some(match released {
+        Err(failure) if !failure.is_not_held() && must_stay => {
+            format!("warning: the minimum hold may be lost: {failure} (key {key:?})")
+        }
+        Err(failure) if !failure.is_not_held() => {
+            let lease = shown(lease);
+            format!(
+                "the lock could not be released, and ends within {lease}: {failure} (key {key:?})"
+            )
+        }
+        _ if keeps_minimum && (released.is_err() || client.lock.owner.has_lost_minimum.get()) => {
+            format!(
+                "warning: the minimum hold is lost, since the nodes no longer have the lock: the job {key:?} can run again"
+            )
+        }
+        _ => return None,
+    })
 }
 
 /// The names of this host and of the command, as far as they fit, and the id of this process. Without spaces, scripts

@@ -6,6 +6,7 @@
 use std::fmt::Display;
 use std::net::{SocketAddr, TcpListener};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -16,6 +17,7 @@ use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::admin::{self, AdminState};
+use crate::audit::AuditLog;
 use crate::http::connections::{FEWEST_EXTRA, most_extra};
 use crate::http::server::starting::answer_during;
 use crate::http::server::{self, Listeners};
@@ -48,6 +50,8 @@ async fn serve(mut settings: Settings) -> Result<ExitCode> {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
+    let open_audit = |path| AuditLog::open(path, |problem| tracing::error!("{problem}"));
+    let audit = settings.audit_log.as_deref().map(open_audit).transpose()?;
     // Metrics and insights are recorded only if there is an admin listener to read them.
     let has_admin = settings.admin_listen.is_some();
     let recorders = if has_admin {
@@ -106,6 +110,7 @@ async fn serve(mut settings: Settings) -> Result<ExitCode> {
     };
     let (prefix, limits) = (&settings.global_prefix, settings.limits.clone());
     let app = App::new(redlock, prefix, limits, authenticator, recorders);
+    let audit = audit.map(|log| app.audit.get_or_init(|| log));
     app.redlock.sweep_leftovers(&app.start_of_keys());
     let admin = admin.zip(AdminState::new(&app, &settings));
     let admin = admin.and_then(|(listener, state)| optional(admin::start(listener, state)));
@@ -119,9 +124,10 @@ async fn serve(mut settings: Settings) -> Result<ExitCode> {
             std::process::exit(SIGNAL_EXIT + number);
         });
     };
-    if server::run(listeners, app, stopped).await {
+    if server::run(listeners, Arc::clone(&app), stopped).await {
         tracing::info!("shutdown complete");
     }
+    audit.inspect(|log| log.flush());
     // The admin listener stops last, so that operators can observe the shutdown.
     let closing = async {
         if let Some(admin) = admin {

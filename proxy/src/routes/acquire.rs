@@ -13,8 +13,8 @@ use futures_util::future::{Either, TryFutureExt as _};
 use hyper::StatusCode;
 
 use super::common::failure::failure;
-use super::common::linked;
 use super::common::names::{NamedGrant, Names};
+use super::common::{audit, linked};
 use crate::app::App;
 use crate::identity::{Caller, Namespaces};
 use crate::insights::Outcome;
@@ -54,6 +54,7 @@ pub(crate) async fn handle(
         acquired = acquiring => acquired,
         () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining(), None)),
     };
+    audit::acquire(app, &caller.identity, &config, acquired.as_ref().map(|(grant, ..)| grant));
     storage::acquired(app, caller, &config, acquired.is_ok());
     if let Some(pending) = &mut pending {
         pending.outcome = match &acquired {

@@ -1,5 +1,6 @@
 //! The code that several routes use. It depends on no route.
 
+pub(super) mod audit;
 pub(crate) mod failure;
 pub(crate) mod fingerprint;
 pub(super) mod limited;

@@ -7,7 +7,7 @@ use everlock_api::{ExtendRequest, ExtendResponse};
 use hyper::StatusCode;
 
 use super::common::failure::failure;
-use super::common::{limited, locks, outage};
+use super::common::{audit, limited, locks, outage};
 use crate::app::App;
 use crate::identity::Caller;
 use crate::problem::{Answer, Handled};
@@ -30,6 +30,8 @@ pub(crate) async fn handle(app: &App, caller: &Caller, request: ExtendRequest) -
         }
         Err(_) => {}
     }
+    let extended =
+        extended.inspect_err(|it| audit::refused_renewal(app, &caller.identity, &held, it));
     let (extension, step) = extended.map_err(|error| match error {
         // The client may have renewed the lock by another request meanwhile.
         Error::Lost if !held.has_expired(arrived) => outage::late_extension(held.soft_fail),

@@ -9,10 +9,12 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::common::audit;
 use super::common::failure::failure;
 use super::common::fingerprint::fingerprint;
 use super::common::locks::identities;
 use crate::app::App;
+use crate::audit::Event;
 use crate::identity::{Caller, Identity};
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Handled, Problem};
@@ -97,6 +99,7 @@ pub(crate) async fn release_key(
     match &released {
         Ok(occupants) => {
             log("was ended by force", occupants.holders.first().and_then(|it| it.acquisition));
+            audit::ending(app, Event::ForceReleased, (identity, key), &occupants.holders);
             let what = format!("was released by force through {origin}");
             app.insights.trouble(
                 TroubleKind::Forced,

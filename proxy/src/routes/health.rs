@@ -169,7 +169,7 @@ fn problem(app: &App, seen: &everlock::operator::Readiness) -> Option<Problem> {
         (Code::Unavailable, "the clocks of the nodes jumped apart")
     } else if !seen.is_ready() {
         let nodes = seen.nodes.iter().map(|(id, vote)| (id.clone(), Some(vote.clone())));
-        return Some(outage::problem(&everlock::protocol::Report { nodes: nodes.collect() }));
+        return Some(outage::problem(&everlock::protocol::Report::new(nodes.collect())));
     } else if !app.authenticator.is_ready() {
         (Code::AuthUnavailable, "API keys can't be checked")
     } else {

@@ -5,7 +5,7 @@ use everlock_api::{ReleaseRequest, ReleaseResponse};
 use hyper::StatusCode;
 
 use super::common::failure::failure;
-use super::common::limited;
+use super::common::{audit, limited};
 use crate::app::App;
 use crate::identity::Caller;
 use crate::problem::{Answer, Handled};
@@ -21,6 +21,7 @@ pub(crate) async fn handle(app: &App, caller: &Caller, request: ReleaseRequest) 
         }
         Err(_) => {}
     }
+    audit::release(app, &caller.identity, &held, released.as_ref().map(|(it, _)| it.held_for));
     let (released, rest) =
         released.map_err(|error| failure(app, "release", &error, held.soft_fail))?;
     Ok(Answer::json(StatusCode::OK, &ReleaseResponse::of(released, rest)))

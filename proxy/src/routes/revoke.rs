@@ -8,10 +8,12 @@ use everlock::operator::{Acquisition, Revocation};
 use everlock_api::{Code, HAS_ENDED, NOT_HELD, RevokeRequest, RevokeResponse};
 use hyper::StatusCode;
 
+use super::common::audit;
 use super::common::failure::failure;
 use super::common::fingerprint::fingerprint;
 use super::common::locks::identities;
 use crate::app::App;
+use crate::audit::Event;
 use crate::identity::{Caller, Identity};
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Handled, Problem};
@@ -57,6 +59,7 @@ pub(crate) async fn revoke_key(
     for holder in &revocation.holders {
         log("was revoked", holder.acquisition);
     }
+    audit::ending(app, Event::Revoked, (identity, key), &revocation.holders);
     let about = format!("{} {key}", identity.as_str());
     app.insights.trouble(TroubleKind::Revoked, &about, &format!("was revoked through {origin}"));
     Ok(Answer::json(StatusCode::OK, &RevokeResponse::from(revocation)))

@@ -70,7 +70,15 @@ pub(crate) fn describe_status(status: &StatusResponse) -> String {
     let note = note.map(|note| format!(" by {}", printable::line(note)));
     let held_for = status.held_for.map(time);
     let remaining = status.remaining.map(time).filter(|_| !status.blocked);
-    let queue = Some(status.queue_length).filter(|length| *length > 0);
+    let waiters =
+        match (status.waiters.filter(|all| *all > status.queue_length), status.queue_length) {
+            (None, 0) => None,
+            (None, queued) => Some(format!("; {queued} wait in the queue")),
+            (Some(all), 0) => Some(format!("; waiters: at least {all}")),
+            (Some(all), queued) => {
+                Some(format!("; waiters: at least {all}, with {queued} in the queue"))
+            }
+        };
     let parts = [
         Some(state),
         note,
@@ -84,7 +92,7 @@ pub(crate) fn describe_status(status: &StatusResponse) -> String {
                 format!(", free in {time} unless it is extended")
             }
         }),
-        queue.map(|length| format!("; {length} wait in the queue")),
+        waiters,
         status.writers_waiting.map(|count| format!("; writers waiting: {count}")),
     ];
     let holders = status.holders.iter().map(|holder| {

@@ -66,6 +66,11 @@ impl Failure {
         self.0["code"].as_str().unwrap_or_default()
     }
 
+    /// The note of the owner that was in the way.
+    pub(crate) fn holder(&self) -> Option<&str> {
+        self.0["holder"].as_str()
+    }
+
     /// Whether another owner holds the lock, so that waiting may help.
     pub(crate) fn is_contended(&self) -> bool {
         self.exit_code() == CONTENDED

@@ -18,6 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["problem"],
     &["http_client"],
     &["settings"],
+    &["audit"],
     &["printable"],
 ];
 

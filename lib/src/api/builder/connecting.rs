@@ -188,6 +188,7 @@ impl RedlockBuilder {
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),
             observer: self.observer.clone(),
+            on_event: self.on_event.clone(),
             background: Background::new(
                 self.runner(application),
                 self.network.is_none() && self.sources.iter().all(NodeSource::survives),

@@ -10,6 +10,7 @@ use crate::clock::Clock;
 use crate::cluster::InitOptions;
 use crate::entropy::Entropy;
 use crate::node::Node;
+use crate::observe::lock_events::LockEvent;
 use crate::observer::Observer;
 
 /// # The names of keys and owners
@@ -122,7 +123,28 @@ impl RedlockBuilder {
 
 /// # Events and the runtime
 impl RedlockBuilder {
-    /// Receives events.
+    /// Calls `hook` after each wait for a guard, and after each hold, with the same events as in the other languages.
+    ///
+    /// It runs in the caller's task: when the wait ends, and when the guard is released or dropped. So a span gets the
+    /// caller's context, and a hook that blocks does not delay the renewals on
+    /// [the library's thread](crate#runtimes-and-blocking-work). Its panic is caught. A wait that is cancelled has no
+    /// event, and neither have conversions, [leases](crate::Redlock::lease) and locks without a guard.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// let builder = everlock::Redlock::builder().on_event(|event| {
+    ///     println!("{:?} is {} after {:?}", event.name, event.kind, event.duration);
+    /// });
+    /// # builder.memory_nodes(1).connect().await?.mutex("import").lock().await?.release().await
+    /// # }
+    /// ```
+    pub fn on_event(mut self, hook: impl Fn(&LockEvent<'_>) + Send + Sync + 'static) -> Self {
+        self.on_event = Some(Arc::new(hook));
+        self
+    }
+
+    /// Receives the events of the client's inner workings and of its nodes.
     pub fn observer(mut self, value: Arc<dyn Observer>) -> Self {
         self.observer = Some(value);
         self

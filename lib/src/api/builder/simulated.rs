@@ -43,7 +43,13 @@ where
             let (socket, address) = opening.await.map_err(|it| of_connect(&it.into()))?;
             let listener = Listener::same_connection();
             let redis = log_in(socket, listener.clone()).await.map_err(|it| of_connect(&it))?;
-            Ok(Link { redis, listener, renewal: None, addresses: Some([address].into()) })
+            Ok(Link {
+                redis,
+                listener,
+                renewal: None,
+                naming: None,
+                addresses: Some([address].into()),
+            })
         };
         connecting.boxed()
     })

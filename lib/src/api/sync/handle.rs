@@ -132,9 +132,7 @@ pub(crate) async fn release(guard: Guard) -> Result<(), Error> {
 fn ending(was_valid: bool, released: Result<(), Error>) -> Result<(), Error> {
     match released {
         _ if !was_valid => Err(Error::Lost),
-        Err(Error::NotHeld { .. } | Error::HeldByAnother { .. } | Error::NotALock { .. }) => {
-            Err(Error::Lost)
-        }
+        Err(error) if error.shows_loss() => Err(Error::Lost),
         released => released,
     }
 }

@@ -29,7 +29,7 @@ use crate::protocol::quorum::vote_count::{Failure, VoteCount};
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::minimum::whole_millis;
 use crate::protocol::stored::revocation;
-use crate::protocol::vote::{Fault, FaultKind, Vote};
+use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
 use crate::protocol::wait::progress::{FailedAttempt, Progress};
 use crate::protocol::wait::schedule::Schedule;
 
@@ -203,6 +203,7 @@ impl Request {
         let is_revoked = matches!(reason, Failure::Contended { .. })
             && votes.as_ref().is_some_and(|it| revocation::is_refused(it.replies().votes()));
         self.is_revoked.store(is_revoked, Ordering::Relaxed);
+        let holder = votes.as_ref().and_then(|votes| votes.replies().holder());
         let progress = &mut *self.progress.lock();
         // The time of the attempt uses up no retries.
         progress.schedule.after(reason, at, roll);
@@ -210,7 +211,7 @@ impl Request {
         let last = &mut progress.last_failure;
         let is_away = reason == Failure::Unavailable && last.reason == reason;
         let since = if is_away { last.since } else { at };
-        *last = FailedAttempt { reason, votes, at, since, proposed, roll };
+        *last = FailedAttempt { reason, votes, holder, at, since, proposed, roll };
     }
 
     /// The length of the queue, if the last attempt has found it full.
@@ -227,7 +228,7 @@ impl Request {
         } else {
             Some(self.progress.lock().last_failure.clone())
         };
-        let Some(FailedAttempt { reason, votes, at, .. }) = last else {
+        let Some(FailedAttempt { reason, votes, holder, at, .. }) = last else {
             let vote = Vote::Failed(Fault::unsent(FaultKind::Backlog, ""));
             let report = group.report(repeat(Some(&vote)));
             return Error::Unavailable { attempts, report };
@@ -252,7 +253,7 @@ impl Request {
                 }
                 let age = group.clock.now().saturating_since(at);
                 let retry_after = free_in.map(|left| left.saturating_sub(age));
-                Error::Contended { attempts, retry_after, report }
+                Error::Contended { attempts, retry_after, report: Report { holder, ..report } }
             }
             Failure::NotALock if self.spec.want.is_conversion() => Error::NotHeld { report },
             Failure::NotALock => Error::NotALock { attempts, report },

@@ -166,7 +166,7 @@ pub(super) fn report<'a>(
 ) -> Report {
     let named = nodes.iter().zip(votes);
     let named = named.map(|(node, vote)| (node.id().clone(), vote.map(|it| advised(&**node, it))));
-    let mut report = Report { nodes: named.collect() };
+    let mut report = Report::new(named.collect());
     name_unreachable(nodes, &mut report);
     report
 }

@@ -28,6 +28,8 @@ pub struct LockStatus {
     pub holder: Option<Holder>,
     /// The number of requests that wait with [`fifo`](crate::AcquireOptions::fifo). Other waiters are not counted.
     pub queue_length: u32,
+    /// At least this many requests wait, counted [as in a list](crate::operator::ListedLock::waiters).
+    pub waiters: u32,
     /// The number of owners that hold the lock with [`permits`](crate::AcquireOptions::permits) or
     /// [`shared`](crate::AcquireOptions::shared).
     pub permits_held: u32,
@@ -116,6 +118,7 @@ impl Inspector {
             paused_for,
             holder,
             queue_length: queue_length?,
+            waiters: seen.iter().map(|node| node.waiters).max().unwrap_or_default(),
             permits_held,
             holders,
             writers_waiting,

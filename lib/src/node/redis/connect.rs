@@ -10,4 +10,5 @@ pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;
 pub(crate) mod login;
+pub(crate) mod name;
 mod twemproxy;

@@ -1,5 +1,6 @@
 //! Direct access to the server of a node, beside the commands for locks.
 
+pub(crate) mod clients;
 mod evictions;
 mod extension;
 mod moving;

@@ -259,7 +259,7 @@ impl Node {
         }
         let (permits, number) =
             (self.0.permits_of(&op, &vote).map(Arc::new), self.0.number_of(&op));
-        Answer { vote, details: Details { generations: None, permits, number } }
+        Answer { vote, details: Details { permits, number, ..Details::default() } }
     }
 
     /// The node that a rebuild makes of these peers, which get the releases that they have missed.

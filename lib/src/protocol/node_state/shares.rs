@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::holders::{Holders, ShareEntry};
 use super::{NodeState, Reading, reservations, unexpected};
-use crate::names::{OwnerId, Resource};
+use crate::names::{OwnerId, Resource, note};
 use crate::protocol::members::marker::stored::StoredMarker;
 use crate::protocol::op::Op;
 use crate::protocol::rebuild::shares::ShareId;
@@ -73,6 +73,19 @@ impl NodeState {
             _ => return None,
         };
         Some(self.entry_of(op.lock()?, &id)?.permits.clone())
+    }
+
+    /// The note of the holder that has just refused an acquire. Of several holders, it is the one that expires first.
+    pub(crate) fn note_of(&self, op: &Op, vote: &Vote) -> Option<&str> {
+        let lock = op.lock().filter(|_| op.acquires())?;
+        let owner = self.locks.get(lock)?.owner.as_str();
+        let has_holder = matches!(vote.blocker(), Some(Blocker::Holder(_) | Blocker::HigherPermit));
+        if !(has_holder && StoredOwner::is_shares(owner)) {
+            return note(owner).filter(|_| has_holder || matches!(vote, Vote::Queued { .. }));
+        }
+        let ((first, _), _) =
+            self.shares.get(lock)?.entries.iter().min_by_key(|(_, it)| it.expires)?;
+        note(first)
     }
 
     /// The sequence number of the value that an extension or an inspection has just found. For a ping, it is the floor base.

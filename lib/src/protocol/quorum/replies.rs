@@ -33,6 +33,8 @@ pub(crate) struct Details {
     /// The sequence number of the value that an extension or an inspection has found. For a ping, it is the floor base.
     /// For an acquire with a new ticket, it is the node's highest ticket, if that is higher.
     pub(crate) number: Option<u64>,
+    /// The note of the holder that has refused an acquire. No decision depends on it.
+    pub(crate) note: Option<Arc<str>>,
 }
 
 /// The replies to one command so far, by node.
@@ -50,6 +52,8 @@ pub struct Replies {
     earlier_permits: Vec<(usize, Arc<PermitNumbers>)>,
     /// The sequence numbers of the values that the replies show, with their nodes.
     numbers: Vec<(usize, u64)>,
+    /// The notes of the holders that the replies show, with their nodes.
+    notes: Vec<(usize, Arc<str>)>,
     wanted: CountedPermits,
     /// The permits that the votes count for.
     agreed: Option<Arc<PermitNumbers>>,
@@ -68,6 +72,7 @@ impl Replies {
             permits,
             earlier_permits: Vec::new(),
             numbers,
+            notes: Vec::new(),
             wanted: CountedPermits::Most,
             agreed: None,
         }
@@ -83,7 +88,7 @@ impl Replies {
         &mut self,
         node: usize,
         mut reply: Reply,
-        Details { generations, permits, number }: Details,
+        Details { generations, permits, number, note }: Details,
         now: Moment,
     ) {
         let Some(received @ None) = self.all.get_mut(node) else { return };
@@ -99,6 +104,9 @@ impl Replies {
         self.pending -= 1;
         if let Some(number) = number {
             self.numbers.push((node, number));
+        }
+        if let Some(note) = note {
+            self.notes.push((node, note));
         }
         if let Some(generations) = generations {
             self.generations.push((node, generations));
@@ -145,6 +153,21 @@ impl Replies {
     /// The sequence number of the value that an extension or an inspection has found on a node.
     pub(crate) fn number_of(&self, node: usize) -> Option<u64> {
         self.numbers.iter().find(|(of, _)| *of == node).map(|(_, number)| *number)
+    }
+
+    /// The note that more refusals show than any other. A single node may have the value of an owner that is gone.
+    pub(crate) fn holder(&self) -> Option<Arc<str>> {
+        let note = |node| self.notes.iter().find(|(of, _)| *of == node).map(|(_, note)| note);
+        let refusals = self.votes().enumerate();
+        let shown = refusals
+            .filter(|(_, vote)| matches!(vote, Some(Vote::Held { .. } | Vote::Queued { .. })))
+            .map(|(node, _)| note(node));
+        let count = |note| shown.clone().filter(|it| *it == note).count();
+        let most = shown.clone().max_by_key(|note| count(*note))?;
+        shown
+            .clone()
+            .all(|other| other == most || count(other) < count(most))
+            .then(|| most.cloned())?
     }
 
     /// Whether the markers must be compared soon, since a vote did not count.

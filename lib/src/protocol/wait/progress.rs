@@ -29,6 +29,8 @@ pub(crate) struct FailedAttempt {
     pub(crate) reason: Failure,
     /// `None` if the nodes were not asked.
     pub(crate) votes: Option<Arc<VoteCount>>,
+    /// The note of the holder that it has found.
+    pub(crate) holder: Option<Arc<str>>,
     pub(crate) at: Moment,
     /// The end of the first attempt that found no quorum of nodes, if this one found none either.
     pub(crate) since: Moment,
@@ -42,7 +44,7 @@ impl FailedAttempt {
     /// No attempt was made, since another request of this process has the lock: for `free_in` at most, if that is known.
     pub(crate) const fn behind_others(free_in: Option<Duration>, now: Moment) -> Self {
         let reason = Failure::Contended { free_in, split: false };
-        Self { reason, votes: None, at: now, since: now, proposed: 0, roll: 0.0 }
+        Self { reason, votes: None, holder: None, at: now, since: now, proposed: 0, roll: 0.0 }
     }
 
     /// No quorum has answered a request that counts no votes.
@@ -50,6 +52,7 @@ impl FailedAttempt {
         Self {
             reason: Failure::Unavailable,
             votes: None,
+            holder: None,
             at: now,
             since: now,
             proposed: 0,
@@ -106,6 +109,11 @@ impl Progress {
         // Its own votes have its position in the nodes' queues.
         let has_position = has_ticket && own.is_contended() && other.is_contended();
         let votes = own.votes.take().filter(|_| has_position).or_else(|| other.votes.clone());
-        *own = FailedAttempt { since: other.since.max(own.since), votes, ..*other };
+        *own = FailedAttempt {
+            since: other.since.max(own.since),
+            votes,
+            holder: other.holder.clone(),
+            ..*other
+        };
     }
 }

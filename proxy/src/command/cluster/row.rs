@@ -8,6 +8,8 @@ use everlock_api::{millis, millis_up};
 use serde::Serialize;
 
 use super::assessment::Assessment;
+use super::clients::Clients;
+use super::history::Period;
 use super::known_locks::KnownLocks;
 use crate::routes::common::pause::PauseNotice;
 use crate::terminal::output::for_the_command;
@@ -67,6 +69,15 @@ pub(super) struct NodeRow {
     /// Likewise, but only in `cluster status`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) known_locks: Option<KnownLocks>,
+    /// The last time for which this node did not vote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_wait: Option<Period>,
+    /// Only in `cluster status`, and the same in all rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_pause: Option<Period>,
+    /// Likewise.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) clients: Vec<Clients>,
 }
 
 /// A node in a Redis Cluster.
@@ -187,6 +198,7 @@ impl NodeRow {
     /// Adds what only the markers of all nodes together show.
     pub(super) fn complete(&mut self, overview: &Overview, node: &NodeOverview) {
         (self.format, self.evicts) = (node.format, node.evicts);
+        self.last_wait = node.last_wait.map(Period::of);
         if node.format.is_some() {
             self.max_lease = Some(millis(overview.max_lease));
             self.recovery_wait = Some(millis(overview.recovery_wait));

@@ -13,6 +13,8 @@ use everlock::internal::{
 };
 
 use super::assessment::{AssessedServer, Assessment, Deployment, HashSlots, Move};
+use super::clients::Clients;
+use super::history::{Period, last_pause};
 use super::known_locks::KnownLocks;
 use super::row::NodeRow;
 use crate::routes::common::pause::PauseNotice;
@@ -55,7 +57,11 @@ impl ClusterStatusArgs {
             Some(pause) => Some(KnownLocks::read(pause).await),
             None => None,
         };
+        let last_pause = state.overview.as_ref().and_then(last_pause);
+        let clients = Clients::by_version(cluster.clients().await);
         if is_json() {
+            state.rows.iter_mut().for_each(|row| row.last_pause.clone_from(&last_pause));
+            state.rows.iter_mut().for_each(|row| row.clients.clone_from(&clients));
             state.rows.iter_mut().for_each(|row| row.known_locks.clone_from(&known));
             state.rows.iter_mut().for_each(|row| row.deployment.clone_from(&assessment));
             let json = serde_json::to_string_pretty(&state.rows);
@@ -64,6 +70,11 @@ impl ClusterStatusArgs {
             state.print_table();
             if let Some(known) = known {
                 println!("{}", known.text());
+            }
+            state.print_history(last_pause.as_ref());
+            if !clients.is_empty() {
+                let lines: Vec<_> = clients.iter().map(Clients::text).collect();
+                println!("\nconnections, with those of this command:\n{}", lines.join("\n"));
             }
             if let Some(assessment) = assessment {
                 println!("\n{}", assessment.lines().join("\n"));
@@ -210,6 +221,19 @@ impl ClusterState {
             has_init: first_wait.is_some(),
             if_empty: String::new(),
         })
+    }
+
+    /// The wait of a single node is its pause.
+    fn print_history(&self, last_pause: Option<&Period>) {
+        let pause = last_pause.map(|pause| format!("new locks were last paused {}", pause.text()));
+        let wait = |row: &NodeRow| {
+            Some(format!("{} last did not vote {}", row.node, row.last_wait.as_ref()?.text()))
+        };
+        let waits = self.rows.iter().filter(|_| self.nodes.len() > 1).filter_map(wait);
+        let lines: Vec<_> = pause.into_iter().chain(waits).collect();
+        if !lines.is_empty() {
+            println!("\n{}", lines.join("\n"));
+        }
     }
 
     pub(super) fn print_table(&self) {

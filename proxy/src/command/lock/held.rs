@@ -12,8 +12,10 @@ use everlock::internal::{Renewal, Renewed};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
+use super::audit::Audit;
 use super::schedule::Schedule;
 use super::warden::READ_CLOCK_EVERY;
+use crate::audit::Event;
 use crate::client::{Acquired, LockClient};
 use crate::settings::shown;
 use crate::terminal::output::Failure;
@@ -27,6 +29,7 @@ const FINISH_RENEWAL_WITHIN: Duration = Duration::from_millis(500);
 /// failed renewal does not end it, and a renewal that succeeds after its end does not restore it.
 pub(super) struct HeldLock<'a> {
     client: &'a LockClient,
+    audit: Option<&'a Audit>,
     lease: Duration,
     min_hold: Duration,
     /// `--max-hold`, and its end.
@@ -47,6 +50,7 @@ impl<'a> HeldLock<'a> {
         acquired: &Acquired,
         max_hold: Option<Duration>,
         kill_after: Duration,
+        audit: Option<&'a Audit>,
     ) -> Self {
         let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
         // The first lease may cover a minimum hold. That must not delay the news of a revocation or a loss.
@@ -61,6 +65,7 @@ impl<'a> HeldLock<'a> {
         let used = acquired.lease.saturating_sub(acquired.valid_until.saturating_since(now));
         Self {
             client,
+            audit,
             lease: acquired.lease,
             min_hold: acquired.min_hold,
             max_hold,
@@ -150,6 +155,12 @@ impl<'a> HeldLock<'a> {
             Err(failure) if failure.is_not_held() => Renewed::Gone,
             Err(_) => Renewed::Unknown,
         };
+        // An outage fails many renewals in a row.
+        if let (Some(audit), Err(failure)) = (self.audit, &extended)
+            && self.failure.borrow().as_ref().is_none_or(|last| last.code() != failure.code())
+        {
+            audit.failed(Event::RenewalRefused, failure);
+        }
         self.failure.replace(extended.err());
         renewed
     }

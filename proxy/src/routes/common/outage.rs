@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn the_remedy_for_a_node_that_evicts_keys_is_passed_on() {
         let vote = Vote::Failed(Fault::unsent(FaultKind::OutOfMemory, "give it more memory"));
-        let report = Report { nodes: vec![(NodeId::new("a"), Some(vote))] };
+        let report = Report::new(vec![(NodeId::new("a"), Some(vote))]);
         assert!(problem(&report).message.ends_with("give it more memory"));
     }
 
@@ -91,7 +91,7 @@ mod tests {
         let seconds = |problem: Problem| problem.answer(None).headers[RETRY_AFTER].clone();
         for (last, of_holder) in [(failed, "1"), (guarded.clone(), "300")] {
             let votes = [Vote::Pong, guarded.clone(), last];
-            let report = Report { nodes: votes.map(|vote| (NodeId::new("a"), Some(vote))).into() };
+            let report = Report::new(votes.map(|vote| (NodeId::new("a"), Some(vote))).into());
             assert_eq!(seconds(problem(&report)), "300");
             assert_eq!(seconds(problem_of_holder(&report)), of_holder);
         }

@@ -1,6 +1,7 @@
 //! API keys, licences and identities.
 
 mod api_keys;
+mod audit;
 mod canaries;
 mod deleted_keys;
 mod direct_clients;

@@ -8,6 +8,7 @@ mod descendants;
 mod endings;
 mod forced;
 mod gateway;
+mod incidents;
 mod jobs;
 mod late;
 mod losses;

@@ -27,8 +27,8 @@ const CONNECTION: [&str; 9] = [
     "unsubscribe",
 ];
 /// Commands that the client tries, but doesn't need. They set the name of the client library, and
-/// read whether every write is synced.
-const OPTIONAL: [&str; 2] = ["client|setinfo", "config|get"];
+/// read whether every write is synced, and who is connected.
+const OPTIONAL: [&str; 3] = ["client|setinfo", "config|get", "client|list"];
 
 /// The rules of the user in the document.
 fn rules() -> &'static str {

@@ -3,6 +3,7 @@
 mod collector;
 mod counts;
 mod outage;
+mod recipe;
 mod settings;
 
 use everlock_testkit::{RedisCluster, RedisServer, Signal, eventually};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::{join, join3};
 use redis::aio::MultiplexedConnection;
 use redis::{FromRedisValue, Pipeline, RedisResult, Script, Value};
 
@@ -118,9 +118,13 @@ impl Connection {
 
     /// Reads this `section` of `INFO`, or the whole answer.
     async fn identify(link: Link, section: Option<&str>) -> Result<Self, Fault> {
-        let Link { mut redis, listener, renewal, addresses } = link;
+        let Link { mut redis, listener, renewal, naming, addresses } = link;
+        let (mut other, mut info) = (redis.clone(), redis::cmd("INFO"));
+        // A server that forbids names still works.
+        let named = async { other.send_packed_command(&naming?).await.ok() };
         // If the server refuses the connection, its first answer is the reason.
-        let info = redis.send_packed_command(redis::cmd("INFO").arg(section)).await.and_then(text);
+        let (info, _) = join(redis.send_packed_command(info.arg(section)), named).await;
+        let info = info.and_then(text);
         let info =
             info.map_err(|error| errors::lacks("INFO", errors::of_command("INFO", &error)))?;
         let (info, known) = (Info::new(&info), Arc::<KnownFacts>::default());

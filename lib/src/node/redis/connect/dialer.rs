@@ -23,6 +23,7 @@ use super::handshake::Handshakes;
 use super::link::{Connect, Link};
 use super::listener::Listener;
 use super::login::{Login, auth};
+use super::name::naming;
 use super::twemproxy::Probe;
 use crate::config::Credentials;
 use crate::node::redis::access::{Address, ServerAccess};
@@ -96,7 +97,9 @@ impl Dialer {
 
     async fn open_once(&self, address: &Address) -> Result<Link, Fault> {
         let credentials = self.login.credentials().await?;
-        let (mut redis, listener) = match self.resp3(address, credentials.as_ref()).await? {
+        let opened = self.resp3(address, credentials.as_ref()).await?;
+        let naming = Some(naming(opened.is_some().then_some(3)));
+        let (mut redis, listener) = match opened {
             Some(opened) => opened,
             None => (self.resp2(address, credentials.as_ref()).await?, self.listener(address)),
         };
@@ -106,7 +109,7 @@ impl Dialer {
             selected.map_err(|error| errors::of_command("SELECT", &error))?;
         }
         let renewal = self.login.renewal(&redis, credentials);
-        Ok(Link { redis, listener, renewal, addresses: self.resolver.last_answer() })
+        Ok(Link { redis, listener, renewal, naming, addresses: self.resolver.last_answer() })
     }
 
     /// With RESP3, a connection can have subscriptions and send other commands. `None` if RESP2 must be used.
@@ -175,10 +178,13 @@ impl Dialer {
     pub(crate) async fn feed(&self, address: &Address) -> Option<Feed> {
         let credentials = self.login.credentials().await.ok()?;
         let mut feed = Feed::over(self.socket(address).await.ok()?);
-        if let Some(credentials) = credentials {
-            feed.send(auth(&credentials));
+        credentials.iter().for_each(|credentials| feed.send(auth(credentials)));
+        feed.send(naming((!self.is_resp2.load(Ordering::Relaxed)).then_some(2)));
+        if credentials.is_some() {
             feed.next().await.filter(|heard| !matches!(heard, Heard::Error(_)))?;
         }
+        // The server may forbid names.
+        feed.next().await?;
         Some(feed)
     }
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
-use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
+use redis::{Cmd, RedisResult};
 
 use super::listener::Listener;
 use super::login::LoginRenewal;
@@ -22,6 +22,8 @@ pub(crate) struct Link {
     pub(crate) listener: Listener,
     /// `None` if the credentials never change.
     pub(crate) renewal: Option<LoginRenewal>,
+    /// The command that gives it its [name](super::name). `None` if the connection is the application's.
+    pub(crate) naming: Option<Cmd>,
     /// The answer of DNS that has led to the server. `None` if the library has not asked for it.
     pub(crate) addresses: Option<Arc<[SocketAddr]>>,
 }
@@ -33,7 +35,7 @@ where
 {
     let link = |connected: RedisResult<MultiplexedConnection>| {
         let redis = connected.map_err(|error| errors::of_connect(&error))?;
-        Ok(Link { redis, listener: Listener::none(), renewal: None, addresses: None })
+        Ok(Link { redis, listener: Listener::none(), renewal: None, naming: None, addresses: None })
     };
     Arc::new(move || connect().map(link).boxed())
 }

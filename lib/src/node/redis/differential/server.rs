@@ -206,7 +206,7 @@ impl TestServer {
         let reply = replies::reply(op, answers, reading.as_ref());
         let permits = shares::permits(op, answers, &reply.vote).map(Arc::new);
         let number = replies::number_of(op, answers, reading.as_ref());
-        (reply, Details { generations: None, permits, number })
+        (reply, Details { generations: None, permits, number, note: replies::note_of(op, answers) })
     }
 
     pub(super) async fn recover(&mut self, request: RecoveryOp) -> Result<Response, Fault> {

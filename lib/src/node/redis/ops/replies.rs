@@ -2,11 +2,13 @@
 //!
 //! Invariant: an answer that can't be read is a fault, and never a vote.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
 
 use super::shares;
+use crate::names::note;
 use crate::node::redis::codec::values::{acquired_at, bytes, held, lock, number, queued, text};
 #[cfg(feature = "test-util")]
 use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
@@ -113,6 +115,19 @@ pub(crate) fn number_of(op: &Op, values: &[Value], reading: Option<&Reading<'_>>
     Entry::of_value(bytes(value)?).map(Entry::number)
 }
 
+/// The note of the holder that has refused an acquire.
+pub(crate) fn note_of(op: &Op, values: &[Value]) -> Option<Arc<str>> {
+    let [Value::Array(answer)] = values else { return None };
+    let (word, fields) = answer.split_first().filter(|_| op.acquires())?;
+    let owner = match (text(word)?, fields) {
+        // Other Redlock clients may use `#` in their secrets.
+        ("held", [_, value, _]) | ("queued", [_, _, value, _]) => Entry::parse(text(value)?)?.1,
+        ("refused", [_, _, member, _]) => text(member)?,
+        _ => return None,
+    };
+    note(owner).map(Arc::from)
+}
+
 /// `None` if the answer can't be read.
 fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
     if op.opens_shares() {
@@ -148,7 +163,7 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
                     reading?.taken(*token, false, Some(FencingToken::new(number(floor)?)))
                 }
                 ("newer", [highest, _]) => counted(Vote::Newer { number: text(highest)?.parse().ok()? })?,
-                ("queued", [position, length, _]) => counted(queued(position, length)?)?,
+                ("queued", [position, length, _, _]) => counted(queued(position, length)?)?,
                 ("queue-full", [length, _]) => Vote::QueueFull { length: number(length)? },
                 ("held", [left, value, _]) => counted(held(left, value)?)?,
                 ("not-a-lock", [_]) => counted(Vote::NotALock)?,

@@ -283,9 +283,9 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         (Op::AcquireShare { .. }, "queue-full", [length]) => {
             Vote::QueueFull { length: number(length)? }
         }
-        (_, "queued", [position, length]) => queued(position, length)?,
+        (_, "queued", [position, length] | [position, length, _]) => queued(position, length)?,
         (_, "held", [left, value]) => held(left, value)?,
-        (_, "refused", [left, acquired_at]) => {
+        (_, "refused", [left, acquired_at] | [left, acquired_at, _]) => {
             Vote::Held { remaining: millis(left), since: Some(number(acquired_at)?) }
         }
         (Op::AcquireShare { .. }, "newer", [highest] | [highest, _, _]) => {

@@ -4,8 +4,9 @@
 -- ARGV[1]  the value that the lock would get (see protocol/stored/entry.rs)   ARGV[2]  the lease in milliseconds, or
 --          0 to wait only   ARGV[3]  the token   ARGV[4]  1 to adopt the value of another request of the owner
 -- ARGV[5]  the request that waits, if it does   ARGV[6]  its ticket   ARGV[7]  1 if the ticket is new
--- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queued position length |
---          queue-full length; and last, for a new ticket: 1 if it is higher than all before it, or else the highest
+-- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queue-full length |
+--          queued position length, with the key's value unless the request only waits;
+--          and last, for a new ticket: 1 if it is higher than all before it, or else the highest
 --
 -- A request's first round usually sends SET NX and ZADD instead. This script also sees who has the key:
 --
@@ -64,7 +65,7 @@ if is_own and not (is_same_request and ahead > 0) then
   -- The owner may rely on the longer lease of its other request.
   lease = math.max(lease, call('PTTL', KEYS[1]))
 elseif ahead > 0 then
-  return {'queued', ahead, length, accepted}
+  return {'queued', ahead, length, stored or '', accepted}
 elseif stored then
   return {'held', call('PTTL', KEYS[1]), stored, accepted}
 else

@@ -8,9 +8,9 @@
 --          `@` with the step that a conversion follows, and `=` with the permits that the owner has on other nodes, if any
 -- ARGV[9…11]  see tickets.lua
 -- Replies  permit (granted by join.lua); or granted total permits | unfenced total permits floor | held ttl value |
---          refused ttl acquired_at | newer number, with the total and the permits of an entry that
---          the request could adopt | absent | not-a-lock | queued position length | queue-full length,
---          and last, for a new ticket: 1 if it is higher than all before it, or else the highest
+--          refused ttl acquired_at, with the member of the entry that expires first | newer number, with the total and the
+--          permits of an entry that the request could adopt | absent | not-a-lock | queued position length value |
+--          queue-full length, and last, for a new ticket: 1 if it is higher than all before it, or else the highest
 
 --include join.lua
 --include entry.lua
@@ -38,12 +38,12 @@ end
 
 -- Nodes with the same holders give the same `acquired_at`, so that the client can tell them from colliding attempts.
 local function refusal(acquired_at)
-  local first = tonumber(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2])
+  local holder, first = unpack(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '+inf', 'WITHSCORES', 'LIMIT', 0, 1))
   if not acquired_at and first then
     local holders = table.concat(call('ZRANGEBYSCORE', INDEX, 1, TOTALS, 'LIMIT', 0, 1000), ' ')
     acquired_at = BEYOND_TOTAL + 1 + tonumber(sub(redis.sha1hex(holders), 1, 7), 16)
   end
-  return {'refused', (first or now_ms) - now_ms, acquired_at or BEYOND_TOTAL, accepted}
+  return {'refused', (first or now_ms) - now_ms, acquired_at or BEYOND_TOTAL, holder or '', accepted}
 end
 
 -- The permits for a new entry, or nil and the reply.
@@ -142,7 +142,7 @@ end
 local asked = own and entry(head)
 -- An earlier round of this request does not let it overtake the waiters ahead of it.
 local repeated = own and is_of_request(own, asked)
-if ahead > 0 and (repeated or not own) then return {'queued', ahead, length, accepted} end
+if ahead > 0 and (repeated or not own) then return {'queued', ahead, length, value or '', accepted} end
 if state ~= 'free' and state ~= 'shared' and not has_key then
   return {'held', call('PTTL', LOCK), value, accepted}
 end

@@ -3,12 +3,14 @@
 //! That costs the server two more commands. So a client that finds one free lock after another leaves them out, and its
 //! first refusal takes a second round.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
 use super::task::QueuedOp;
 use crate::clock::Moment;
+use crate::names::note;
 use crate::node::Purpose;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::ops::{KnownState, commands, replies};
@@ -55,16 +57,17 @@ impl Refusals {
         write.len() - before
     }
 
-    /// Takes a request's part from the `answers` to these commands, and puts another owner into its `vote`.
+    /// Takes a request's part from the `answers` to these commands, and puts another owner into its `vote`. Returns that
+    /// owner's note.
     pub(super) fn explain(
         &mut self,
         request: &QueuedOp,
         vote: &mut Vote,
         answers: &mut &[Value],
         now: Moment,
-    ) {
+    ) -> Option<Arc<str>> {
         let (Some(op), Op::Acquire { owner: own, .. }) = (inspection(request), &request.op) else {
-            return;
+            return None;
         };
         let is_refused = *vote == Vote::Exists;
         (self.free, self.last_at) = (if is_refused { 0 } else { self.free.saturating_add(1) }, now);
@@ -74,6 +77,8 @@ impl Refusals {
             && *owner != *own.as_str()
         {
             *vote = Vote::Held { remaining, since: acquired_at };
+            return acquired_at.and(note(&owner)).map(Arc::from);
         }
+        None
     }
 }

@@ -105,12 +105,20 @@ fn fail_all(requests: Vec<QueuedOp>, fault: Fault) -> Fault {
     fault
 }
 
-fn details(op: &Op, answers: &[Value], reading: Option<&Reading<'_>>, vote: &Vote) -> Details {
+/// `note` is that of a holder that other commands have read.
+fn details(
+    op: &Op,
+    answers: &[Value],
+    reading: Option<&Reading<'_>>,
+    vote: &Vote,
+    note: Option<Arc<str>>,
+) -> Details {
     let generations = reading.and_then(|it| it.marker?.generations());
     Details {
         generations: generations.filter(|_| op.needs_marker()).cloned(),
         permits: shares::permits(op, answers, vote).map(Arc::new),
         number: replies::number_of(op, answers, reading),
+        note: note.or_else(|| replies::note_of(op, answers)),
     }
 }
 
@@ -339,7 +347,7 @@ impl Session<'_> {
                 if let (Some(unwritten), Some(clock)) = (self.unwritten, &mut reply.clock) {
                     unwritten.replace(&mut clock.baseline);
                 }
-                self.refusals.explain(&request, &mut reply.vote, &mut holders, now);
+                let note = self.refusals.explain(&request, &mut reply.vote, &mut holders, now);
                 if let Some(fault) =
                     retired.as_ref().filter(|_| retirement::is_release(&request.op))
                 {
@@ -350,8 +358,10 @@ impl Session<'_> {
                 }
                 let must_wait = self.restrict(&request.op, &mut reply.vote, is_late, now);
                 self.activity.answered(&request.op, &reply.vote, now);
-                let (sender, details) =
-                    (request.sender, details(&request.op, own, reading.as_ref(), &reply.vote));
+                let (sender, details) = (
+                    request.sender,
+                    details(&request.op, own, reading.as_ref(), &reply.vote, note),
+                );
                 if must_wait {
                     self.late.push(LateReply { arrived: now, sender, reply, details });
                 } else {

@@ -133,6 +133,7 @@ impl Driver {
             votes: None,
             at: now,
             since: now,
+            holder: None,
             proposed: self.event_index,
             roll: 0.0,
         }

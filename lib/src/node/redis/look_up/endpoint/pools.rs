@@ -77,7 +77,7 @@ where
             async move { pooled.for_reading().await.ok().map(feed) }.boxed()
         };
         let listener = Listener::second_connection(Box::new(open), false);
-        Link { redis, listener, renewal: None, addresses: None }
+        Link { redis, listener, renewal: None, naming: None, addresses: None }
     }
 
     /// The application may hold all connections while it waits for a lock, so a full pool is no reason to wait.

@@ -1,0 +1,96 @@
+//! The audit log: one line of JSON for each event of a lock. `docs/reference/metrics.md` has its format.
+//!
+//! Invariant: a line has no owner id and no API key, and is one line whatever the names and notes contain.
+
+mod file;
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use serde::Serialize;
+
+use self::file::LogFile;
+use crate::printable;
+
+#[derive(Clone, Copy, Default, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Event {
+    #[default]
+    Acquired,
+    Refused,
+    Released,
+    RenewalRefused,
+    ReleaseRefused,
+    /// Only `everlock lock` knows that, since it ends its command.
+    Lost,
+    Revoked,
+    ForceReleased,
+}
+
+/// One line, without its time.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Entry<'a> {
+    pub(crate) event: Event,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) identity: Option<&'a str>,
+    pub(crate) key: &'a str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub(crate) also: &'a [String],
+    /// The note of the owner that the event concerns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) note: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held_for: Option<u64>,
+    /// The code of the error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<&'a str>,
+    /// The note of the owner that was in the way.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) holder: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) message: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) exit_code: Option<i32>,
+}
+
+/// Dropping it waits a moment for the last lines.
+pub(crate) struct AuditLog(LogFile);
+
+impl AuditLog {
+    /// `-` is standard output. `warn` gets the problems of later writes, on another thread.
+    pub(crate) fn open(path: &Path, warn: fn(&str)) -> Result<Self, String> {
+        LogFile::open(path, warn).map(Self).map_err(|error| {
+            format!(
+                "--audit-log: {} can't be written: {error}. Name a file in a folder that this user may write to",
+                path.display()
+            )
+        })
+    }
+
+    /// Never waits for the file.
+    pub(crate) fn write(&self, entry: &Entry<'_>) {
+        #[derive(Serialize)]
+        struct Line<'a> {
+            time: String,
+            #[serde(flatten)]
+            entry: &'a Entry<'a>,
+        }
+        let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+        let line = serde_json::to_string(&Line { time, entry });
+        self.0.append(&printable::line(&line.expect("these types can be written as JSON")));
+    }
+
+    /// Waits a moment for the lines so far.
+    pub(crate) fn flush(&self) {
+        self.0.flush();
+    }
+}
+
+impl Drop for AuditLog {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}

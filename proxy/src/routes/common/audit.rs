@@ -1,0 +1,93 @@
+//! Writes the results of requests to the audit log, if the proxy has one.
+
+use std::time::Duration;
+
+use everlock::operator::ListedHolder;
+use everlock::{Error, Grant, OwnerId};
+use everlock_api::{AcquireConfig, Code, Held, millis};
+
+use crate::app::App;
+use crate::audit::{Entry, Event};
+use crate::identity::Identity;
+
+pub(in crate::routes) fn acquire(
+    app: &App,
+    identity: &Identity,
+    config: &AcquireConfig,
+    result: Result<&Grant, &Error>,
+) {
+    let Some(log) = app.audit.get() else { return };
+    let (identity, key, also) = (Some(identity.as_str()), &config.key, &config.also);
+    let entry = Entry { identity, key, also, ..Entry::default() };
+    match result {
+        Ok(grant) => {
+            let (note, token) = (grant.owner().note(), Some(grant.token().as_u64()));
+            log.write(&Entry { event: Event::Acquired, note, token, ..entry });
+        }
+        Err(error) => {
+            let owner = OwnerId::new(&*config.uuid).ok();
+            let (note, holder) = (owner.as_ref().and_then(OwnerId::note), error.holder());
+            log.write(&Entry {
+                event: Event::Refused,
+                note,
+                holder,
+                reason: Some(reason(error)),
+                ..entry
+            });
+        }
+    }
+}
+
+/// `result` has the time for which the lock was held.
+pub(in crate::routes) fn release(
+    app: &App,
+    identity: &Identity,
+    held: &Held,
+    result: Result<Option<Duration>, &Error>,
+) {
+    let Some(log) = app.audit.get() else { return };
+    log.write(&Entry {
+        event: if result.is_ok() { Event::Released } else { Event::ReleaseRefused },
+        held_for: result.ok().flatten().map(millis),
+        reason: result.err().map(reason),
+        ..of_holder(identity, held)
+    });
+}
+
+pub(in crate::routes) fn refused_renewal(
+    app: &App,
+    identity: &Identity,
+    held: &Held,
+    error: &Error,
+) {
+    let Some(log) = app.audit.get() else { return };
+    let (event, reason) = (Event::RenewalRefused, Some(reason(error)));
+    log.write(&Entry { event, reason, ..of_holder(identity, held) });
+}
+
+/// One line for each of the `holders` that an operator has ended, or one without a holder.
+pub(in crate::routes) fn ending(
+    app: &App,
+    event: Event,
+    (identity, key): (&Identity, &str),
+    holders: &[ListedHolder],
+) {
+    let Some(log) = app.audit.get() else { return };
+    let entry = || Entry { event, identity: Some(identity.as_str()), key, ..Entry::default() };
+    for holder in holders {
+        let (note, held_for) = (holder.note.as_deref(), holder.held_for.map(millis));
+        log.write(&Entry { note, held_for, ..entry() });
+    }
+    if holders.is_empty() {
+        log.write(&entry());
+    }
+}
+
+fn of_holder<'a>(identity: &'a Identity, held: &'a Held) -> Entry<'a> {
+    let (identity, note) = (Some(identity.as_str()), held.owner.note());
+    Entry { identity, key: &held.key, also: &held.also, note, ..Entry::default() }
+}
+
+fn reason(error: &Error) -> &'static str {
+    if error.is_overloaded() { Code::TooManyRequests } else { Code::of(error) }.name()
+}
