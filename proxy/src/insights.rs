@@ -3,8 +3,8 @@
 //! It keeps totals for the busiest keys, and the advisor's samples for the busiest groups of keys. It does not
 //! know the requests of other proxies. Without an admin listener it records nothing.
 //!
-//! Invariant: memory is bounded, whatever clients send. Each request locks one mutex for a few
-//! microseconds.
+//! Invariant: memory is bounded, whatever clients send. Each request locks one mutex, for a few
+//! microseconds on average.
 
 mod activity;
 pub(crate) mod advisor;
@@ -16,17 +16,17 @@ mod occupancy;
 mod samples;
 mod troubles;
 
-pub use self::samples::{Highest, KeySamples, Suggestion};
+pub use self::samples::{Highest, KeySamples};
 pub(crate) use self::troubles::TroubleKind;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::AttemptCounter;
-use everlock_api::millis;
+use everlock_api::{Code, millis};
+use hyper::StatusCode;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -38,15 +38,18 @@ use self::long_waits::LongWaits;
 use self::occupancy::Occupancy;
 use self::samples::Window;
 use self::troubles::Troubles;
+use crate::problem;
 
 /// The load is that of the last one or two of these periods.
 const LOAD_PERIOD: Duration = Duration::from_secs(30);
 /// The samples of a key are those of the last one or two of these periods.
 const KEY_PERIOD: Duration = Duration::from_mins(30);
-/// The number of keys that are recorded, and of groups.
-const MAX_KEYS: usize = 64;
-/// After this many requests all counts are halved, so that keys that are no longer busy are replaced.
-const HALVE_AFTER: u64 = 10_000;
+/// The number of keys that are recorded. One with a thousandth of the requests is always among them.
+const MAX_KEYS: usize = 2_048;
+/// The number of groups that are recorded, and of identities.
+const MAX_GROUPS: usize = 64;
+/// All counts are halved this often, so that keys that are no longer busy are replaced.
+const HALVE_EVERY: Duration = Duration::from_mins(5);
 /// The keys in a report.
 const REPORTED_KEYS: usize = 20;
 
@@ -60,12 +63,13 @@ pub struct Insights(Option<Mutex<Recording>>);
 #[derive(Debug)]
 struct Recording {
     load: Window,
-    keys: Busiest<Name, Key>,
+    keys: Busiest<Name, Box<Key>>,
     long_waits: LongWaits,
     groups: Groups,
     activity: Activity,
     troubles: Troubles,
-    requests: u64,
+    /// When the counts were last halved.
+    halved: Moment,
     /// The start of each acquire that has not ended, by its number.
     waiting: BTreeMap<u64, Moment>,
     /// The acquires that have not ended, by key. Each has the time of the first release since its start.
@@ -118,8 +122,6 @@ pub struct BusyKey {
     /// The requests.
     #[serde(flatten)]
     pub samples: KeySamples,
-    /// Options for its clients; `None` if too few holds were recorded.
-    pub suggestion: Option<Suggestion>,
 }
 
 /// How an acquire ended.
@@ -129,6 +131,10 @@ pub(crate) enum Outcome {
     Contended,
     Unavailable,
     Cancelled,
+    /// A limit has refused it, with status 429.
+    Overloaded,
+    /// It was refused for another reason before its first attempt, such as a wrong field or API key.
+    Rejected,
 }
 
 /// An acquire in progress. Dropping this records its end.
@@ -201,7 +207,7 @@ impl Insights {
             groups: Groups::new(),
             activity: Activity::new(),
             troubles: Troubles::default(),
-            requests: 0,
+            halved: SystemClock.now(),
             waiting: BTreeMap::new(),
             waiters: HashMap::new(),
             continued: BTreeSet::new(),
@@ -234,6 +240,18 @@ impl Insights {
         }
         let (attempts, outcome) = (attempts.clone(), Outcome::Cancelled);
         Some(PendingAcquire { state, number, name, grant_id, setting, attempts, earlier, outcome })
+    }
+
+    /// Records an acquire that was refused without [`Insights::begin_acquire`]. It counts for no key, since most limits
+    /// apply before the body is read.
+    pub(crate) fn refused(&self, code: Code) {
+        let Some(state) = &self.0 else { return };
+        let is_limit = problem::status(code) == StatusCode::TOO_MANY_REQUESTS;
+        let outcome = if is_limit { Outcome::Overloaded } else { Outcome::Rejected };
+        let state = &mut *state.lock();
+        let now = SystemClock.now();
+        state.activity.refused(outcome, now);
+        *state.load.present(now) += KeySamples { acquires: 1, refused: 1, ..KeySamples::default() };
     }
 
     /// Records a release, and for how long the lock was held if that is known.
@@ -331,19 +349,14 @@ impl Insights {
         let state = &mut *self.0.as_ref()?.lock();
         let now = SystemClock.now();
         state.end_long_waits(now);
-        let keys = state.keys.sorted().into_iter().map(|(name, _, Key { window, .. })| {
-            let samples = window.samples(now);
-            BusyKey {
-                identity: name.0.to_string(),
-                key: name.1.to_string(),
-                waiting: state.waiters.get(name).map_or(0, BTreeMap::len),
-                samples,
-                suggestion: samples.suggestion(),
-            }
+        let keys = state.keys.highest(REPORTED_KEYS, |_, key| key.window.samples(now).acquires);
+        let keys = keys.into_iter().map(|(name, _, key)| BusyKey {
+            identity: name.0.to_string(),
+            key: name.1.to_string(),
+            waiting: state.waiters.get(name).map_or(0, BTreeMap::len),
+            samples: key.window.samples(now),
         });
-        let mut keys: Vec<_> = keys.collect();
-        keys.sort_by_key(|key| Reverse(key.samples.acquires));
-        keys.truncate(REPORTED_KEYS);
+        let keys = keys.collect();
         let oldest = state.waiting.values().next();
         Some(InsightsReport {
             version: env!("CARGO_PKG_VERSION"),
@@ -360,9 +373,8 @@ impl Insights {
         let now = SystemClock.now();
         state.end_long_waits(now);
         let mut occupied = HashMap::new();
-        for (name, _, key) in state.keys.sorted() {
-            let most: &mut Duration = occupied.entry(group_of(name)).or_default();
-            *most = key.window.occupied(now).max(*most);
+        for (name, held, _) in state.keys.highest(MAX_GROUPS, |_, key| key.window.occupied(now)) {
+            occupied.entry(group_of(name)).or_insert(held);
         }
         let mut groups = state.groups.samples(now);
         for Group { identity, name, samples, .. } in &mut groups {
@@ -407,8 +419,8 @@ impl Recording {
 
     /// Adds to the samples of a key and of the whole load. Returns the records of the key.
     fn record(&mut self, name: &Name, samples: KeySamples, now: Moment) -> &mut Key {
-        self.requests += 1;
-        if self.requests.is_multiple_of(HALVE_AFTER) {
+        if now.saturating_since(self.halved) >= HALVE_EVERY {
+            self.halved = now;
             self.keys.halve();
             self.groups.busiest.halve();
             self.activity.identities.halve();
@@ -416,10 +428,12 @@ impl Recording {
         // A key is recorded from the start of its first request, so that no hold is longer than the window.
         let began = now - Duration::from_millis(samples.wait_ms + samples.held_ms);
         *self.load.present(now) += samples;
-        let new = || Key {
-            window: Window::new(KEY_PERIOD, began),
-            counts: AcquireCounts::default(),
-            occupancy: Occupancy::default(),
+        let new = || {
+            Box::new(Key {
+                window: Window::new(KEY_PERIOD, began),
+                counts: AcquireCounts::default(),
+                occupancy: Occupancy::default(),
+            })
         };
         let key = self.keys.count(name, 1, new);
         *key.window.present(now) += samples;
@@ -429,27 +443,10 @@ impl Recording {
 
 #[cfg(test)]
 mod tests {
-    use super::samples::MIN_HOLDS;
     use super::*;
 
     const SETTING: Setting =
         Setting { lease_ms: 10_000, delay_ms: 500, jitter_ms: 0, retries: 10, fifo: false };
-
-    #[test]
-    fn suggestions_follow_the_holds() {
-        let insights = Insights::on();
-        let suggestion = || insights.report().unwrap().keys[0].suggestion;
-        for held in 0..MIN_HOLDS {
-            assert!(insights.report().unwrap().keys.iter().all(|key| key.suggestion.is_none()));
-            drop(insights.begin_acquire("a", "k", "u", SETTING, &AttemptCounter::default()));
-            insights.released("a", "k", "u", Some(Duration::from_millis(held * 20)));
-        }
-        let Suggestion { lease_ms, retry_delay_ms } = suggestion().unwrap();
-        assert_eq!((lease_ms, retry_delay_ms), (2_970, 990));
-        // The lease of one lock has ended before its release.
-        insights.late_release("a", "k", "u");
-        assert_eq!(suggestion().unwrap().lease_ms, 15_000);
-    }
 
     #[test]
     fn a_wait_includes_its_earlier_requests_until_it_ends() {
@@ -475,15 +472,30 @@ mod tests {
     }
 
     #[test]
-    fn busy_keys_stay_among_many_others() {
-        let insights = Insights::on();
-        let attempts = AttemptCounter::default();
-        for number in 0..50_000 {
-            for key in ["busy", &format!("other {number}")] {
-                drop(insights.begin_acquire("a", key, "u", SETTING, &attempts));
+    fn busy_keys_and_their_groups_stay_among_100_000_names_that_are_used_once() {
+        let (insights, attempts) = (Insights::on(), AttemptCounter::default());
+        let acquire = |key: &str| drop(insights.begin_acquire("a", key, "u", SETTING, &attempts));
+        (0..300).for_each(|_| acquire("early"));
+        for number in 0..100_000 {
+            // Without digits, each name is a group of its own.
+            let name = number
+                .to_string()
+                .bytes()
+                .map(|it| char::from(it - b'0' + b'g'))
+                .collect::<String>();
+            acquire(&name);
+            if number % 500 == 499 {
+                acquire("steady");
             }
         }
-        let first = &insights.report().unwrap().keys[0];
-        assert_eq!((first.key.as_str(), first.samples.acquires), ("busy", 50_000));
+        let InsightsReport { keys, .. } = insights.report().unwrap();
+        let first: Vec<_> = keys.iter().map(|it| (it.key.as_str(), it.samples.acquires)).collect();
+        assert_eq!(first[..2], [("early", 300), ("steady", 200)]);
+        assert_eq!((keys.len(), first[2].1), (REPORTED_KEYS, 1));
+        let (groups, _) = insights.groups().unwrap();
+        assert_eq!([&groups[0].name, &groups[1].name], ["early", "steady"]);
+        assert!(groups[1].samples.cancelled > 190 && groups.len() <= MAX_GROUPS);
+        let kept = insights.0.as_ref().unwrap().lock().keys.highest(usize::MAX, |_, _| 0).len();
+        assert!(kept <= MAX_KEYS + 1, "{kept}");
     }
 }

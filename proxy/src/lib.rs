@@ -46,7 +46,7 @@ mod terminal;
 
 pub use app::{App, Recorders, connect};
 pub use identity::Authenticator;
-pub use insights::{BusyKey, Highest, Insights, InsightsReport, KeySamples, Suggestion};
+pub use insights::{BusyKey, Highest, Insights, InsightsReport, KeySamples};
 #[cfg(feature = "test-util")]
 use serde_json::json;
 pub use telemetry::metrics::Metrics;

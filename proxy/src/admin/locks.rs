@@ -4,9 +4,10 @@
 
 use std::cmp::Reverse;
 
+use everlock::Error;
 use everlock::operator::LockPage;
 use everlock_api::{
-    ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length, millis,
+    Code, ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length, millis,
 };
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use tokio::sync::Mutex;
 
 use super::inspect::NamedLock;
 use crate::app::App;
+use crate::printable;
 use crate::problem::{Answer, Handled, Problem};
 use crate::routes::common::failure::failure;
 use crate::routes::common::pause;
@@ -28,7 +30,7 @@ const MAX_HOLDERS: usize = 20;
 
 #[derive(Deserialize)]
 pub(super) struct LocksRequest {
-    /// A part of an identity, a key or a note, in any case.
+    /// A part of an identity, a key or a note, in any case. Spaces around it are ignored.
     search: Option<String>,
     /// During the pause, return the known locks instead of an error.
     partial: Option<bool>,
@@ -65,29 +67,44 @@ struct LockRow {
 }
 
 impl LockRow {
-    fn of(FoundLock { mut lock, limit, waited_ms }: FoundLock) -> Self {
+    /// If not all holders fit, those that the search has found come first.
+    fn of(FoundLock { mut lock, limit, waited_ms }: FoundLock, search: &str) -> Self {
         let (identity, key) = lock.key.split_once(':').unwrap_or(("", &lock.key));
         let (identity, key, holder_count) =
             (identity.to_owned(), key.to_owned(), lock.holders.len());
         let of_leftovers = lock.leftovers.iter().map(|it| &it.acquisition);
         let all = lock.holders.iter().map(|it| &it.acquisition).chain(of_leftovers);
         let latest = all.flatten().max().cloned().unwrap_or_else(|| format!("{:016}", 0));
-        lock.holders.truncate(MAX_HOLDERS);
-        lock.leftovers.truncate(MAX_HOLDERS);
+        keep_found(&mut lock.holders, |holder| holder.note.as_deref(), search);
+        keep_found(&mut lock.leftovers, |leftover| leftover.note.as_deref(), search);
         Self { identity, lock: ListedLock { key, ..lock }, holder_count, latest, limit, waited_ms }
     }
 }
 
+fn keep_found<T>(all: &mut Vec<T>, note: impl Fn(&T) -> Option<&str>, search: &str) {
+    if all.len() > MAX_HOLDERS && !search.is_empty() {
+        all.sort_by_cached_key(|one| !note(one).is_some_and(|note| contains(note, search)));
+    }
+    all.truncate(MAX_HOLDERS);
+}
+
 fn matches(lock: &ListedLock, search: &str) -> bool {
-    let notes = lock.holders.iter().filter_map(|holder| holder.note.as_ref());
-    search.is_empty() || notes.chain([&lock.key]).any(|text| text.to_lowercase().contains(search))
+    let of_leftovers = lock.leftovers.iter().map(|leftover| &leftover.note);
+    let notes = lock.holders.iter().map(|holder| &holder.note).chain(of_leftovers).flatten();
+    search.is_empty() || notes.chain([&lock.key]).any(|text| contains(text, search))
+}
+
+/// Whether a text contains the search, as it is or with the escapes that the console shows.
+fn contains(text: &str, search: &str) -> bool {
+    let text = text.to_lowercase();
+    text.contains(search) || printable::line(&text).contains(search)
 }
 
 impl Locks {
     pub(super) async fn list(&self, app: &App, request: LocksRequest, can_revoke: bool) -> Handled {
-        let search = request.search.unwrap_or_default();
+        let search = request.search.as_deref().unwrap_or_default().trim();
         if !search.is_empty() {
-            check_length("search", &search, MAX_KEY_BYTES)?;
+            check_length("search", search, MAX_KEY_BYTES)?;
         }
         let (search, start) = (search.to_lowercase(), app.start_of_keys());
         let _reading = self.reading.lock().await;
@@ -102,7 +119,7 @@ impl Locks {
                 Err(error) => break error,
             }
             if cursor.is_none() {
-                return Ok(tables.answer(can_revoke));
+                return Ok(tables.answer(can_revoke, &search));
             }
         };
         if request.partial == Some(true)
@@ -111,10 +128,16 @@ impl Locks {
             let mut tables = Tables { is_split, is_partial: true, ..Tables::default() };
             if pause.locks(&start, |page| tables.add(app, page, &search)).await.is_ok() {
                 // Nodes that wait take no revocations.
-                return Ok(tables.answer(false));
+                return Ok(tables.answer(false, &search));
             }
         }
-        Err(failure(app, "list", &error, false))
+        if !matches!(error, Error::Unavailable { .. }) {
+            return Err(failure(app, "list", &error, false));
+        }
+        // An open console repeats this request. It must not be recorded among the failures of clients.
+        let message = pause::of_failed_list(&app.redlock, &error).await;
+        let message = message.unwrap_or_else(|| "no quorum of nodes can list locks".to_owned());
+        Err(Problem::new(Code::Unavailable, message))
     }
 }
 
@@ -166,8 +189,10 @@ impl Tables {
         self.awaited.truncate(MAX_LOCKS);
     }
 
-    fn answer(self, can_revoke: bool) -> Answer {
-        let rows = |locks: Vec<FoundLock>| locks.into_iter().map(LockRow::of).collect::<Vec<_>>();
+    fn answer(self, can_revoke: bool, search: &str) -> Answer {
+        let rows = |locks: Vec<FoundLock>| {
+            locks.into_iter().map(|lock| LockRow::of(lock, search)).collect::<Vec<_>>()
+        };
         let body = json!({
             "total": self.total, "matching": self.matching, "held": rows(self.held),
             "withWaiters": self.with_waiters, "awaited": rows(self.awaited),

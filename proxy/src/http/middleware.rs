@@ -76,6 +76,12 @@ impl Service for App {
             let mut answer = match catch_panics(&log.id, responding).await {
                 Ok(answer) => answer,
                 Err(problem) => {
+                    let is_own = |it: &Route| {
+                        it.operation == Operation::Acquire && it.method == parts.method
+                    };
+                    if route.is_some_and(is_own) {
+                        self.insights.refused(problem.code);
+                    }
                     body::discard(&mut body, &parts.headers).await;
                     let outcome_field = route.and_then(|route| route.operation.outcome_field());
                     problem.answer(outcome_field)
@@ -160,7 +166,7 @@ async fn respond(
                         handled => return handled,
                     }
                 }
-                Err(problem) => problem.answer(route.operation.outcome_field()),
+                Err(problem) => overload::over_limit(app, &problem),
             };
             Ok(Box::pin(overload::refuse(app, permit, is_impatient, answer)).await)
         }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::advisor::Histogram;
 use super::busiest::Busiest;
 use super::troubles::Trouble;
-use super::{EndedAcquire, Insights, Key, MAX_KEYS, Outcome, REPORTED_KEYS};
+use super::{EndedAcquire, Insights, MAX_GROUPS, Outcome, REPORTED_KEYS};
 
 const SECONDS: u64 = 60;
 
@@ -21,17 +21,25 @@ pub(super) struct AcquireCounts {
     contended: u64,
     unavailable: u64,
     cancelled: u64,
+    overloaded: u64,
+    rejected: u64,
     attempts: u64,
 }
 
 impl AcquireCounts {
     pub(super) fn count(&mut self, end: &EndedAcquire) {
         self.attempts += u64::from(end.attempts);
-        *match end.outcome {
+        self.count_outcome(end.outcome);
+    }
+
+    const fn count_outcome(&mut self, outcome: Outcome) {
+        *match outcome {
             Outcome::Acquired => &mut self.acquired,
             Outcome::Contended => &mut self.contended,
             Outcome::Unavailable => &mut self.unavailable,
             Outcome::Cancelled => &mut self.cancelled,
+            Outcome::Overloaded => &mut self.overloaded,
+            Outcome::Rejected => &mut self.rejected,
         } += 1;
     }
 }
@@ -76,22 +84,31 @@ struct ChartPoint {
 
 impl Activity {
     pub(super) fn new() -> Self {
-        Self { seconds: VecDeque::new(), identities: Busiest::new(MAX_KEYS) }
+        Self { seconds: VecDeque::new(), identities: Busiest::new(MAX_GROUPS) }
     }
 
     pub(super) fn acquire_ended(&mut self, identity: &Arc<str>, end: &EndedAcquire, now: Moment) {
         self.identities.count(identity, 1, AcquireCounts::default).count(end);
+        let second = self.count_in_second(now);
+        second.counts.count(end);
+        let micros = u64::try_from(end.took.as_micros()).unwrap_or(u64::MAX);
+        second.took.record(micros, (end.outcome == Outcome::Acquired).into());
+    }
+
+    pub(super) fn refused(&mut self, outcome: Outcome, now: Moment) {
+        self.count_in_second(now).counts.count_outcome(outcome);
+    }
+
+    /// Counts an acquire in the present second, and returns that.
+    fn count_in_second(&mut self, now: Moment) -> &mut Second {
         let number = second_of(now);
         if self.seconds.back().is_none_or(|last| last.number < number) {
             self.seconds.retain(|second| second.number + SECONDS >= number);
             self.seconds.push_back(Second { number, ..Second::default() });
         }
-        if let Some(second) = self.seconds.back_mut() {
-            second.acquires += 1;
-            second.counts.count(end);
-            let micros = u64::try_from(end.took.as_micros()).unwrap_or(u64::MAX);
-            second.took.record(micros, (end.outcome == Outcome::Acquired).into());
-        }
+        let second = self.seconds.back_mut().expect("the present second was added");
+        second.acquires += 1;
+        second
     }
 
     fn minute(&self, now: Moment) -> Minute {
@@ -157,13 +174,13 @@ impl Insights {
         let state = &mut *self.0.as_ref()?.lock();
         let now = SystemClock.now();
         state.end_long_waits(now);
-        let keys = state.keys.sorted().into_iter().take(REPORTED_KEYS);
-        let keys = keys.map(|(name, weight, Key { counts, .. })| HotKey {
+        let keys = state.keys.highest(REPORTED_KEYS, |weight, _| weight).into_iter();
+        let keys = keys.map(|(name, weight, key)| HotKey {
             identity: name.0.to_string(),
             key: name.1.to_string(),
             weight,
             waiting: state.waiters.get(name).map_or(0, BTreeMap::len),
-            counts: *counts,
+            counts: key.counts,
         });
         let identities = state.activity.identities.sorted().into_iter().take(REPORTED_KEYS);
         let usage = identities
@@ -184,6 +201,8 @@ impl Insights {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use everlock_api::Code;
 
     use super::*;
     use crate::insights::advisor::Setting;
@@ -209,5 +228,18 @@ mod tests {
         assert_eq!((acquires.len(), acquires[0], acquires[59]), (60, 1, 2));
         assert_eq!((counts.acquired, counts.attempts, p99_micros), (3, 6, Some(40)));
         assert_eq!(activity.seconds.len(), 3);
+    }
+
+    #[test]
+    fn refusals_count_as_acquires_without_attempts() {
+        let insights = Insights::on();
+        for code in [Code::TooManyRequests, Code::AllowanceUsed, Code::Draining] {
+            insights.refused(code);
+        }
+        let report = insights.report().unwrap();
+        assert_eq!((report.load.acquires, report.load.refused, report.keys.len()), (3, 3, 0));
+        let later = SystemClock.now() + Duration::from_secs(1);
+        let Minute { counts, .. } = insights.0.as_ref().unwrap().lock().activity.minute(later);
+        assert_eq!((counts.overloaded, counts.rejected, counts.attempts), (2, 1, 0));
     }
 }

@@ -13,12 +13,14 @@ use everlock_api::millis_up;
 use super::advisor::{Group, Histogram, Samples, Used};
 use super::busiest::Busiest;
 use super::group_name::group_name;
-use super::{EndedAcquire, KEY_PERIOD, MAX_KEYS, Name, Outcome};
+use super::{EndedAcquire, KEY_PERIOD, MAX_GROUPS, MAX_KEYS, Name, Outcome};
 
 /// The keys of a group whose hold times are kept apart. Only the busiest one is reported.
 const MAX_TIMED_KEYS: usize = 16;
 /// The keys of a group that are counted.
 const MAX_COUNTED_KEYS: usize = 256;
+/// The acquires after which a new group may replace others. Random names form a group each, and would replace all.
+const ADMITTED_AFTER: u8 = 8;
 /// The locks that are remembered until their release.
 const MAX_GRANTS: usize = 16_384;
 /// If there is no room, older grants are forgotten.
@@ -29,6 +31,8 @@ const SWEEP_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Groups {
     pub(super) busiest: Busiest<Name, Periods>,
+    /// The acquires of the groups that have found no room, by their hash.
+    candidates: Busiest<u64, u8>,
     /// The time and the lease of each lock that was acquired here, by the hash of name and owner. A release
     /// that finds no lock is late only if it is in here; otherwise it may be a repeated one.
     grants: HashMap<u64, (Moment, Duration)>,
@@ -59,7 +63,8 @@ struct SampledPeriod {
 impl Groups {
     pub(super) fn new() -> Self {
         Self {
-            busiest: Busiest::new(MAX_KEYS),
+            busiest: Busiest::new(MAX_GROUPS),
+            candidates: Busiest::new(MAX_KEYS),
             grants: HashMap::new(),
             swept: None,
             hasher: RandomState::new(),
@@ -72,8 +77,11 @@ impl Groups {
     }
 
     pub(super) fn acquire_ended(&mut self, name: &Name, end: &EndedAcquire, now: Moment) {
-        let periods = self.busiest.count(&group_of(name), 1, || Periods::new(now - end.took));
-        periods.current(now).acquire_ended(self.hasher.hash_one(name), end);
+        let group = group_of(name);
+        if self.busiest.has_room_for(&group) || self.admits(&group) {
+            let periods = self.busiest.count(&group, 1, || Periods::new(now - end.took));
+            periods.current(now).acquire_ended(self.hasher.hash_one(name), end);
+        }
         if end.outcome != Outcome::Acquired {
             return;
         }
@@ -85,6 +93,13 @@ impl Groups {
         if self.grants.len() < MAX_GRANTS {
             self.grants.insert(end.grant_id, (now, Duration::from_millis(end.setting.lease_ms)));
         }
+    }
+
+    /// Counts an acquire of a group that has found no room. Returns whether it may replace others now.
+    fn admits(&mut self, group: &Name) -> bool {
+        let acquires = self.candidates.count(&self.hasher.hash_one(group), 1, || 0);
+        *acquires = (*acquires + 1) % ADMITTED_AFTER;
+        *acquires == 0
     }
 
     pub(super) fn extended(&mut self, name: &Name, now: Moment) {
@@ -219,7 +234,7 @@ impl SampledPeriod {
                 free_after = end.free_after;
             }
             Outcome::Unavailable => samples.unavailable += 1,
-            Outcome::Cancelled => samples.cancelled += 1,
+            Outcome::Cancelled | Outcome::Overloaded | Outcome::Rejected => samples.cancelled += 1,
         }
         if let Some(after) = free_after {
             samples.time_to_free.record(millis_up(after), 1);

@@ -1,4 +1,4 @@
-//! The samples of one key or of all keys, and the options that they suggest.
+//! The samples of one key or of all keys.
 
 use std::ops::AddAssign;
 use std::time::Duration;
@@ -6,11 +6,6 @@ use std::time::Duration;
 use everlock::clock::Moment;
 use everlock_api::millis_up;
 use serde::{Deserialize, Serialize};
-
-/// The smallest number of holds for a suggestion.
-pub(super) const MIN_HOLDS: u64 = 100;
-/// The shortest lease that is suggested. Shorter ones end when the network is slow for a moment.
-const MIN_LEASE_MS: u64 = 1_000;
 
 /// The samples of the current period and of the previous one.
 #[derive(Debug)]
@@ -35,6 +30,9 @@ pub struct KeySamples {
     pub acquired: u64,
     /// Acquires that failed because another owner held the lock.
     pub contended: u64,
+    /// Acquires that were refused before their first attempt. They count for no key.
+    #[serde(default)]
+    pub refused: u64,
     /// The attempts of all acquires.
     pub attempts: u64,
     /// How long all acquires took together, in milliseconds.
@@ -58,31 +56,6 @@ pub struct Highest(pub u64);
 impl AddAssign for Highest {
     fn add_assign(&mut self, other: Self) {
         self.0 = self.0.max(other.0);
-    }
-}
-
-/// Options for the clients of a key. Nothing applies them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Suggestion {
-    /// A lease that none of the holds would have exceeded, in milliseconds.
-    pub lease_ms: u64,
-    /// The average hold, in milliseconds. A release wakes waiters, so that more frequent attempts rarely
-    /// succeed.
-    pub retry_delay_ms: u64,
-}
-
-impl KeySamples {
-    /// Suggests options; `None` if too few holds were recorded.
-    pub(super) fn suggestion(&self) -> Option<Suggestion> {
-        let is_enough = self.holds >= MIN_HOLDS;
-        // A hold whose lease had ended took at least as long as the lease.
-        let ended = if self.late > 0 { self.lease_ms.0 } else { 0 };
-        let longest = self.longest_hold_ms.0.max(ended);
-        is_enough.then(|| Suggestion {
-            lease_ms: (longest.saturating_mul(3) / 2).max(MIN_LEASE_MS),
-            retry_delay_ms: self.held_ms.div_ceil(self.holds).max(1),
-        })
     }
 }
 

@@ -24,6 +24,8 @@ use crate::telemetry;
 
 /// If the client disconnects, this future is dropped. The library then releases the lock if it was acquired.
 /// When the proxy shuts down, the wait ends in the same way, and the client gets a response.
+///
+/// It returns an error only for a request that the insights have not recorded.
 pub(crate) async fn handle(
     app: &App,
     caller: &Caller,
@@ -61,6 +63,7 @@ pub(crate) async fn handle(
             Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
                 Outcome::Contended
             }
+            Err(error) if is_overload(&config, error) => Outcome::Overloaded,
             Err(Error::Unavailable { .. }) => Outcome::Unavailable,
             Err(_) => Outcome::Cancelled,
         };
@@ -79,7 +82,7 @@ pub(crate) async fn handle(
             answer.valid_from = Some(valid_from);
             Ok(answer)
         }
-        Err(error) => refused(app, config, &error),
+        Err(error) => Ok(refused(app, config, &error)),
     }
 }
 
@@ -140,23 +143,24 @@ fn acquire_names<'a>(
     }
 }
 
-fn refused(app: &App, config: AcquireConfig, error: &Error) -> Handled {
-    // A downgrade may have changed the lock before, which status 429 would deny.
-    if error.is_overloaded() && !config.is_downgrade {
+/// A downgrade may have changed the lock before, which status 429 would deny.
+fn is_overload(config: &AcquireConfig, error: &Error) -> bool {
+    error.is_overloaded() && !config.is_downgrade
+}
+
+fn refused(app: &App, config: AcquireConfig, error: &Error) -> Answer {
+    if is_overload(&config, error) {
         let message = "overloaded: this proxy has more acquires than it can send to the nodes within their wait";
         telemetry::log_overload(message);
         let problem =
             Problem { soft_fail: config.soft_fail, ..Problem::new(Code::TooManyRequests, message) };
-        return Ok(Answer {
-            is_overload: true,
-            ..failed(config, error.attempts(), &problem, None)
-        });
+        return Answer { is_overload: true, ..failed(config, error.attempts(), &problem, None) };
     }
     let problem = failure(app, "acquire", error, config.soft_fail);
     if matches!(problem.code, Code::InvalidRequest | Code::Internal) {
-        return Err(problem);
+        return problem.answer(Some("acquired"));
     }
-    Ok(failed(config, error.attempts(), &problem, Some(error)))
+    failed(config, error.attempts(), &problem, Some(error))
 }
 
 fn failed(

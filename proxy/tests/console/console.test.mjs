@@ -4,14 +4,14 @@
 // they save screenshots in that folder.
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before, describe, test } from 'node:test';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { chromium } from 'playwright-core';
 
-import { SOON, ask, cluster, freePort, load, proxy, until } from './servers.mjs';
+import { SOON, ask, cluster, everlock, freePort, load, proxy, until } from './servers.mjs';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const HOSTILE = '<img src=x onerror="window.pwned=1"><script>window.pwned=1</script>';
@@ -85,16 +85,15 @@ async function violations(page) {
   return found.map(({ id, nodes: where }) => `${id}: ${where.map((node) => node.html).join(' | ')}`);
 }
 
-test('it shows nodes, load and suggestions, without errors or requests to other hosts', { timeout: 3 * SOON }, async () => {
+test('it shows nodes, load and advice, without errors or requests to other hosts', { timeout: 3 * SOON }, async () => {
   const { page, wrong, close } = await open();
   await live(page);
   assert.equal(await text(page, '#verdict'), 'Quorum: 5 of 5 nodes vote');
   assert.equal(await page.locator('#nodes li[data-state=up]').count(), 5);
   await seen(page, 'load', () => Number.parseFloat(document.querySelector('#load dd')?.textContent) > 1);
   await page.waitForSelector('#keys tr >> text=nightly-report');
-  // A suggestion appears after enough holds.
-  await seen(page, 'a suggestion', () => [...document.querySelectorAll('#keys tr')]
-    .some((row) => row.cells[9]?.textContent === '1 s'));
+  // Advice appears after enough holds.
+  await page.waitForSelector('#advice li >> text=of the holds so far end within');
   assert.deepEqual(wrong, []);
   await close();
 });
@@ -190,10 +189,10 @@ test('the charts draw the rate, the wait and the failures', { timeout: 3 * SOON 
 });
 
 /** Starts proxies on a node of their own, so that a test knows all locks and requests. */
-async function quiet(t, count = 1) {
+async function quiet(t, count = 1, more = [], env = {}) {
   const server = await cluster(1);
-  const flags = [...server.flags, '--node-timeout', '5s', '--admin-listen', '127.0.0.1:0', '--allow-force-release'];
-  const proxies = await Promise.all(Array.from({ length: count }, () => proxy(flags)));
+  const flags = [...server.flags, '--node-timeout', '5s', '--admin-listen', '127.0.0.1:0', '--allow-force-release', ...more];
+  const proxies = await Promise.all(Array.from({ length: count }, () => proxy(flags, env)));
   t.after(async () => {
     await Promise.all(proxies.map((each) => each.stop()));
     await server.stop();
@@ -229,6 +228,65 @@ test('the figures count the failures that the charts draw', { timeout: 3 * SOON 
   await until('two of four', async () => (await figures(page)).acquired === '50.0 %');
   assert.equal((await figures(page)).failed, '2 of 4');
   await close();
+});
+
+describe('figures and advice', { concurrency: true }, () => {
+  test('the figures count the requests that limits refuse', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t, 1, ['--max-waiters', '1', '--identity-rate', '10']);
+    const { page, wrong, close } = await open({ url: own.admin });
+    await hold('report', 'first', own);
+    assert.equal((await ask(own, '/lock/acquire', { key: '' })).status, 400);
+    assert.equal((await fetch(`${own.api}/lock/acquire`)).status, 405);
+    waitAt(own, { key: 'report' });
+    await until('the waiter', async () => (await (await fetch(`${own.admin}/insights`)).json()).waiting === 1);
+    // The waiter fills one limit. The other one refuses those of these requests that come too fast.
+    const refused = await Promise.all(Array.from({ length: 38 }, (_, index) => hold(`job:${index}`, 'owner', own)));
+    assert.deepEqual([...new Set(refused.map(({ status }) => status))], [429]);
+    await until('all requests', async () => (await figures(page)).failed === '39 of 40');
+    const shown = await figures(page);
+    assert.deepEqual([shown.acquired, shown['over a limit (429)'], shown['attempts per acquire']], ['2.5 %', '38', '1.0']);
+    assert.deepEqual(wrong, []);
+    await close();
+  });
+
+  test('the requests of the console are not among the problems', { timeout: 3 * SOON }, async (t) => {
+    const { server, proxies: [own] } = await quiet(t);
+    await server.kill(0);
+    const { page, close } = await open({ url: own.admin });
+    await page.waitForSelector('#locks-stale:visible');
+    assert.equal((await ask(own, '/lock/acquire', { key: 'report', retryAttempts: 0 })).status, 503);
+    await until('the request of the client', async () => (await figures(page)).failed === '1 of 1');
+    assert.deepEqual(await cells(page, '#problems tr:has-text("a request found no quorum")', 'Times'), ['1']);
+    await close();
+  });
+
+  test('the advice is that of everlock tune', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    const keys = Array.from({ length: 50 }, (_, index) => `job:${index}`);
+    const release = (uuid) => Promise.all(keys.map((key) => ask(own, '/lock/release', { key, uuid })));
+    await Promise.all(keys.map((key) => hold(key, 'first', own)));
+    const waits = Promise.all(keys.map((key) => waitAt(own, { key, uuid: 'second' })));
+    await until('all waiters', async () => (await ask(own, '/lock/list', {})).locks.every(({ waiters }) => waiters === 1));
+    await release('first');
+    await waits;
+    await release('second');
+    const { page, close } = await open({ url: own.admin });
+    // Both get the same report, since its shares change with time.
+    const json = await until('advice on the delay', async () => {
+      const report = await (await fetch(`${own.admin}/insights`)).json();
+      return report.groups[0].advice.polling && report;
+    });
+    await page.route('**/insights', (route) => route.fulfill({ json }));
+    await page.reload();
+    await page.waitForSelector('#advice li');
+    const shown = await page.locator('#advice li').allTextContents();
+    const printed = everlock(['tune', '-'], { input: JSON.stringify(json) });
+    assert.deepEqual(shown, [...printed.matchAll(/^ {2}[!>-] (.*)/gm)].map(([, finding]) => finding));
+    assert.match(shown.join(), /(Use a|Keep the) delay of/);
+    assert.match(shown.join(), /(Use a|Keep the) lease of/);
+    assert.doesNotMatch(`${printed}${await text(page, 'main')}`, /suggest/i);
+    await close();
+  });
 });
 
 test('one failure among more than a thousand acquires is not rounded away', { timeout: 4 * SOON }, async (t) => {
@@ -309,6 +367,108 @@ test('a semaphore has its limit and its waiters once, and a row for each holder'
   assert.equal(await page.locator('#awaited >> text="revoked"').count(), 1);
   assert.deepEqual(wrong, []);
   await close();
+});
+
+describe('controls and texts', { concurrency: true }, () => {
+  test('the row of a holder ends only that one, and a row of its own ends all', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    const { page, wrong, close } = await open({ url: own.admin });
+    for (const [key, kind] of Object.entries({ exports: { permits: 3 }, catalogue: { shared: true } })) {
+      for (const note of ['web-1', 'web-2', 'web-3']) await ask(own, '/lock/acquire', { key, uuid: `id#${note}`, lease: 300_000, ...kind });
+      const revoked = async () => (await ask(own, '/lock/list', {})).locks.flatMap(({ holders }) => holders.map((it) => it.revoked));
+      await page.fill('#search', key);
+      await page.waitForSelector(`#held td:text-is("${key}")`);
+      await page.click('#held tr:has-text("web-2") button');
+      await page.click('#revoke-yes');
+      await page.waitForSelector('#held tr:has-text("web-2") >> text="revoked"');
+      assert.deepEqual(await revoked(), [false, true, false]);
+      assert.deepEqual(await cells(page, '#held', 'Action'), ['Revoke', 'revoked ', 'Revoke', 'Release all by force']);
+      await shoot(page, 'release-all');
+      await page.click('#held tr:has-text("The whole lock: 3 holders") button');
+      assert.match(await text(page, '#force'), /^Release all by force\?[^]*web-1, web-2, web-3/);
+      await page.click('#force-yes');
+      await page.waitForSelector(`#revoked:has-text("${key} was released by force at")`);
+      assert.deepEqual(await revoked(), []);
+    }
+    assert.deepEqual(wrong, []);
+    await close();
+  });
+
+  test('the notice of a revocation goes with its holder', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    await hold('report', 'first#web-1', own);
+    const { page, close } = await open({ url: own.admin });
+    await page.click('#held button');
+    await page.click('#revoke-yes');
+    await page.waitForSelector('#held button:text-is("Release by force")');
+    assert.match(await page.locator('#revoked:visible').innerText(), /is revoked/);
+    await ask(own, '/lock/release', { key: 'report', uuid: 'first#web-1' });
+    await hold('report', 'second#web-2', own);
+    await page.fill('#search', 'report');
+    await page.waitForSelector('#held tr >> text=web-2');
+    assert.equal(await page.locator('#revoked:visible').count(), 0);
+    await close();
+  });
+
+  test('the search ignores spaces around it, and shows the holder that it finds', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    for (let index = 0; index < 23; index += 1) {
+      await ask(own, '/lock/acquire', { key: 'crawlers', uuid: `id#crawler-${index}`, permits: 50, lease: 300_000 });
+    }
+    const { page, close } = await open({ url: own.admin });
+    for (const [search, first] of [['crawler-22', 'crawler-22'], [' Crawler-21  ', 'crawler-21'], ['  ', 'crawler-0']]) {
+      await page.fill('#search', search);
+      await page.waitForSelector(`#held tr:first-child td:text-is("${first}")`);
+    }
+    assert.match(await text(page, '#locks-count'), /^1, at/);
+    await close();
+  });
+
+  test('names and notes stay text everywhere, and the page gets no owner id or API key', { timeout: 3 * SOON }, async (t) => {
+    const env = { EVERLOCK_API_KEY_SECRETS: 'a-secret-that-signs-keys-0123456789abcdef' };
+    const { proxies: [keyed] } = await quiet(t, 1, ['--auth', 'keys'], env);
+    const own = { ...keyed, apiKey: everlock(['keys', 'issue', '--identity', 'acme'], { env }).trim() };
+    const [key, note] = ['key', 'note'].map((it) => `${it}\n\u001b[2J<img src=x>`);
+    const [shownKey, shownNote] = ['key', 'note'].map((it) => `${it}\\u000a\\u001b[2J<img src=x>`);
+    // The proxy takes API keys once it has read the deleted ones.
+    // The lease of this lock ends before its release, which the problems and the advice report.
+    await until('the first lock', async () => (await ask(own, '/lock/acquire', { key, uuid: 's3cret-late', lease: 500 })).acquired);
+    assert.equal((await waitAt(own, { key, uuid: `s3cret#${note}`, lease: 300_000 })).acquired, true);
+    await ask(own, '/lock/release', { key, uuid: 's3cret-late' });
+    await hold('plain', 's3cret-without-a-note', own);
+    const { page, wrong, close } = await open({ url: own.admin });
+    const received = [];
+    page.on('requestfinished', (request) => received.push(request.response().then((it) => it.text()).catch(() => '')));
+    await page.waitForSelector('#held tr >> text=plain');
+    await page.fill('#search', shownNote);
+    await page.waitForSelector('#locks-count:has-text("1 found among")');
+    await page.click('#held button');
+    await page.click('#revoke-yes');
+    await page.click('#held button:text-is("Release by force")');
+    for (const id of ['held', 'revoke', 'revoked', 'force']) {
+      for (const part of [shownKey, shownNote]) assert.ok((await page.textContent(`#${id}`)).includes(part), `${part} in ${id}`);
+    }
+    await page.click('#force-yes');
+    await page.waitForSelector('#problems >> text=was released by force');
+    await page.fill('#search', '');
+    await page.waitForSelector('#held tr >> text=plain');
+    for (const id of ['problems', 'keys', 'advice']) assert.match(await text(page, `#${id}`), /key\\u000a\\u001b\[[2#]J<img src=x>/, id);
+    assert.equal(await page.locator('img').count(), 0);
+    const all = [await page.content(), ...await Promise.all(received)].join();
+    assert.ok(all.includes('"troubles"') && all.includes('"plain"'));
+    for (const secret of ['s3cret', own.apiKey.slice(-20)]) assert.ok(!all.includes(secret), secret);
+    assert.deepEqual(wrong, []);
+    await close();
+  });
+
+  test('the page of the API has the types of items, and explains notes', { timeout: 3 * SOON }, async () => {
+    const { page, wrong, close } = await open({ url: served.api, path: '/docs' });
+    assert.match(await text(page, '#schema-ListResponse dt:has(code:text-is("locks"))'), /array of ListedLock/);
+    await page.click('#acquire dt:has(code:text-is("uuid")) a');
+    assert.match(await text(page, ':target'), /may end in # and a note/);
+    assert.deepEqual(wrong, []);
+    await close();
+  });
 });
 
 test('a key shows the longest wait at this proxy, with all of its requests', { timeout: 3 * SOON }, async (t) => {
@@ -428,13 +588,17 @@ for (const [scheme, viewport, name] of [
   });
 }
 
-test('the page requires the admin token', { timeout: 3 * SOON }, async () => {
+test('the page requires the admin token', { timeout: 3 * SOON }, async (t) => {
   const guarded = await proxy(['--dev', '--admin-listen', '127.0.0.1:0'], { EVERLOCK_ADMIN_TOKEN: TOKEN });
+  t.after(guarded.stop);
   const { page, close } = await open({ url: guarded.admin });
   await page.waitForSelector('#token:visible');
-  await page.fill('#token', 'a-wrong-one-0123456789abcdef0123456789');
-  await page.press('#token', 'Enter');
-  await page.waitForSelector('text=That is not the token');
+  // No header can have the second one, and the proxy takes no header as long as the third one.
+  for (const token of ['a-wrong-one-0123456789abcdef0123456789', 'пароль', 'x'.repeat(100_000)]) {
+    await page.fill('#token', token);
+    await page.press('#token', 'Enter');
+    await page.waitForSelector('#locked-note:visible >> text=That is not the token');
+  }
   assert.deepEqual(await violations(page), []);
   await page.fill('#token', TOKEN);
   await page.press('#token', 'Enter');
@@ -443,7 +607,6 @@ test('the page requires the admin token', { timeout: 3 * SOON }, async () => {
   assert.match(await text(page, '#keys'), /None/);
   await shoot(page, 'empty');
   await close();
-  await guarded.stop();
 });
 
 test('the pause is shown with its cause, its end and the reclaimed locks', { timeout: 4 * SOON }, async (t) => {

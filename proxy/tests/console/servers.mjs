@@ -23,6 +23,13 @@ function binary() {
   return built[0];
 }
 
+/** Runs a command of the program, and returns its output. */
+export function everlock(args, options = {}) {
+  const { status, stdout, stderr } = spawnSync(binary(), args, { encoding: 'utf8', ...options });
+  if (status !== 0) throw new Error(`everlock ${args[0]} failed: ${stdout}${stderr}`);
+  return stdout;
+}
+
 /** Waits for a condition. */
 export async function until(what, condition) {
   const end = Date.now() + SOON;
@@ -105,11 +112,10 @@ export async function proxy(flags, env = {}) {
   };
 }
 
-/** Posts JSON. Returns the status and the JSON of the response. */
+/** Posts JSON, with the proxy's `apiKey` if it has one. Returns the status and the JSON of the response. */
 export async function ask(proxy, path, body) {
-  const response = await fetch(`${proxy.api}${path}`, {
-    method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body),
-  });
+  const headers = { 'content-type': 'application/json', ...proxy.apiKey && { authorization: `Bearer ${proxy.apiKey}` } };
+  const response = await fetch(`${proxy.api}${path}`, { method: 'POST', headers, body: JSON.stringify(body) });
   return { status: response.status, ...(await response.json()) };
 }
 

@@ -1,18 +1,16 @@
 //! The output of `everlock tune` for people.
 
-use std::time::Duration;
-
 use super::Report;
 use crate::insights::BusyKey;
 use crate::insights::advisor::{Advice, Group, Setting, Weight, shown};
-use crate::{printable, settings};
+use crate::printable;
 
 /// The number of other delays that are shown on each side of the current and of the advised one.
 const NEIGHBOURS: usize = 2;
 
 /// The lines for the busiest keys, and then for each group.
 pub(super) fn lines(report: &Report) -> Vec<String> {
-    let mut lines: Vec<_> = report.keys.iter().flatten().flat_map(key).collect();
+    let mut lines: Vec<_> = report.keys.iter().flatten().map(key).collect();
     if let Some(count) = report.keys.as_ref().map(Vec::len) {
         lines.push(format!("The proxy has recorded {count} keys, and only its own requests."));
     }
@@ -26,18 +24,8 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
     lines.iter().map(|line| printable::line(line).into_owned()).collect()
 }
 
-fn key(busy: &BusyKey) -> [String; 2] {
-    let BusyKey { key, identity, samples, .. } = busy;
-    let (acquires, attempts) = (samples.acquires, samples.attempts);
-    let suggestion = busy.suggestion.map(|options| {
-        let times = [options.lease_ms, options.retry_delay_ms];
-        let [lease, delay] = times.map(|time| settings::shown(Duration::from_millis(time)));
-        format!("  suggested: lease {lease}, retry delay {delay}")
-    });
-    [
-        format!("{key} of {identity}: {acquires} acquires, {attempts} attempts"),
-        suggestion.unwrap_or_else(|| "  too few holds for a suggestion".to_owned()),
-    ]
+fn key(BusyKey { key, identity, samples, .. }: &BusyKey) -> String {
+    format!("{key} of {identity}: {} acquires, {} attempts", samples.acquires, samples.attempts)
 }
 
 fn group(Group { name, identity, advice, .. }: &Group) -> Vec<String> {

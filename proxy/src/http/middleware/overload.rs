@@ -44,6 +44,12 @@ pub(super) fn is_impatient(app: &App, connection: &ConnectionPermit) -> bool {
     refusals.ignored_at.is_some_and(|at| now < at + REMEMBERED)
 }
 
+/// Records an acquire that a limit on waiters has refused, and returns its response.
+pub(super) fn over_limit(app: &App, problem: &Problem) -> Answer {
+    app.insights.refused(problem.code);
+    problem.answer(Operation::Acquire.outcome_field())
+}
+
 pub(super) async fn refuse(
     app: &App,
     connection: &ConnectionPermit,

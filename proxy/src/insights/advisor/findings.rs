@@ -178,6 +178,8 @@ impl Findings<'_> {
                     format!("Advice on the lease needs {more} more holds.")
                 }
                 Topic::Delay => format!("Advice on the delay needs {more} more waits."),
+                // The present holders show it, too.
+                _ if self.advice.utilisation.is_some() => continue,
                 _ => "No lock was released, so the utilisation is unknown.".to_owned(),
             };
             self.add(Weight::Note, Topic::Samples, text);
@@ -202,5 +204,22 @@ pub(crate) fn shown(millis: u64) -> String {
     match (millis / unit, millis % unit * 10 / unit) {
         (whole, 0) | (whole @ 100.., _) => format!("{whole} {name}"),
         (whole, tenths) => format!("{whole}.{tenths} {name}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::advise;
+    use super::*;
+
+    #[test]
+    fn the_utilisation_is_either_given_or_called_unknown() {
+        for busiest_held_ms in [0, 500] {
+            let samples = Samples { window_ms: 1_000, busiest_held_ms, ..Samples::default() };
+            let findings = advise(&samples, &Goals::default()).findings;
+            let says = |part| findings.iter().any(|finding| finding.text.contains(part));
+            let is_held = busiest_held_ms > 0;
+            assert_eq!((says("held 50 %"), says("is unknown")), (is_held, !is_held));
+        }
     }
 }

@@ -20,6 +20,11 @@ const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str =
     "for (const url of document.querySelectorAll('.url')) url.textContent = location.origin;";
 
+const NOTES: &str = "<p>The <code>uuid</code> of a lock is its owner, and a secret: it is enough to release the lock. \
+    It may end in <code>#</code> and a note, as in <code>my-uuid#web-1 import</code>. Others see the note as the \
+    holder's name, and never the part before the first <code>#</code>. Send the whole <code>uuid</code>, with its \
+    note, to extend or release the lock.</p>";
+
 /// The response to `GET /docs`.
 pub(crate) fn answer() -> Answer {
     static ANSWER: LazyLock<Answer> = LazyLock::new(|| {
@@ -70,6 +75,7 @@ fn page() -> String {
 <p>{about}</p>
 <p>For programs: <a href="openapi.json">openapi.json</a></p>
 <nav aria-label="Operations"><ul>{links}</ul></nav>
+<section id="notes"><h2>Owners and notes</h2>{NOTES}</section>
 {sections}</main>
 <script>{SCRIPT}</script>
 </html>
@@ -132,8 +138,11 @@ fn fields(schema: &Value) -> String {
         let mut facts = vec![kind(field)];
         let mut required = schema["required"].as_array().into_iter().flatten();
         facts.extend(required.any(|other| other == name).then(|| "required".to_owned()));
-        for fact in ["minimum", "maximum", "default"] {
+        for fact in ["minimum", "maximum", "maxItems", "default"] {
             facts.extend(field.get(fact).map(|value| format!("{fact} {value}")));
+        }
+        if ["uuid", "note"].contains(&name.as_str()) {
+            facts.push(r##"see <a href="#notes">notes</a>"##.to_owned());
         }
         let (facts, about) = (facts.join(", "), prose(&field["description"]));
         let _ = write!(html, "<dt><code>{name}</code><small>{facts}</small></dt><dd>{about}</dd>");
@@ -146,9 +155,14 @@ fn kind(schema: &Value) -> String {
     if let Some(name) = referred(schema) {
         return format!(r##"<a href="#schema-{name}">{name}</a>"##);
     }
+    let one = |name: &Value| match (name.as_str(), &schema["additionalProperties"]) {
+        (Some("array"), _) => format!("array of {}", kind(&schema["items"])),
+        (Some("object"), values @ Value::Object(_)) => format!("object of {}", kind(values)),
+        _ => prose(name),
+    };
     match &schema["type"] {
-        Value::Array(types) => types.iter().map(prose).collect::<Vec<_>>().join(" or "),
-        one => prose(one),
+        Value::Array(types) => types.iter().map(one).collect::<Vec<_>>().join(" or "),
+        name => one(name),
     }
 }
 
@@ -196,6 +210,16 @@ mod tests {
             let id = link.split('"').next().unwrap();
             assert!(page.contains(&format!("id=\"{id}\"")), "{id}");
         }
+    }
+
+    #[test]
+    fn lists_and_maps_have_the_type_of_their_items() {
+        let schemas = &DOCUMENT["components"]["schemas"];
+        let field = |schema: &str, name: &str| kind(&schemas[schema]["properties"][name]);
+        assert_eq!(field("AcquireRequest", "also"), "array of string or null");
+        assert_eq!(field("AcquireResponse", "fencingTokens"), "object of integer");
+        let link = r##"<a href="#schema-ListedLock">ListedLock</a>"##;
+        assert_eq!(field("ListResponse", "locks"), format!("array of {link}"));
     }
 
     #[test]

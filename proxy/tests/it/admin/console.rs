@@ -53,7 +53,7 @@ async fn tune_reads_a_running_proxy_with_the_token() {
     assert!(status.success(), "{output}");
     for part in [
         r"order\u0007 of anonymous: 100 acquires",
-        "suggested: lease 1s, retry delay ",
+        "holds so far end within",
         "only its own requests",
     ] {
         assert!(output.contains(part), "{output}");

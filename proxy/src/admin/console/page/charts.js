@@ -4,11 +4,11 @@ import { byId, number } from './dom.js';
 
 const HEIGHT = 140;
 /** The series of a chart differ in more than their colour. */
-const DASHES = [[], [5, 3], [2, 3]];
+const DASHES = [[], [5, 3], [2, 3], [8, 3, 2, 3]];
 const millis = (micros) => (micros === null ? null : micros / 1_000);
 
 /** The acquires that have ended, whatever their outcome. */
-export const ended = (it) => it.acquired + it.contended + it.unavailable + it.cancelled;
+export const ended = (it) => it.acquired + it.contended + it.unavailable + it.overloaded + it.rejected + it.cancelled;
 
 /** The series of each chart: a name, a colour of the style sheet, and the value of a second. */
 const CHARTS = {
@@ -20,7 +20,8 @@ const CHARTS = {
   errors: [
     ['held by others', 'warn', (it) => it.contended],
     ['no quorum', 'bad', (it) => it.unavailable],
-    ['other', 'first', (it) => it.cancelled],
+    ['over a limit', 'first', (it) => it.overloaded],
+    ['other', 'soft', (it) => it.rejected + it.cancelled],
   ],
 };
 

@@ -15,7 +15,7 @@ function percent(part, whole) {
 }
 
 const average = (total, count) => (count ? (total / count).toFixed(1) : '–');
-const wait = ({ waitMs, acquires }) => Math.round(waitMs / (acquires || 1));
+const wait = ({ waitMs, acquires, refused }) => Math.round(waitMs / (acquires - refused || 1));
 
 function verdict(kind, text) {
   const shown = byId('verdict');
@@ -73,15 +73,20 @@ function showNodes({ ready, code, message, warning, quorum, nodes }, rebuilds, p
 
 /** The figures count the same minute as the charts below them. Without that, they count the `load`, and no chart is drawn. */
 function showLoad({ load, waiting, waitedMs }, minute) {
-  const { acquires, acquired, attempts, windowMs } = minute
-    ? { ...minute.counts, acquires: ended(minute.counts), windowMs: 1_000 * minute.seconds.length } : load;
+  const { counts } = minute ?? {};
+  const { acquires, acquired, refused, attempts, windowMs } = minute
+    ? { ...counts, acquires: ended(counts), refused: counts.overloaded + counts.rejected, windowMs: 1_000 * minute.seconds.length }
+    : load;
   const figures = {
     'acquires per second': average(1_000 * acquires, windowMs),
-    'attempts per acquire': average(attempts, acquires),
+    'attempts per acquire': average(attempts, acquires - refused),
     acquired: percent(acquired, acquires),
     failed: `${number(acquires - acquired)} of ${number(acquires)}`,
     ...minute
-      ? { 'median wait': duration(minute.p50Micros === null ? null : Math.round(minute.p50Micros / 1_000)) }
+      ? {
+        'over a limit (429)': number(counts.overloaded),
+        'median wait': duration(minute.p50Micros === null ? null : Math.round(minute.p50Micros / 1_000)),
+      }
       : { 'average wait': duration(wait(load)) },
     waiting: number(waiting),
     'longest wait now': duration(waitedMs),
@@ -92,9 +97,20 @@ function showLoad({ load, waiting, waitedMs }, minute) {
 
 function showKeys({ keys, version }) {
   table('keys', keys.map((row) => [row.key, row.identity, number(row.acquires), row.waiting, duration(row.waitedMs),
-    average(row.attempts, row.acquires), percent(row.acquires - row.acquired, row.acquires), duration(wait(row)), percent(row.occupiedMs, row.windowMs),
-    ...row.suggestion ? [duration(row.suggestion.leaseMs), duration(row.suggestion.retryDelayMs)] : ['–', '–']]));
+    average(row.attempts, row.acquires), percent(row.acquires - row.acquired, row.acquires), duration(wait(row)), percent(row.occupiedMs, row.windowMs)]));
   byId('version').textContent = `everlock ${version}`;
+}
+
+/**
+ * The findings are the sentences that `everlock tune` prints. Groups that only need more samples are left out, as is a
+ * lock that is always held while nobody else wants it.
+ */
+function showAdvice({ groups }) {
+  const isKnown = ({ lease, polling, findings, cost }) => lease || polling
+    || findings.some(({ weight, about }) => weight !== 'note' && (about !== 'utilisation' || cost.wastedAttempts > 0));
+  const finding = ({ weight, text }) => element('li', { class: { warning: 'warn', note: 'wait' }[weight] ?? '' }, text);
+  const rows = ({ group, identity, advice }) => [[group, identity, element('ul', {}, ...advice.findings.map(finding))]];
+  foldedTable('advice', groups.filter(({ advice }) => isKnown(advice)), rows, { noun: 'groups', empty: 'None yet' });
 }
 
 function showProblems(troubles) {
@@ -109,6 +125,7 @@ function unlock() {
   byId('locked-note').textContent = wrong ? 'That is not the token.' : '';
   byId('locked').hidden = false;
   byId('content').hidden = true;
+  byId('stale').hidden = true;
   byId('token').focus();
   return new Promise((entered) => {
     byId('locked').addEventListener('submit', (event) => {
@@ -135,6 +152,7 @@ async function update() {
   const report = await insights.json();
   showLoad(report, activity?.seen.minute);
   showKeys(report);
+  showAdvice(report);
   byId('content').hidden = false;
   byId('stale').hidden = true;
   if (activity) {

@@ -8,6 +8,8 @@ const LONGEST_CELL = 120;
 /** The items that a table shows until the operator asks for more. */
 const FOLDED = 10;
 export const TOKEN = 'everlock-admin-token';
+/** The proxy takes no other admin token. With another one in its headers, a request may fail without status 401. */
+const POSSIBLE_TOKEN = /^[!-~]{1,512}$/;
 
 export const byId = (id) => document.getElementById(id);
 export const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
@@ -88,8 +90,8 @@ export function duration(ms) {
 
 /** Requests a path with the admin token. */
 export function request(path, { headers, ...options } = {}) {
-  const token = sessionStorage.getItem(TOKEN);
-  const all = { ...headers, ...token && { authorization: `Bearer ${token}` } };
+  const token = sessionStorage.getItem(TOKEN) ?? '';
+  const all = { ...headers, ...POSSIBLE_TOKEN.test(token) && { authorization: `Bearer ${token}` } };
   return fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT), ...options, headers: all });
 }
 
