@@ -209,8 +209,7 @@ impl LockClient {
         if policy.may_hold() {
             self.abandon().await;
         }
-        let failure =
-            messages::of_conversion(messages::with_holder(failure), options.retry.conversion);
+        let failure = messages::of_conversion(failure, options.retry.conversion);
         let failure = messages::with_key(messages::with_flags(failure), &lock.key);
         Err(failure.with(ATTEMPTS, policy.attempts()))
     }

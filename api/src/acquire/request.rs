@@ -62,7 +62,7 @@ pub struct AcquireRequest {
     retry_jitter: Option<Number>,
     /// The lock's owner, with which the lock can be extended and released: 1 to 128 bytes of UTF-8,
     /// by default a new `UUIDv7`. A request with the uuid that holds the lock succeeds, with a new,
-    /// higher fencing token.
+    /// higher fencing token. The text after the first `#` is a note, which others see as the holder's name.
     #[cfg_attr(feature = "openapi", schema(min_length = 1, max_length = 128))]
     uuid: Option<String>,
     /// Whether errors of the lock operation (404, 409, 503) have status 200.

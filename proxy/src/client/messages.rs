@@ -36,18 +36,6 @@ pub(super) fn with_flags(failure: Failure) -> Failure {
     }
 }
 
-/// Gives a proxy's refusal the holder and its lease, which the library's message has.
-pub(super) fn with_holder(failure: Failure) -> Failure {
-    if failure.code() != "contended" || failure.to_string() != "the lock is held by others" {
-        return failure;
-    }
-    let holder = failure.holder().map_or_else(|| "others".to_owned(), |note| format!("{note:?}"));
-    let lease = failure.0["retryAfter"].as_u64();
-    let lease =
-        lease.map(|it| format!(": its lease ends in {it} ms at the latest, unless it is renewed"));
-    failure.with("message", format!("the lock is held by {holder}{}", lease.unwrap_or_default()))
-}
-
 /// Names the lock that is busy or unavailable. A log may have the errors of many jobs.
 pub(super) fn with_key(failure: Failure, key: &str) -> Failure {
     let message = format!("{failure} (key {key:?})");

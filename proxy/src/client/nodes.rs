@@ -163,7 +163,8 @@ impl From<Error> for Failure {
             _ => {}
         }
         if let Some(holder) = error.holder() {
-            failure = failure.with("holder", holder);
+            // As from a proxy. The holder gets a line of its own.
+            failure = failure.with("message", "the lock is held by others").with("holder", holder);
         }
         if let Some(position) = error.report().and_then(Report::position) {
             failure = failure.with("position", position);

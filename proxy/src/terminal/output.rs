@@ -71,6 +71,13 @@ impl Failure {
         self.0["holder"].as_str()
     }
 
+    fn about_holder(&self) -> Option<String> {
+        let ends =
+            |left| format!(": its lease ends in {left} ms at the latest, unless it is renewed");
+        let lease = self.0["retryAfter"].as_u64().map(ends).unwrap_or_default();
+        Some(format!("the holder is {:?}{lease}", self.holder()?))
+    }
+
     /// Whether another owner holds the lock, so that waiting may help.
     pub(crate) fn is_contended(&self) -> bool {
         self.exit_code() == CONTENDED
@@ -111,6 +118,7 @@ impl Failure {
             show(format_args!("{}", self.0));
         } else {
             print_stderr(self);
+            self.about_holder().inspect(|line| print_stderr(line));
         }
         ExitCode::from(self.exit_code())
     }

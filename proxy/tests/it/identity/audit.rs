@@ -48,8 +48,12 @@ async fn each_event_is_one_line_without_secrets_and_no_identity_sees_the_notes_o
     let (url, env) = (format!("http://{}", proxy.addr), [("EVERLOCK_API_KEY", key.as_str())]);
     let (_, said) =
         run(&["acquire", TEXT, "--url", &url, "--wait", "0s", "--note", "cli"], &env).await;
-    assert!(said.contains(&format!("held by {TEXT:?}: its lease ends in ")), "{said}");
-    assert!(said.trim_end().bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{said}");
+    assert!(said.contains(&format!("the holder is {TEXT:?}: its lease ends in ")), "{said}");
+    assert!(
+        said.lines().count() == 2
+            && said.lines().flat_map(str::bytes).all(|it| (b' '..=b'~').contains(&it)),
+        "{said}"
+    );
     other.post("/lock/acquire", &body("secret-3")).await;
     assert!(other.post("/lock/acquire", &body("secret-4")).await.json["holder"].is_null());
     shop.post("/lock/revoke", &json!({"key": TEXT})).await;

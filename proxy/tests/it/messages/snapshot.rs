@@ -7,7 +7,8 @@ use regex::Regex;
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/messages/messages.txt");
 /// What differs between runs, systems and versions of Redis.
-const VARYING: [(&str, &str); 8] = [
+const VARYING: [(&str, &str); 9] = [
+    (r#""[^"/]*/sh/pid-\d+""#, r#""HOST/sh/pid-N""#),
     (r"127(\.\d+){3}:\d+", "HOST"),
     (r"(paused for|locks in) \d+ s", "$1 N s"),
     (r"ends in \d+ ms", "ends in N ms"),
