@@ -12,6 +12,8 @@ mod reported;
 mod several;
 mod tentative;
 
+use std::collections::HashSet;
+
 use self::reported::Reported;
 pub use self::tentative::Tentative;
 use super::group::{Group, PerGroup};
@@ -88,15 +90,11 @@ impl Acquirer {
             Locks::One(name) => return Ok(Locks::One(with_key(name)?)),
             Locks::Several(names) => names,
         };
-        let mut all = Vec::new();
-        for name in several {
-            let names = with_key(name)?;
-            if !all.contains(&names) {
-                all.push(names);
-            }
-        }
+        let mut seen = HashSet::new();
+        let distinct: Vec<_> = several.iter().filter(|name| seen.insert(*name)).collect();
         let field = "the number of locks";
-        ConfigError::check_number(field, all.len(), 1..=MAX_TOGETHER)?;
+        ConfigError::check_number(field, distinct.len(), 1..=MAX_TOGETHER)?;
+        let all = distinct.into_iter().cloned().map(with_key).collect::<Result<Vec<_>, _>>()?;
         if spec.fifo || !spec.is_plain() {
             let bounds = "1 with fifo, exclusive, shared or permits";
             return Err(ConfigError::out_of_bounds(field, &all.len(), bounds).into());

@@ -148,11 +148,18 @@ impl RecoveryClient<'_> {
         matches!(self.send(request).await, Ok(Response::Done(true)))
     }
 
-    pub(crate) async fn survey(self, names: &Arc<[Resource]>) -> Result<Vec<Seen>, Fault> {
-        match self.send(RecoveryOp::Survey(Arc::clone(names))).await? {
-            Response::Surveyed(locks) if locks.len() == names.len() => Ok(locks),
-            _ => Err(unsupported()),
+    /// A node may read only the first locks, so that its other clients need not wait. Each part has its own timeout.
+    pub(crate) async fn survey(self, names: &[Resource]) -> Result<Vec<Seen>, Fault> {
+        let mut all = Vec::with_capacity(names.len());
+        while let Some(rest) = names.get(all.len()..).filter(|rest| !rest.is_empty()) {
+            match self.send(RecoveryOp::Survey(rest.into())).await? {
+                Response::Surveyed(locks) if (1..=rest.len()).contains(&locks.len()) => {
+                    all.extend(locks)
+                }
+                _ => return Err(unsupported()),
+            }
         }
+        Ok(all)
     }
 
     async fn page(self, request: RecoveryOp) -> Result<(Vec<Resource>, Option<u64>), Fault> {

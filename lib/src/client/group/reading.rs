@@ -94,15 +94,19 @@ impl Group {
         (answers, failures)
     }
 
-    /// The owners whose entries are on a quorum of nodes.
-    pub(crate) async fn share_holders(&self, key: &Resource) -> Vec<ShareHolder> {
+    /// The owners whose entries are on a quorum of nodes. Fails unless a quorum answers.
+    pub(crate) async fn share_holders(&self, key: &Resource) -> Result<Vec<ShareHolder>, Error> {
         let (names, timeout) = (&Arc::from([key.clone()]), self.settings.node_timeout);
-        let read = self.nodes.iter().map(async |node| {
-            let locks = RecoveryClient { node: &**node, timeout, run_id: None }.read(names).await;
-            locks.ok()?.pop()??.shares
+        let read = (0..self.nodes.len()).map(async |node| {
+            let locks = self.reader(node, timeout).read(names).await;
+            let mut locks = locks.map_err(|fault| (node, Vote::Failed(fault)))?;
+            Ok(locks.pop().flatten().and_then(|lock| lock.shares).unwrap_or_default())
         });
-        let nodes = join_all(read).await;
-        share_state::holders(nodes.iter().flatten().map(Vec::as_slice), self.quorum())
+        let nodes: Vec<Result<_, _>> = join_all(read).await;
+        if nodes.iter().flatten().count() < self.quorum() {
+            return Err(self.too_few(nodes.into_iter().filter_map(Result::err)));
+        }
+        Ok(share_state::holders(nodes.iter().flatten().map(Vec::as_slice), self.quorum()))
     }
 
     /// Inspects the owner's lock or entry on all nodes, until the replies are `enough`.

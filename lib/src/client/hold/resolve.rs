@@ -127,7 +127,8 @@ impl Holds {
         let is_semaphore = matches!(named.permits, Some(Want::Permits { .. }));
         let held = named.with_key(&self.first().namespace).ok().filter(|_| is_semaphore);
         let (Some(held), Error::NotHeld { report }) = (held, &error) else { return error };
-        let holders = self.group(&held.resource).share_holders(&held.resource).await;
+        let holders =
+            self.group(&held.resource).share_holders(&held.resource).await.unwrap_or_default();
         let others = holders.iter().filter(|holder| *holder.owner != *held.owner.as_str());
         match others.map(|holder| holder.remaining).min() {
             None => error,

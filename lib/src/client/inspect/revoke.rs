@@ -7,7 +7,7 @@
 
 mod minimum;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,7 +90,8 @@ impl Inspector {
         let holders = reading.revoke(&self.holds, &chosen, acquisition.is_some()).await?;
         if let Some(second) = &second {
             let mut same = second.owners();
-            same.retain(|owner| chosen.iter().any(|first| first.id == owner.id));
+            let ids: HashSet<_> = chosen.iter().map(|owner| owner.id).collect();
+            same.retain(|owner| ids.contains(owner.id));
             second.revoke(&self.holds, &same, acquisition.is_some()).await?;
         }
         Ok(Revocation { holders })
@@ -135,14 +136,12 @@ impl<'a> OnVotingNodes<'a> {
                 held: group.age(*acquired_at),
             });
         }
-        for some in targets.chunks_mut(AT_ONCE) {
-            let mut rounds = 1;
-            while let Some(report) = self.round(some).await? {
-                if rounds == MAX_ROUNDS {
-                    return Err(Error::unavailable(report));
-                }
-                rounds += 1;
+        let mut rounds = 1;
+        while let Some(report) = self.round(&mut targets).await? {
+            if rounds == MAX_ROUNDS {
+                return Err(Error::unavailable(report));
             }
+            rounds += 1;
         }
         for target in &mut targets {
             self.end_minimum(holds, target).await?;
@@ -158,14 +157,18 @@ impl<'a> OnVotingNodes<'a> {
     /// Stores the revocations that are not confirmed, and reads the lock again. If any is left, returns the responses
     /// to it.
     async fn round(&self, targets: &mut [RevokedHolder<'_>]) -> Result<Option<Report>, Error> {
-        let (group, started) = (self.group, self.group.clock.now());
+        let (group, mut replies) = (self.group, Vec::new());
         let open: Vec<_> = targets.iter_mut().filter(|target| !target.is_confirmed).collect();
-        let ops: Vec<_> = open.iter().map(|target| target.op(&self.key)).collect();
-        let replies = join_all(ops.iter().map(|op| group.ask(op))).await;
+        for some in open.chunks(AT_ONCE) {
+            let ops: Vec<_> = some.iter().map(|target| target.op(&self.key)).collect();
+            let started = group.clock.now();
+            let all = join_all(ops.iter().map(|op| group.ask(op))).await;
+            replies.extend(all.into_iter().map(|of_one| (started, of_one)));
+        }
         let after = Self::of(group, self.key.clone(), self.voters.clone()).await?;
         let present: HashMap<_, _> = after.owners().into_iter().map(|it| (it.id, it)).collect();
         let mut report = None;
-        for (target, replies) in open.into_iter().zip(replies) {
+        for (target, (started, replies)) in open.into_iter().zip(replies) {
             let stored = replies.iter().filter(|reply| reply.vote == Vote::Granted).count();
             let lasts_for = group.remaining(started + life(target.remaining));
             let left =

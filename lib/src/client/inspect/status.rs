@@ -89,14 +89,15 @@ impl Inspector {
         }
         let is_shared =
             has_placeholders || votes().any(|vote| vote.found() == Some(Blocker::Shares));
-        let (mut holders, writers_waiting) = if is_shared {
+        let (holders, writers_waiting) = if is_shared {
             tokio::join!(
                 holders_of_shared(group, &resource, &revoked),
                 writers_waiting(group, &resource)
             )
         } else {
-            (Vec::new(), 0)
+            (Ok(Vec::new()), 0)
         };
+        let mut holders = holders?;
         let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
         let holder = match LockState::of(votes()) {
             LockState::Held { since: Some(acquired_at), .. }
@@ -207,12 +208,12 @@ async fn holders_of_shared(
     group: &Group,
     key: &Resource,
     revoked: &HashSet<String>,
-) -> Vec<Holder> {
+) -> Result<Vec<Holder>, Error> {
     let holder = |ShareHolder { owner, permits, acquired_at, remaining }| {
         let state = LockState::Held { owner, since: Some(acquired_at), remaining: Some(remaining) };
         holder_of(group, state, permits.numbers.into_iter().map(u32::from).collect(), revoked)
     };
-    group.share_holders(key).await.into_iter().filter_map(holder).collect()
+    Ok(group.share_holders(key).await?.into_iter().filter_map(holder).collect())
 }
 
 /// The highest number of reservations of writers on any node. The lock must be a shared one.

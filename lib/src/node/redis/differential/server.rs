@@ -222,7 +222,15 @@ impl TestServer {
             RecoveryOp::Shorten { lock, owner, most } => {
                 listing::shorten(connection, &lock, &owner, most).await
             }
-            RecoveryOp::Survey(names) => listing::survey(connection, &names).await,
+            RecoveryOp::Survey(names) => {
+                let mut all = Vec::new();
+                while all.len() < names.len() {
+                    let part = listing::survey(connection, &names[all.len()..]).await?;
+                    let Response::Surveyed(locks) = part else { return Ok(part) };
+                    all.extend(locks);
+                }
+                Ok(Response::Surveyed(all))
+            }
             RecoveryOp::Store { claim, locks } => {
                 rebuilding::store(connection, claim, &locks).await
             }

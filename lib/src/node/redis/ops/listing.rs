@@ -20,8 +20,10 @@ use crate::protocol::inspect::survey::{Seen, SeenHolder};
 use crate::protocol::vote::Fault;
 use crate::time::millis_ceil;
 
-/// The most locks of one script call. Lua limits the arguments of a command.
-const MAX_KEYS: usize = 2_000;
+/// The most locks of one script call, and about the most readers and permits. Each takes the server a few microseconds.
+/// The comparison with nodes in memory has only small locks, and must also see those that need several calls.
+const MAX_KEYS: usize = 1_000;
+const MAX_ENTRIES: usize = if cfg!(test) { 2 } else { 1_000 };
 
 /// The next held locks whose keys begin like this. It reads no other keys, so the user needs no access to them.
 pub(crate) async fn find(
@@ -60,23 +62,41 @@ pub(crate) async fn shorten(
     connection.call(&SHORTEN, &write).await.map(Response::Done)
 }
 
+/// Reads at least one of these locks, from the first on. One with very many holders takes several calls.
 pub(crate) async fn survey(
     connection: &mut Connection,
     names: &[Resource],
 ) -> Result<Response, Fault> {
-    let mut all = Vec::with_capacity(names.len());
-    for names in names.chunks(MAX_KEYS) {
-        let locks = names.iter().map(|name| connection.keys.of(name.as_str()));
-        let keys: Vec<_> =
-            [Cow::Borrowed(connection.keys.tokens())].into_iter().chain(locks).collect();
-        let mut write = Pipeline::new();
-        script(&mut write, &SURVEY, &keys).arg(connection.keys.prefix()).arg(numsub(connection));
-        let locks: Value = connection.call(&SURVEY, &write).await?;
-        for lock in locks.as_sequence().ok_or_else(unreadable)? {
-            all.push(seen(lock).ok_or_else(unreadable)?);
+    let (mut all, mut from) =
+        survey_from(connection, &names[..names.len().min(MAX_KEYS)], 0).await?;
+    if from > 0 {
+        let (last, mut rest) = (all.pop().ok_or_else(unreadable)?, Vec::new());
+        while from > 0 {
+            let (more, next) = survey_from(connection, &names[all.len()..][..1], from).await?;
+            rest.extend(more.into_iter().flat_map(|it| it.holders));
+            from = next;
         }
+        all.push(Seen::new([last.holders, rest].concat(), last.waiters));
     }
     Ok(Response::Surveyed(all))
+}
+
+/// One call of `survey.lua`.
+async fn survey_from(
+    connection: &mut Connection,
+    names: &[Resource],
+    from: u64,
+) -> Result<(Vec<Seen>, u64), Fault> {
+    let locks = names.iter().map(|name| connection.keys.of(name.as_str()));
+    let keys: Vec<_> = [Cow::Borrowed(connection.keys.tokens())].into_iter().chain(locks).collect();
+    let mut write = Pipeline::new();
+    let call = script(&mut write, &SURVEY, &keys).arg(connection.keys.prefix());
+    call.arg(numsub(connection)).arg(MAX_ENTRIES).arg(from);
+    let answer: Value = connection.call(&SURVEY, &write).await?;
+    let read = |(next, locks): (&Value, &[Value])| {
+        Some((locks.iter().map(seen).collect::<Option<_>>()?, number(next)?))
+    };
+    answer.as_sequence().and_then(<[_]>::split_first).and_then(read).ok_or_else(unreadable)
 }
 
 /// The subcommand of `PUBSUB` that counts subscribers.

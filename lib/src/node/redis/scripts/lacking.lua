@@ -1,5 +1,5 @@
 -- Finds the locks that this node does not have, for a list.
--- KEYS  the locks, at most 2,000
+-- KEYS  the locks
 -- Replies  their names
 
 local lacking = {}

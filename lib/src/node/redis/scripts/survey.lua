@@ -1,12 +1,14 @@
 -- Reads the holders and the waiters of locks, for a list or a revocation.
--- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks, at most 2,000
+-- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks
 -- ARGV[1]  the prefix of the node's keys   ARGV[2]  NUMSUB, or SHARDNUMSUB if channels are sharded
--- Replies  for each lock, its waiters and then four fields for each holder: its value, the rest of its lease or -1 if
---          that never ends, whether it is revoked, and its total if it is an entry of a shared lock or else 0
+-- ARGV[3]  about how many entries of shared locks to read   ARGV[4]  where to go on in the first lock, or 0
+-- Replies  where to go on in the last lock that it has read, or 0; then for each of the first locks, its waiters and four
+--          fields for each holder: its value, the rest of its lease or -1 if that never ends, whether it is revoked, and
+--          its total if it is an entry of a shared lock or else 0
 
 --include entry.lua
 --include revoked.lua
-local call, sub, prefix = redis.call, string.sub, ARGV[1]
+local call, sub, prefix, room = redis.call, string.sub, ARGV[1], ARGV[3] + 0
 
 local function companion(key, suffix)
   local colon = string.find(key, ':', #prefix + 1, true) or #key + 1
@@ -20,22 +22,29 @@ local function add(lock, key, value, left, total)
   lock[last + 1], lock[last + 2], lock[last + 3], lock[last + 4] = value, left, revoked and 1 or 0, total
 end
 
--- Adds the entries of a shared lock (see holders.lua), and counts the reservations of its waiters.
-local function add_entries(lock, key)
+-- Adds the entries of a shared lock (see holders.lua) that expire at `from` or later, as far as there is room, and counts
+-- the reservations of its waiters. Returns where to go on, or 0. A renewal only moves an entry back, so none is missed.
+local function add_entries(lock, key, from)
   local clock = call('TIME')
   local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
-  local entries = call('HGETALL', companion(key, '~holders'))
-  for i = 1, #entries, 2 do
-    local owner, head, expiry, total = sub(entries[i], 2), string.match(entries[i + 1], '^(%S+ )(%d+) (%d+)')
-    if entries[i] == 'newest' then
-      head, expiry, total, owner = string.match(entries[i + 1], '^(%S+ )(.............)%d+ (%d+) %d+s(.*)')
-    end
+  local hash, index = companion(key, '~holders'), companion(key, '~slots')
+  local function add_entry(head, expiry, total, owner)
     if head and expiry + 0 >= now then add(lock, key, head .. owner, expiry - now, total + 0) end
   end
+  add_entry(string.match(call('HGET', hash, 'newest') or '', '^(%S+ )(.............)%d+ (%d+) %d+s(.*)'))
+  from = string.format('%d', math.max(from, now))
+  local last = call('ZRANGEBYSCORE', index, from, '+inf', 'WITHSCORES', 'LIMIT', room, 1)[2]
+  for _, member in ipairs(call('ZRANGEBYSCORE', index, from, last or '+inf')) do
+    local field = string.match(member, '^%d+(.*)')
+    local head, expiry, total = string.match(call('HGET', hash, field) or '', '^(%S+ )(%d+) (%d+)')
+    add_entry(head, expiry, total, sub(field, 2))
+    room = room - 1
+  end
   lock[1] = math.max(lock[1], call('ZCOUNT', companion(key, '~marks'), string.format('%d', now), '+inf'))
+  return last and last + 1 or 0
 end
 
-local channels, queues, lists, locks = {}, {}, {}, {}
+local channels, queues, lists, reply = {}, {}, {}, {0}
 for i = 2, #KEYS do
   queues[i - 1], channels[i - 1] = companion(KEYS[i], '~queue'), 'CHANNEL' .. KEYS[i]
   lists[i - 1] = companion(KEYS[i], '~waiting')
@@ -52,12 +61,13 @@ for i = 2, #KEYS do
   local listed = has_lists and tonumber(redis.pcall('ZCARD', lists[i - 1])) or 0
   local lock, value = {math.max(queued, listed / 2, subscribers[2 * i - 2] or 0)}, redis.pcall('GET', key)
   if value == 'SHARED_VALUE' then
-    add_entries(lock, key)
+    reply[1] = add_entries(lock, key, i == 2 and ARGV[4] or 0)
   elseif type(value) == 'string' then
     add(lock, key, value, call('PTTL', key), 0)
   elseif value and not string.find(value.err, 'WRONGTYPE') then
     return value
   end
-  locks[i - 1] = lock
+  reply[i] = lock
+  if room <= 0 then break end
 end
-return locks
+return reply

@@ -1,0 +1,79 @@
+//! Hazard: the work for many holders or names grows faster than their number, or keeps the server from its other clients.
+
+use super::listing::listed;
+use crate::support::prelude::*;
+
+async fn readers(client: &Redlock, name: &str, count: usize) -> Vec<Grant> {
+    let mut all = Vec::new();
+    while all.len() < count {
+        let options = || patient().lease(2 * MINUTE).shared();
+        let some = (0..20).map(|_| client.acquire(name, options()));
+        all.extend(join_all(some).await.into_iter().map(Result::unwrap));
+    }
+    all
+}
+
+/// The commands that the server has executed, also in scripts.
+fn commands(server: &RedisServer) -> u64 {
+    server.info("total_commands_processed").unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn many_readers_are_read_in_parts_also_while_they_renew_and_are_revoked_at_a_steady_cost() {
+    let (cluster, client) = real_for_a_crowd(1).await;
+    let (server, many) = (&cluster[0], readers(&client, "many", 2_500).await);
+    for number in 0..5 {
+        readers(&client, &format!("few{number}"), 240).await;
+    }
+
+    let (scripts, entries) = (calls(server, "evalsha"), calls(server, "hget:"));
+    let all = listed(&client, "").await;
+    let (scripts, entries) = (calls(server, "evalsha") - scripts, calls(server, "hget:") - entries);
+    assert!(
+        entries >= 3_700 && entries / scripts < 1_100,
+        "{entries} entries in {scripts} scripts"
+    );
+    let counts: Vec<_> = all.iter().map(|lock| lock.holders.len()).collect();
+    assert_eq!(counts, [240, 240, 240, 240, 240, 2_500]);
+
+    let renewing = async {
+        for grant in many.iter().cycle() {
+            client.extend(grant, 2 * MINUTE).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = renewing => unreachable!(),
+        all = listed(&client, "many") => assert_eq!(all[0].holders.len(), 2_500),
+    }
+
+    let cost = async |name, count| {
+        let before = commands(server);
+        assert_eq!(client.revoke(name, None).await.unwrap().holders.len(), count);
+        (commands(server) - before) / count as u64
+    };
+    let (few, many) = (cost("few0", 240).await, cost("many", 2_500).await);
+    assert!(
+        many <= few + 1,
+        "{few} commands for each of 240 readers, and {many} for each of 2,500"
+    );
+}
+
+/// A comparison of each name with all others would take many minutes.
+#[tokio::test]
+async fn a_request_for_very_many_names_is_refused() {
+    let client = Redlock::builder().memory_nodes(1).connect().await.unwrap();
+    let names: Vec<_> = (0..300_000).map(|number| format!("order:{number}")).collect();
+    let error = client.lock_all(names, once()).await.unwrap_err();
+    assert_eq!(error.to_string(), "the number of locks is 300000: it takes 1 to 100");
+}
+
+#[tokio::test]
+async fn a_status_that_cannot_read_the_readers_fails_instead_of_showing_none() {
+    let (cluster, client) = real_for_a_crowd(3).await;
+    let _readers = readers(&client, "r", 20).await;
+    client.drained(SLOW_STEP).await;
+    let forbid = |node: usize| cluster[node].command(&["ACL", "SETUSER", "default", "-hgetall"]);
+    forbid(0);
+    forbid(1);
+    assert_unavailable(&client.status("r").await);
+}
