@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -55,13 +54,17 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 			return nil, manualLeaseTooLong(w, r)
 		}
 		if ctx.Err() != nil {
+			if err == nil {
+				// Without an earlier answer, the caller gets only the error of its context.
+				return nil, &refusal{ctx.Err(), cmp.Or(r.Code, "unavailable")}
+			}
 			break
 		}
 		fields.Place, fields.Precedence = cmp.Or(r.Place, fields.Place), cmp.Or(r.Precedence, fields.Precedence)
 		if r.Code == "contended" && asked > 0 {
 			c.warnIfNested(ctx, w)
 		}
-		err = fmt.Errorf("%w: %q: %v", kindOf(r), w.Key, r.err)
+		err = refusalOf(w.Key, r)
 		pause, goesOn := wait.after(r, asked, isLast)
 		if !goesOn {
 			return nil, err

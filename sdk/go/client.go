@@ -17,7 +17,7 @@ import (
 
 // Test for these with [errors.Is].
 var (
-	// ErrHeld means that others held the lock until the wait ended.
+	// ErrHeld means that others held the lock until the wait ended. A [HeldError] tells who.
 	ErrHeld = errors.New("everlock: the lock is busy")
 	// ErrUnavailable means that no proxy could serve the request. A later one may succeed.
 	ErrUnavailable = errors.New("everlock: unavailable")
@@ -49,6 +49,10 @@ type Config struct {
 	Transport http.RoundTripper
 	// Logger gets the warnings. The default is [slog.Default].
 	Logger *slog.Logger
+	// OnEvent is optional, and gets the end of each wait and each hold, for metrics and traces. It runs in the goroutine
+	// that waits or unlocks, so a slow one delays no renewal. Its context has the values of the wait's, and never ends.
+	// A panic is logged. Manual locks have no events, and neither have locks that the hook takes.
+	OnEvent func(ctx context.Context, event LockEvent)
 
 	_ struct{} // Later releases may add fields.
 }
@@ -69,6 +73,7 @@ type Client struct {
 	backlog   backlog
 	usage     usage
 	logger    *slog.Logger
+	onEvent   func(context.Context, LockEvent)
 	// hasWarnedOfPause says that a manual lock has met a short pause.
 	hasWarnedOfPause atomic.Bool
 	// fake replaces the proxies, if it is set.
@@ -77,7 +82,7 @@ type Client struct {
 
 // New checks the settings. It sends no request.
 func New(config Config) (*Client, error) {
-	c := &Client{apiKey: strings.TrimSpace(config.APIKey), logger: config.Logger}
+	c := &Client{apiKey: strings.TrimSpace(config.APIKey), logger: config.Logger, onEvent: config.OnEvent}
 	c.isSuspect = make([]atomic.Bool, len(config.URLs))
 	if len(config.URLs) == 0 {
 		return nil, invalid("URLs is empty: give the URL of a proxy, such as http://127.0.0.1:8080")
@@ -129,11 +134,13 @@ func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Loc
 	if err != nil {
 		return nil, err
 	}
-	closings := c.usage.timesClosed()
+	closings, watch := c.usage.timesClosed(), c.newStopwatch(ctx, wish)
 	lock, err := c.obtain(ctx, wish)
 	if err == nil {
+		lock.watch = watch
 		c.remember(lock, closings)
 	}
+	watch.endWait(lock, err)
 	return lock, err
 }
 

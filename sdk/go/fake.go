@@ -19,6 +19,9 @@ const (
 // A Fake keeps locks in memory, for the unit tests of a program. It opens no socket and keeps no goroutine, so it
 // also works in a bubble of testing/synctest. The zero value is ready to use, by any number of goroutines.
 type Fake struct {
+	// OnEvent is the [Config.OnEvent] of the clients that [Fake.Client] returns from now on.
+	OnEvent func(ctx context.Context, event LockEvent)
+
 	mu            sync.Mutex // It is locked before that of a Lock.
 	busy          map[string]bool
 	isUnavailable bool
@@ -34,7 +37,7 @@ type fakeHolder struct {
 }
 
 // Client returns a new client of these locks, which stands for one process.
-func (f *Fake) Client() *Client { return &Client{fake: f, note: processNote()} }
+func (f *Fake) Client() *Client { return &Client{fake: f, note: processNote(), onEvent: f.OnEvent} }
 
 // SetBusy makes requests for this name wait, and end with [ErrHeld]. Present holders keep their lock.
 func (f *Fake) SetBusy(name string, isBusy bool) {
@@ -87,7 +90,7 @@ func (f *Fake) lock(ctx context.Context, c *Client, w *wish) (*Lock, error) {
 		if permits, fits := fitsBeside(w, others); fits && f.hasTurn(w, len(others) > 0) {
 			return f.grant(ctx, c, w, permits), nil
 		}
-		if held = fmt.Errorf("%w: %q", ErrHeld, w.Key); time.Since(began) >= w.wait {
+		if held = contended(w.Key, others); time.Since(began) >= w.wait {
 			return nil, held
 		}
 		var ends []time.Time
@@ -130,8 +133,7 @@ func (f *Fake) status(ctx context.Context, name string) (Status, error) {
 	}
 	s := Status{Locked: f.busy[name], QueueLength: len(f.queue(name))}
 	for _, h := range f.holdersOf(name) {
-		left := max(h.Remaining(), time.Until(h.staysUntil), h.wish.minHold-time.Since(h.since))
-		one := Holder{Note: h.wish.note, HeldFor: time.Since(h.since), Remaining: left, Permits: h.Permits()}
+		one := Holder{Note: h.wish.note, HeldFor: time.Since(h.since), Remaining: h.left(), Permits: h.Permits()}
 		if h.wish.limit() == 0 {
 			s.Locked, s.Holder, s.Finished = true, one, !h.staysUntil.IsZero() && !h.wish.isManual
 		} else {
@@ -196,9 +198,24 @@ func (f *Fake) watchLimit(h *fakeHolder) {
 
 func (f *Fake) admit(name string) error {
 	if f.isUnavailable {
-		return fmt.Errorf("%w: %q: the test has called SetUnavailable", ErrUnavailable, name)
+		return &refusal{fmt.Errorf("%w: %q: the test has called SetUnavailable", ErrUnavailable, name), "unavailable"}
 	}
 	return nil
+}
+
+// contended names the first holder that has a note.
+func contended(name string, holders []*fakeHolder) error {
+	for _, h := range holders {
+		if h.wish.note != "" {
+			return heldBy(name, h.wish.note, h.left())
+		}
+	}
+	return &refusal{&HeldError{details: fmt.Sprintf(": %q", name)}, "contended"}
+}
+
+// left returns how long the lock stays without a renewal.
+func (h *fakeHolder) left() time.Duration {
+	return max(h.Remaining(), time.Until(h.staysUntil), h.wish.minHold-time.Since(h.since))
 }
 
 func (f *Fake) holdersOf(names ...string) (found []*fakeHolder) {

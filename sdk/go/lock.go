@@ -35,6 +35,7 @@ type Lock struct {
 
 	unlock   sync.Once
 	unlocked error
+	watch    *stopwatch
 
 	mu                  sync.Mutex
 	timer               *time.Timer
@@ -145,7 +146,9 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	if l.isZero() {
 		return nil
 	}
+	var watch *stopwatch // Only the first call reports the end.
 	l.unlock.Do(func() {
+		watch = l.watch
 		l.mu.Lock()
 		left, fields := l.remaining(), l.wish.held()
 		l.end(nil)
@@ -174,6 +177,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 			l.unlocked = cause
 		}
 	})
+	watch.endHold(l, l.unlocked)
 	return l.unlocked
 }
 

@@ -65,6 +65,8 @@ type body struct {
 	Place         string            `json:"place"`
 	Precedence    string            `json:"precedence"`
 	MaxWait       *int64            `json:"maxWait"`
+	Holder        string            `json:"holder"`
+	LeaseLeft     int64             `json:"retryAfter"`
 	MinHoldLost   bool              `json:"minHoldLost"`
 }
 
