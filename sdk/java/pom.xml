@@ -37,7 +37,7 @@
       <version>${shedlock.version}</version>
       <scope>test</scope>
     </dependency>
-    <!-- An application that uses these classes has Spring already. No other application gets it from here. -->
+    <!-- An application that uses these classes has Spring or Micrometer already. No other one gets them from here. -->
     <dependency>
       <groupId>org.springframework</groupId>
       <artifactId>spring-context</artifactId>
@@ -61,6 +61,18 @@
       <artifactId>spring-integration-core</artifactId>
       <version>7.0.8</version>
       <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.micrometer</groupId>
+      <artifactId>micrometer-core</artifactId>
+      <version>1.16.9</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.opentelemetry</groupId>
+      <artifactId>opentelemetry-sdk-testing</artifactId>
+      <version>1.68.0</version>
+      <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.springframework</groupId>

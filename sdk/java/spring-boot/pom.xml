@@ -66,6 +66,20 @@
         </dependency>
       </dependencies>
     </profile>
+    <!-- The further libraries of Depot.java. -->
+    <profile>
+      <id>depot</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-starter-actuator</artifactId>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-starter-web</artifactId>
+        </dependency>
+      </dependencies>
+    </profile>
   </profiles>
 
   <build>

@@ -37,13 +37,13 @@ final class Entrance {
             throw new InterruptedException();
         }
         Entry entry = reenter(wait, timeLimit);
-        return entry != null ? entry : add(limited.hold(wait));
+        return entry != null ? entry : limited.hold(wait, this::add);
     }
 
     Entry enterUninterruptibly(long wait, long timeLimit) {
         Lock limited = within(timeLimit);
         Entry entry = reenter(wait, timeLimit);
-        return entry != null ? entry : add(limited.holdUninterruptibly(wait));
+        return entry != null ? entry : limited.holdUninterruptibly(wait, this::add);
     }
 
     /** The entry of the calling thread, which may be lost, or null. */
@@ -83,8 +83,8 @@ final class Entrance {
                 return own;
             }
             if (role == Entry.Role.STRICT) {
-                throw new LockLostException(keys + ": the lock is lost: unlock it before you lock it again, or use "
-                        + "getLock(name) or asThreadLock(), which forget a lost lock");
+                throw new LockLostException(Quotes.escape(keys) + ": the lock is lost: unlock it before you lock it "
+                        + "again, or use getLock(name) or asThreadLock(), which forget a lost lock");
             }
             own.forget();
             own.tenure().clearIfLost();
@@ -114,8 +114,8 @@ final class Entrance {
 
     /** As in the JDK, a call with a limited wait fails. One without a limit would hang. */
     private RuntimeException refuseUpgrade(long wait) {
-        String message = keys + ": this thread holds the read lock, and a reader can't become a writer: unlock the "
-                + "read lock first, or take the write lock before it";
+        String message = Quotes.escape(keys) + ": this thread holds the read lock, and a reader can't become a "
+                + "writer: unlock the read lock first, or take the write lock before it";
         if (wait == Arguments.FOREVER) {
             return new IllegalStateException(message);
         }

@@ -96,6 +96,7 @@ final class Entry {
     /** Drops a lost lock that its thread has not unlocked. */
     void forget() {
         table.remove(this);
+        tenure.holding().reportLoss();
         LockLostException loss = tenure.holding().loss();
         if (count.getAndSet(0) > 0 && loss != null && !loss.isTimeLimit()) {
             Warnings.log(loss.getMessage() + ". The thread \"" + owner.thread.getName() + "\" has not unlocked it, so "
@@ -104,6 +105,6 @@ final class Entry {
     }
 
     static IllegalMonitorStateException notHeld(Set<String> keys) {
-        return new IllegalMonitorStateException(keys + ": this thread does not hold the lock");
+        return new IllegalMonitorStateException(Quotes.escape(keys) + ": this thread does not hold the lock");
     }
 }

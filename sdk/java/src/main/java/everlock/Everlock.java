@@ -7,6 +7,8 @@ import javax.net.ssl.SSLContext;
 
 /** Takes distributed locks through everlock's proxy. Create one for each process; all threads may share it. */
 public final class Everlock implements AutoCloseable {
+    /** It has no getter, since Spring's use of that would count as a call of an application's mock. */
+    final Hooks hooks;
     private final Service service;
     private final Prefix prefix;
     private final ProcessNote processNote;
@@ -15,7 +17,8 @@ public final class Everlock implements AutoCloseable {
     private final Entries entries;
     private final EarlyReleases earlyReleases = new EarlyReleases();
 
-    Everlock(Service service, Prefix prefix, ProcessNote processNote, Duration lease) {
+    Everlock(Service service, Prefix prefix, ProcessNote processNote, Duration lease, LockHook onEvent) {
+        this.hooks = new Hooks(onEvent);
         this.lease = lease;
         this.prefix = prefix;
         this.processNote = processNote;
@@ -122,6 +125,7 @@ public final class Everlock implements AutoCloseable {
         private ProcessNote processNote = ProcessNote.EXCEPT_JOBS;
         private Duration lease;
         private SSLContext sslContext;
+        private LockHook onEvent;
 
         private Builder() {
         }
@@ -171,6 +175,12 @@ public final class Everlock implements AutoCloseable {
             return this;
         }
 
+        /** Gets the end of each wait and each hold, for metrics and traces. Null stands for no hook. */
+        public Builder onEvent(LockHook hook) {
+            onEvent = hook;
+            return this;
+        }
+
         /** Your own certificates for https. */
         public Builder sslContext(SSLContext value) {
             sslContext = value;
@@ -186,7 +196,8 @@ public final class Everlock implements AutoCloseable {
         public Everlock build() {
             Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
             Prefix chosen = Prefix.of(prefix);
-            return new Everlock(new ProxyService(new Transport(urls, apiKey, sslContext)), chosen, processNote, lease);
+            var service = new ProxyService(new Transport(urls, apiKey, sslContext));
+            return new Everlock(service, chosen, processNote, lease, onEvent);
         }
     }
 }

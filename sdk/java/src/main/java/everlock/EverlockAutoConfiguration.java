@@ -1,5 +1,6 @@
 package everlock;
 
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.context.annotation.Bean;
@@ -11,6 +12,8 @@ import org.springframework.core.env.Environment;
  * Gives a Spring Boot application an {@link Everlock} bean from the properties {@code everlock.urls},
  * {@code everlock.api-key}, {@code everlock.prefix} and {@code everlock.lease}. It reads none of them if the
  * application has such a bean, or lacks {@code everlock.urls}.
+ *
+ * <p>Each {@code Everlock} bean gets the {@link LockHook} beans, and records meters if there is a Micrometer registry.
  */
 @AutoConfiguration
 @Import(LockedSupport.class)
@@ -25,5 +28,10 @@ public final class EverlockAutoConfiguration {
     @ConditionalOnMissingBean
     Everlock autoConfiguredEverlock(Environment environment) {
         return new BootProperties(environment).client();
+    }
+
+    @Bean
+    static BootHooks everlockBootHooks(ConfigurableListableBeanFactory factory) {
+        return new BootHooks(factory);
     }
 }

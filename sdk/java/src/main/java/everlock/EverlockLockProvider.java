@@ -70,7 +70,7 @@ public final class EverlockLockProvider implements ExtensibleLockProvider, AutoC
     }
 
     private JobHolding acquire(Lock lock) throws InterruptedException {
-        return locks.service().acquireJob(lock.request());
+        return Stopwatch.holdJob(lock, () -> locks.service().acquireJob(lock.request()));
     }
 
     private static final class JobLock extends AbstractSimpleLock {

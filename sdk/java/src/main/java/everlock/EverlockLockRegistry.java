@@ -97,7 +97,8 @@ public final class EverlockLockRegistry implements RenewableLockRegistry, Expira
 
     private void renew(Object lockKey, long time) {
         Lock mutex = mutex(lockKey);
-        String failure = mutex.keys() + ": the lock can't be renewed, since this client does not hold it";
+        String failure = Quotes.escape(mutex.keys())
+                + ": the lock can't be renewed, since this client does not hold it";
         Optional<Entry> entry = client.entries().held(mutex.keys(), Entry.Role.WRITER);
         Holding holding = entry.orElseThrow(() -> new IllegalStateException(failure)).tenure().holding();
         try {
@@ -110,7 +111,8 @@ public final class EverlockLockRegistry implements RenewableLockRegistry, Expira
             throw new CannotAcquireLockException(e.getMessage(), e);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-            throw new CannotAcquireLockException(mutex.keys() + ": the wait for the renewal is interrupted", e);
+            throw new CannotAcquireLockException(
+                    Quotes.escape(mutex.keys()) + ": the wait for the renewal is interrupted", e);
         }
     }
 }

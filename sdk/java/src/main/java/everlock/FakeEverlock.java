@@ -11,10 +11,16 @@ import java.time.Duration;
  */
 public final class FakeEverlock {
     private final FakeService service = new FakeService();
-    private final Everlock client = new Everlock(service, Prefix.NONE, ProcessNote.EXCEPT_JOBS, null);
+    private final Everlock client;
 
     /** Begins with all names free. Instances share no locks. */
     public FakeEverlock() {
+        this(null);
+    }
+
+    /** Its client has this {@linkplain Everlock.Builder#onEvent hook}. The durations follow the double's time. */
+    public FakeEverlock(LockHook onEvent) {
+        client = new Everlock(service, Prefix.NONE, ProcessNote.EXCEPT_JOBS, null, onEvent);
     }
 
     /** The client that takes these locks. It also works in an {@link EverlockLockProvider}. */

@@ -97,6 +97,11 @@ final class FakeService implements Service {
     }
 
     @Override
+    public synchronized long nanos() {
+        return now * 1_000_000;
+    }
+
+    @Override
     public boolean hasTimers() {
         return false;
     }
@@ -152,6 +157,13 @@ final class FakeService implements Service {
 
     private List<Grant> grantsOf(Set<String> names) {
         return grants.stream().filter(grant -> !Collections.disjoint(grant.names, names)).toList();
+    }
+
+    /** Names the first holder that has a note. */
+    private static ContendedException contended(String name, List<Grant> others) {
+        return others.stream().filter(other -> !other.note().isEmpty()).findFirst()
+                .map(other -> ContendedException.heldBy(name, other.note(), other.stays()))
+                .orElseGet(() -> new ContendedException(Quotes.around(name) + ": the lock is busy"));
     }
 
     private static boolean fits(FakeRequest request, List<Grant> others) {
@@ -276,7 +288,7 @@ final class FakeService implements Service {
             boolean isInVain = isBusy() || others.stream().anyMatch(other -> other.isOver() && other.end() > deadline);
             if (hasLimit && isInVain || reached >= deadline && firstEnd > deadline) {
                 others.forEach(other -> other.awaitedUntil.put(thread, deadline));
-                throw new ContendedException(request.fields().get("key") + ": the lock is busy");
+                throw contended(Json.text(request.fields(), "key"), others);
             }
             if (firstEnd <= reached || hasLimit && !others.isEmpty() && others.stream().allMatch(Grant::isOver)) {
                 return advance(firstEnd - now);
@@ -345,7 +357,7 @@ final class FakeService implements Service {
                 request.times().checkMove(time, since + Json.number(request.fields(), "minHold") - now);
                 if (isOver()) {
                     throw loss != null ? LockLostException.of(request.fields(), loss)
-                            : new IllegalStateException(request.fields().get("key") + ": the lock is released");
+                            : new IllegalStateException(Quotes.key(request.fields()) + ": the lock is released");
                 }
                 validUntil = now + Math.max(time, left());
                 hasTimeLimit = true;
@@ -391,6 +403,11 @@ final class FakeService implements Service {
                     throw LockLostException.of(request.fields(), loss);
                 }
             }
+        }
+
+        @Override
+        public boolean isLost() {
+            return loss() != null;
         }
 
         @Override
@@ -444,11 +461,20 @@ final class FakeService implements Service {
             return actions;
         }
 
+        private String note() {
+            return Json.note(request.fields());
+        }
+
+        /** How long the lock stays without a renewal. */
+        private long stays() {
+            return Math.max(left(), keptUntil - now);
+        }
+
         private JsonObject describe() {
             var fields = new JsonObject();
-            fields.addProperty("note", Json.note(request.fields()));
+            fields.addProperty("note", note());
             fields.addProperty("heldFor", age());
-            fields.addProperty("remaining", Math.max(left(), keptUntil - now));
+            fields.addProperty("remaining", stays());
             fields.addProperty("finished", isClosed);
             var permits = new JsonArray();
             numbers.forEach(permits::add);

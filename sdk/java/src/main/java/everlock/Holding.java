@@ -24,5 +24,9 @@ interface Holding {
 
     void onLost(Runnable action);
 
+    /** Tells the hooks of a loss, if they don't know of it yet. */
+    default void reportLoss() {
+    }
+
     void close();
 }

@@ -62,6 +62,16 @@ final class Job implements JobHolding {
     }
 
     @Override
+    public long token() {
+        return Json.number(grant, "fencingToken");
+    }
+
+    @Override
+    public synchronized boolean isLost() {
+        return loss != null;
+    }
+
+    @Override
     public long age() {
         return began.elapsed();
     }

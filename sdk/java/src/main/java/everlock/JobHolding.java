@@ -2,6 +2,11 @@ package everlock;
 
 /** The lock of a running ShedLock job, without ShedLock's types, which are optional. Times are in milliseconds. */
 interface JobHolding {
+    long token();
+
+    /** Whether the job is known to have outlasted its lock. */
+    boolean isLost();
+
     /** The time since the first acquire. */
     long age();
 

@@ -8,6 +8,7 @@ import java.util.Arrays;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
+import java.util.function.Function;
 import java.util.stream.Stream;
 
 /**
@@ -160,15 +161,16 @@ public final class Lock {
     }
 
     Held acquire(long wait) throws InterruptedException {
-        return new Held(hold(wait), this);
+        return hold(wait, holding -> new Held(holding, this));
     }
 
-    Holding hold(long wait) throws InterruptedException {
-        return client.service().acquire(request(), wait, times);
+    /** Waits for the lock, and returns what {@code keep} makes of it. */
+    <T> T hold(long wait, Function<Holding, T> keep) throws InterruptedException {
+        return Stopwatch.hold(this, () -> client.service().acquire(request(), wait, times), keep);
     }
 
-    Holding holdUninterruptibly(long wait) {
-        return client.service().acquireUninterruptibly(request(), wait, times);
+    <T> T holdUninterruptibly(long wait, Function<Holding, T> keep) {
+        return Stopwatch.hold(this, () -> client.service().acquireUninterruptibly(request(), wait, times), keep);
     }
 
     /** Follows a release by the application. Permits guard no data, and a minimum hold outlasts the release. */

@@ -19,7 +19,7 @@ public final class LockLostException extends EverlockException {
     }
 
     static LockLostException of(JsonObject request, String reason) {
-        String message = request.get("key") + ": the lock is lost: " + reason;
+        String message = Quotes.key(request) + ": the lock is lost: " + reason;
         return new LockLostException(message, TimeLimit.REACHED.equals(reason));
     }
 

@@ -33,7 +33,7 @@ final class ProxyManualCalls implements ManualCalls {
         long validity = reply.validUntil().left();
         if (validity == 0) {
             throw new UnavailableException(
-                    fields.get("key") + ": the response took longer than the lease: choose a longer one");
+                    Quotes.key(fields) + ": the response took longer than the lease: choose a longer one");
         }
         return validity;
     }

@@ -66,7 +66,8 @@ class RegistryLock implements java.util.concurrent.locks.Lock {
         Entry entry = entrance.own();
         try {
             if (entry == null) {
-                throw new IllegalStateException(entrance.lock().keys() + ": this thread does not hold the lock");
+                throw new IllegalStateException(
+                        Quotes.escape(entrance.lock().keys()) + ": this thread does not hold the lock");
             }
             entrance.unlock(entry);
         } catch (LockLostException e) {

@@ -190,7 +190,7 @@ final class RenewedLock implements Holding {
             return;
         }
         throw lost.isDone() ? LockLostException.of(request, lost.join())
-                : new IllegalStateException(request.get("key") + ": the lock is released");
+                : new IllegalStateException(Quotes.key(request) + ": the lock is released");
     }
 
     private void leaveClient() {

@@ -109,16 +109,21 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
     }
 
     RuntimeException exception(JsonObject request) {
-        return exception(request.get("key") + ": " + failure);
+        String holder = Json.text(body, "holder");
+        if (is("contended") && !holder.isEmpty()) {
+            return ContendedException.heldBy(Json.text(request, "key"), holder, Json.number(body, "retryAfter"));
+        }
+        return exception(Quotes.key(request) + ": " + failure);
     }
 
     RuntimeException exception(String message) {
+        String code = is("") ? "unavailable" : Json.text(body, "code");
         if (is("contended") || is("queue_full") || is("revoked")) {
-            return new ContendedException(message);
+            return new ContendedException(message, code, null);
         }
         if (isTransient() || is("allowance_used")) {
-            return new UnavailableException(message);
+            return new UnavailableException(message, code);
         }
-        return is("invalid_request") ? new IllegalArgumentException(message) : new EverlockException(message);
+        return is("invalid_request") ? new IllegalArgumentException(message) : new EverlockException(message, code);
     }
 }

@@ -16,6 +16,11 @@ interface Service {
 
     LockStatus status(String name) throws InterruptedException;
 
+    /** The clock for the durations of events, in nanoseconds. */
+    default long nanos() {
+        return System.nanoTime();
+    }
+
     /** Whether the client may start threads. */
     default boolean hasTimers() {
         return true;

@@ -34,7 +34,7 @@ final class TimeLimit {
 
     /** The message for a move that no renewal has confirmed. */
     static String unconfirmed(JsonObject request, String why) {
-        return request.get("key") + ": the time limit has moved, but no renewal has confirmed it yet: " + why;
+        return Quotes.key(request) + ": the time limit has moved, but no renewal has confirmed it yet: " + why;
     }
 
     /** The result is a success, or the last of so many failures. */

@@ -8,4 +8,8 @@ public final class UnavailableException extends EverlockException {
     public UnavailableException(String message) {
         super(message);
     }
+
+    UnavailableException(String message, String code) {
+        super(message, code);
+    }
 }

@@ -1,7 +1,6 @@
 package everlock;
 
 import com.google.gson.JsonObject;
-import com.google.gson.JsonPrimitive;
 
 /** Writes to the logger {@code everlock}, and during the shutdown of the JVM also to standard error. */
 final class Warnings {
@@ -10,11 +9,12 @@ final class Warnings {
 
     /** Names the lock of these fields, and its note. The rest of the uuid is a secret. */
     static void log(JsonObject fields, String message) {
-        String note = Json.note(fields).isEmpty() ? "" : " of " + new JsonPrimitive(Json.note(fields));
-        log(fields.get("key") + note + ": " + message);
+        String note = Json.note(fields).isEmpty() ? "" : " of " + Quotes.around(Json.note(fields));
+        log(Quotes.key(fields) + note + ": " + message);
     }
 
-    static void log(String line) {
+    static void log(String message) {
+        String line = Quotes.escape(message);
         System.getLogger("everlock").log(System.Logger.Level.WARNING, line);
         // A shutdown hook of java.util.logging removes all handlers, including Spring Boot's bridge to its own log.
         if (isShuttingDown()) {

@@ -13,8 +13,12 @@ final class BootLibraries {
 
     /** Also has JPA, Spring MVC and spring-retry. */
     static String ofLedger() throws IOException {
-        return System.getProperty("boot.jar") + ":"
-                + Files.readString(Path.of(System.getProperty("boot.classpath") + "-ledger")).strip();
+        return ofProfile("ledger");
+    }
+
+    /** Also has the actuator and Spring MVC. */
+    static String ofDepot() throws IOException {
+        return ofProfile("depot");
     }
 
     /** Leaves out the jars whose names begin in one of these ways. */
@@ -23,5 +27,10 @@ final class BootLibraries {
         return System.getProperty("boot.jar") + ":" + Stream.of(jars)
                 .filter(jar -> Stream.of(prefixes).noneMatch(Path.of(jar).getFileName().toString()::startsWith))
                 .collect(Collectors.joining(":"));
+    }
+
+    private static String ofProfile(String name) throws IOException {
+        return System.getProperty("boot.jar") + ":"
+                + Files.readString(Path.of(System.getProperty("boot.classpath") + "-" + name)).strip();
     }
 }

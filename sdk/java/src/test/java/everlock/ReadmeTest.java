@@ -131,6 +131,50 @@ class ReadmeTest {
     }
 
     @Test
+    void eachEventIsASpanOfTheCallersTrace() throws Exception {
+        try (var servers = new Servers(1)) {
+            var dead = servers.proxy();
+            dead.kill();
+            runRecipes("""
+                    var exporter = io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter.create();
+                    Tracer tracer = io.opentelemetry.sdk.trace.SdkTracerProvider.builder().addSpanProcessor(
+                            io.opentelemetry.sdk.trace.export.SimpleSpanProcessor.create(exporter)).build().get("a");
+                    var builder = Everlock.builder().onEvent(traceLocks(tracer));
+                    Everlock locks = builder.urls("%s").build();
+                    Span request = tracer.spanBuilder("request").startSpan();
+                    request.makeCurrent();
+
+                    Held first = locks.mutex("a").note("web-1").acquire();
+                    assertTrue(locks.mutex("a").tryAcquire(Duration.ofMillis(100)).isEmpty());
+                    first.close();
+                    Held second = locks.mutex("b").timeLimit(Duration.ofSeconds(1)).acquire();
+                    while (second.isValid()) {
+                        Thread.sleep(20);
+                    }
+                    assertThrows(UnavailableException.class, builder.urls("%s").build().mutex("c")::tryAcquire);
+
+                    var spans = exporter.getFinishedSpanItems();
+                    String one = ", lock.token=" + first.token() + "}", two = ", lock.token=" + second.token() + "}";
+                    assertEquals(List.of("lock wait UNSET {lock.name=a, lock.outcome=acquired" + one,
+                            "lock wait UNSET {lock.holder=web-1, lock.name=a, lock.outcome=refused, "
+                                    + "lock.reason=contended}",
+                            "lock hold UNSET {lock.name=a, lock.outcome=released" + one,
+                            "lock wait UNSET {lock.name=b, lock.outcome=acquired" + two,
+                            "lock hold ERROR {lock.name=b, lock.outcome=lost" + two,
+                            "lock wait ERROR {lock.name=c, lock.outcome=refused, lock.reason=unavailable}"),
+                            spans.stream().map(span -> {
+                                var fields = new TreeMap<String, Object>();
+                                span.getAttributes().forEach((key, value) -> fields.put(key.getKey(), value));
+                                return span.getName() + " " + span.getStatus().getStatusCode() + " " + fields;
+                            }).toList());
+                    spans.forEach(span -> assertEquals(request.getSpanContext(), span.getParentSpanContext()));
+                    spans.subList(1, 3).forEach(it ->
+                            assertTrue(it.getEndEpochNanos() - it.getStartEpochNanos() > 5e7));
+                    """.formatted(servers.proxy().url(), dead.url()), "LockHook traceLocks");
+        }
+    }
+
+    @Test
     void theIntegrationTestPasses() throws Exception {
         runRecipes("busy();", "void busy");
     }
@@ -186,6 +230,7 @@ class ReadmeTest {
                 import everlock.*; import java.time.*; import java.util.*; import java.util.concurrent.atomic.*;
                 import java.util.concurrent.*; import java.util.function.*; import org.junit.jupiter.api.*;
                 import org.redisson.api.RLock; import org.redisson.api.RedissonClient;
+                import io.opentelemetry.api.trace.*;
                 import static org.junit.jupiter.api.Assertions.*;
                 class Recipes {
                     public static void main(String[] none) throws Exception { new Recipes().run(); }
