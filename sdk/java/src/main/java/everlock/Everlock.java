@@ -122,7 +122,7 @@ public final class Everlock implements AutoCloseable {
         private List<String> urls = List.of();
         private String apiKey = "";
         private String prefix;
-        private ProcessNote processNote = ProcessNote.EXCEPT_JOBS;
+        private ProcessNote processNote = ProcessNote.ON;
         private Duration lease;
         private SSLContext sslContext;
         private LockHook onEvent;
@@ -158,7 +158,7 @@ public final class Everlock implements AutoCloseable {
 
         /**
          * Whether a lock without a {@link Lock#note} names its host and process, as in "web-1 pid 4242". By default it
-         * does. A ShedLock job always names its host, and also its process only if you set this to true.
+         * does. With false, a ShedLock job still names its host.
          */
         public Builder processNote(boolean isOn) {
             processNote = isOn ? ProcessNote.ON : ProcessNote.OFF;

@@ -20,7 +20,7 @@ public final class FakeEverlock {
 
     /** Its client has this {@linkplain Everlock.Builder#onEvent hook}. The durations follow the double's time. */
     public FakeEverlock(LockHook onEvent) {
-        client = new Everlock(service, Prefix.NONE, ProcessNote.EXCEPT_JOBS, null, onEvent);
+        client = new Everlock(service, Prefix.NONE, ProcessNote.ON, null, onEvent);
     }
 
     /** The client that takes these locks. It also works in an {@link EverlockLockProvider}. */

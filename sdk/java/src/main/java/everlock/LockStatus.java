@@ -20,7 +20,7 @@ public final class LockStatus {
         return Json.flag(fields, "locked");
     }
 
-    /** The holder's note. For a ShedLock job, it is the host. See also {@link Everlock.Builder#processNote}. */
+    /** The holder's note. For its default, see {@link Everlock.Builder#processNote}. */
     public Optional<String> note() {
         return text(fields, "note");
     }

@@ -9,11 +9,9 @@ import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.util.Objects;
 
-/** Which locks of a client name their process in their note, as in "web-1 pid 4242". */
+/** Whether the locks of a client name their process in their note, as in "web-1 pid 4242". */
 enum ProcessNote {
     OFF,
-    /** The default, since released programs may compare the note of a ShedLock job with their host. */
-    EXCEPT_JOBS,
     ON;
 
     private static final String OWN = ofThisProcess();

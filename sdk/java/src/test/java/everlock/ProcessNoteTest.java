@@ -17,19 +17,27 @@ class ProcessNoteTest {
 
     @Test
     @EnabledOnOs(OS.LINUX)
-    void theDefaultNamesTheProcessExceptForJobs() throws Exception {
+    void theDefaultNamesTheProcess() throws Exception {
         try (var servers = new Servers(1)) {
             for (Everlock locks : List.of(servers.proxy().client(), new FakeEverlock().client())) {
                 assertEquals(Servers.run("uname", "-n") + PID, noteOf(locks, locks.mutex("a")));
                 assertEquals("mine", noteOf(locks, locks.mutex("a").note("mine")));
                 assertEquals("", noteOf(locks, locks.mutex("a").note("")));
-                assertEquals(Utils.getHostname(), noteOfJob(locks));
+                assertEquals(Utils.getHostname() + PID, noteOfJob(locks));
+                for (var lock : List.of(locks.getLock("shop:a"), locks.getReadWriteLock("shop:a").readLock(),
+                        new EverlockLockRegistry(locks, "shop").obtain("a"))) {
+                    lock.lock();
+                    LockStatus status = locks.status("shop:a");
+                    lock.unlock();
+                    assertEquals(Servers.run("uname", "-n") + PID,
+                            status.note().or(() -> status.holders().get(0).note()).orElseThrow());
+                }
             }
         }
     }
 
     @Test
-    void theSettingTurnsItOffForLocksOrOnForJobs() throws Exception {
+    void theSettingTurnsItOffButAJobKeepsItsHost() throws Exception {
         try (var servers = new Servers(1)) {
             var builder = Everlock.builder().urls(servers.proxy().url());
             Everlock off = builder.processNote(false).build();

@@ -140,7 +140,8 @@ class ShedLockTest {
         try (var servers = new Servers(1)) {
             var proxy = servers.proxy();
             SimpleLock lock = new EverlockLockProvider(proxy.client()).lock(job(3_600, 0)).orElseThrow();
-            assertEquals(Utils.getHostname(), Json.text(proxy.ask("status", "job"), "note"));
+            assertEquals(Utils.getHostname() + " pid " + ProcessHandle.current().pid(),
+                    Json.text(proxy.ask("status", "job"), "note"));
             proxy.kill();
             lock.unlock();
             proxy.restart();
