@@ -204,7 +204,7 @@ func TestTheLocksOfAHookHaveNoEvents(t *testing.T) {
 			}
 			equal(t, []any{ctx.Value(key{}), ctx.Err()}, []any{"of the caller", nil})
 			is(t, errors.Join(deep(0), deep(200)), nil)
-			is(t, together(1, func(int) error { return client.Do(ctx, "audit", nothing) }), nil)
+			is(t, together(1, func(int) error { return client.Do(ctx, "other", nothing, everlock.Wait(0)) }), nil)
 		})
 		ctx, cancel := context.WithCancel(context.WithValue(t.Context(), key{}, "of the caller"))
 		lock, err := client.Lock(ctx, "a")
