@@ -90,7 +90,7 @@ func (f *Fake) lock(ctx context.Context, c *Client, w *wish) (*Lock, error) {
 		if permits, fits := fitsBeside(w, others); fits && f.hasTurn(w, len(others) > 0) {
 			return f.grant(ctx, c, w, permits), nil
 		}
-		if held = contended(w.Key, others); time.Since(began) >= w.wait {
+		if held = contended(w, others); time.Since(began) >= w.wait {
 			return nil, held
 		}
 		var ends []time.Time
@@ -203,14 +203,14 @@ func (f *Fake) admit(name string) error {
 	return nil
 }
 
-// contended names the first holder that has a note.
-func contended(name string, holders []*fakeHolder) error {
+// contended names the first holder that has a note. Like a proxy, it tells a mutex of no reader or permit.
+func contended(w *wish, holders []*fakeHolder) error {
 	for _, h := range holders {
-		if h.wish.note != "" {
-			return heldBy(name, h.wish.note, h.left())
+		if h.wish.note != "" && (w.limit() > 0 || h.wish.limit() == 0) {
+			return heldBy(w.Key, h.wish.note, h.left())
 		}
 	}
-	return &refusal{&HeldError{details: fmt.Sprintf(": %q", name)}, "contended"}
+	return &refusal{&HeldError{details: fmt.Sprintf(": %q", w.Key)}, "contended"}
 }
 
 // left returns how long the lock stays without a renewal.

@@ -8,7 +8,7 @@ import (
 
 // A HeldError is an [ErrHeld] that tells who has the lock. Get it with [errors.As].
 type HeldError struct {
-	// Holder is the [Note] of the holder, or of one reader or owner of permits. It is empty if none is known. Another
+	// Holder is the [Note] of the holder, or of one owner of a full semaphore. It is empty if none is known. Another
 	// program may have put any text there, so quote it in a log. The message of the error does so.
 	Holder string
 

@@ -18,9 +18,9 @@ const (
 	quotedNote = `"a\nb\x1b[2J\u009b\u202e<b>\"c\"</b>"`
 )
 
-func heldError(t *testing.T, client *everlock.Client, name string) (held *everlock.HeldError) {
+func heldError(t *testing.T, client *everlock.Client, name string, options ...everlock.Option) (held *everlock.HeldError) {
 	t.Helper()
-	_, err := client.TryLock(t.Context(), name)
+	_, err := client.TryLock(t.Context(), name, options...)
 	is(t, err, everlock.ErrHeld)
 	equal(t, errors.As(err, &held), true)
 	equal(t, held.Error(), err.Error())
@@ -49,7 +49,11 @@ func TestTheErrorAndTheEventNameTheHolderButNotItsOwnerID(t *testing.T) {
 		equal(t, []any{held.Holder, strings.Contains(held.Error(), grant.Owner)}, []any{"", false})
 
 		take(t, other, "c", everlock.Shared(), everlock.Note("reader"))
-		equal(t, heldError(t, client, "c").Holder, "reader")
+		equal(t, heldError(t, client, "c").Holder, "")
+		take(t, other, "d", everlock.Permits(2), everlock.Take(2), everlock.Note("pool"))
+		equal(t, heldError(t, client, "d", everlock.Permits(2)).Holder, "pool")
+		equal(t, heldError(t, client, "d").Holder, "")
+		equal(t, heldError(t, client, "a\n", everlock.Shared()).Holder, oddNote)
 	})
 }
 

@@ -26,7 +26,7 @@ public final class ContendedException extends EverlockException {
     }
 
     /**
-     * The {@link Lock#note} of the holder, or of one reader or owner of permits, if it is known. Another program may
+     * The {@link Lock#note} of the holder, or of one owner of a full semaphore, if it is known. Another program may
      * have put any text there, so escape it in a log. The message does so.
      */
     public Optional<String> holder() {

@@ -159,9 +159,11 @@ final class FakeService implements Service {
         return grants.stream().filter(grant -> !Collections.disjoint(grant.names, names)).toList();
     }
 
-    /** Names the first holder that has a note. */
-    private static ContendedException contended(String name, List<Grant> others) {
-        return others.stream().filter(other -> !other.note().isEmpty()).findFirst()
+    /** Names the first holder that has a note. Like a proxy, it tells a mutex of no reader or permit. */
+    private static ContendedException contended(FakeRequest request, List<Grant> others) {
+        String name = Json.text(request.fields(), "key");
+        return others.stream().filter(other -> !other.note().isEmpty())
+                .filter(other -> !request.isMutex() || other.request.isMutex()).findFirst()
                 .map(other -> ContendedException.heldBy(name, other.note(), other.stays()))
                 .orElseGet(() -> new ContendedException(Quotes.around(name) + ": the lock is busy"));
     }
@@ -288,7 +290,7 @@ final class FakeService implements Service {
             boolean isInVain = isBusy() || others.stream().anyMatch(other -> other.isOver() && other.end() > deadline);
             if (hasLimit && isInVain || reached >= deadline && firstEnd > deadline) {
                 others.forEach(other -> other.awaitedUntil.put(thread, deadline));
-                throw contended(Json.text(request.fields(), "key"), others);
+                throw contended(request, others);
             }
             if (firstEnd <= reached || hasLimit && !others.isEmpty() && others.stream().allMatch(Grant::isOver)) {
                 return advance(firstEnd - now);

@@ -29,7 +29,12 @@ class HolderTest {
                 held.close();
 
                 held = locks.readLock("a").note("reader").acquire();
-                assertEquals(Optional.of("reader"), refusal(locks.mutex("a")).holder());
+                assertEquals(Optional.empty(), refusal(locks.mutex("a")).holder());
+                held.close();
+
+                held = locks.semaphore("pool", 2).take(2).note("both").acquire();
+                assertEquals(Optional.of("both"), refusal(locks.semaphore("pool", 2)).holder());
+                assertEquals(Optional.empty(), refusal(locks.mutex("pool")).holder());
                 held.close();
 
                 held = locks.mutex("b").note("").acquire();
