@@ -41,8 +41,8 @@ export class Everlock extends Base {
   constructor(options: ClientOptions);
   constructor(first: Urls | ClientOptions, rest?: Omit<ClientOptions, "endpoint">) {
     const options = optionsOf(first, rest);
-    const { processNote, onWarning, onReleaseFailure } = options;
-    const own = { endpoint: "", processNote, onWarning, onReleaseFailure, [SERVICE]: serviceOf(options) };
+    const { processNote, onEvent, onWarning, onReleaseFailure } = options;
+    const own = { endpoint: "", processNote, onEvent, onWarning, onReleaseFailure, [SERVICE]: serviceOf(options) };
     super(own);
   }
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { LONG, Program, client, isFree, source } from "./programs.mjs";
+import { LONG, Program, QUIET, client, isFree, source } from "./programs.mjs";
 import { SOON, eventually, nodes } from "./servers.mjs";
 
 const urls = (await nodes(3)).map(({ url }) => url);
@@ -36,6 +36,22 @@ describe("a blocked event loop", { concurrency: true }, () => {
     await Promise.all([isRefusedUntil("writer", end), isRefusedUntil("reader", end)]).finally(() => holder.tell());
     await holder.ends();
     assert.ok(await isFree(rival, "writer"));
+  });
+
+  test("keeps a lock whose hook blocks for three times its lease", async () => {
+    const lease = 3_000;
+    const holder = new Program(source(urls, `
+      const onEvent = ({ kind }) => {
+        say(kind);
+        if (kind === "acquired") blockUntilTold();
+      };
+      const everlock = new Everlock(urls, { nodeTimeoutMs: ${QUIET.nodeTimeoutMs}, onWarning() {}, onEvent });
+      await everlock.withLock({ key: "hook", lease: ${lease} }, (lock) => lock.throwIfLost());
+    `));
+    await holder.says("acquired");
+    await isRefusedUntil("hook", performance.now() + 3 * lease).finally(() => holder.tell());
+    await holder.says("released");
+    await holder.ends();
   });
 
   // Each check comes first once, since it tells the others.

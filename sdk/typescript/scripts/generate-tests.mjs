@@ -52,6 +52,7 @@ function generateForAddon() {
   for (const [name, path] of [["client", ".."], ["node", "../../node"]]) {
     symlinkSync(fileURLToPath(at(path)), new URL(`node_modules/@everlock/${name}`, folder), "junction");
   }
+  symlinkSync(fileURLToPath(at("../node_modules/@opentelemetry")), new URL("node_modules/@opentelemetry", folder), "junction");
   const compilerOptions = {
     types: ["node"],
     typeRoots: ["../../../typescript/node_modules/@types"],

@@ -4,6 +4,7 @@ import { acquireHold } from "./acquiring.js";
 import { brand } from "./brand.js";
 import { Endpoints, refuseRedisUrl } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
+import { withEvents } from "./events.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText, ownerOf } from "./names.js";
@@ -74,6 +75,8 @@ export class Everlock {
   readonly #service: Service;
   readonly #warnings: Warnings;
   readonly #processNote: string | undefined;
+  /** Another process may take over a lock that is not renewed, so by default its note does not name this one. */
+  readonly #notesUnrenewed: boolean;
   readonly #onReleaseFailure: ((error: EverlockError) => void) | undefined;
 
   /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
@@ -82,8 +85,10 @@ export class Everlock {
     this.#warnings = new Warnings(options.onWarning);
     this.#warnings.checkOptions("the client", options);
     this.#warnings.checkOptions("retry", options.retry || {});
-    this.#service = withOneLockPerOwner((options as { [SERVICE]?: Service })[SERVICE] ?? proxyService(options, this.#warnings));
-    this.#processNote = options.processNote === true ? processNote() : undefined;
+    const service = (options as { [SERVICE]?: Service })[SERVICE] ?? proxyService(options, this.#warnings);
+    this.#service = withEvents(withOneLockPerOwner(service), options.onEvent, this.#warnings);
+    this.#processNote = options.processNote === false ? undefined : processNote();
+    this.#notesUnrenewed = options.processNote === true;
     this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }: EverlockError): void => this.#warnings.report(message));
   }
 
@@ -219,7 +224,8 @@ export class Everlock {
   async lock(options: LockOptions): Promise<Lock> {
     this.#check("lock", options);
     checkHold(options);
-    const hold = await this.#service.hold(options, this.#processNote, this.#onReleaseFailure);
+    const note = options.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
+    const hold = await this.#service.hold(options, note, this.#onReleaseFailure);
     return new Lock(hold, hold.term);
   }
 

@@ -38,6 +38,7 @@ export type {
   Failure,
   HeldLock,
   Leftover,
+  LockEvent,
   LockOptions,
   NotAcquired,
   NotExtended,

@@ -73,6 +73,11 @@ export function describe(value: unknown): string {
   return Array.isArray(value) ? "an array" : "an object";
 }
 
+/** A text in quotes, in which no character can break the line, steer a terminal or turn the text around it. */
+export function quoted(text: string): string {
+  return JSON.stringify(text).replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (hidden) => `\\u{${hidden.codePointAt(0)?.toString(16)}}`);
+}
+
 function checkText(name: string, value: unknown, remedy: string = ""): void {
   if (!isText(value)) {
     throw invalid(`${name} is ${describe(value)}: it takes a string${remedy}`);

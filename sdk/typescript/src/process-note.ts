@@ -14,6 +14,10 @@ interface Process {
   getBuiltinModule?(name: "node:os"): { hostname(): string } | undefined;
 }
 
+interface Deno {
+  readonly permissions?: { querySync?(permission: object): { readonly state: string } };
+}
+
 /** Such as `web-1 pid 4242`. Undefined in a runtime without processes. */
 export function processNote(): string | undefined {
   const { process } = globalThis as { process?: Process };
@@ -29,9 +33,16 @@ export function processNote(): string | undefined {
 
 function hostOf(process: Process): string | undefined {
   try {
-    return process.getBuiltinModule?.("node:os")?.hostname() || process.env?.["HOSTNAME"] || process.env?.["COMPUTERNAME"];
+    const read = (variable: string): string | undefined => (mayAsk({ name: "env", variable }) ? process.env?.[variable] : undefined);
+    const host = mayAsk({ name: "sys", kind: "hostname" }) ? process.getBuiltinModule?.("node:os")?.hostname() : undefined;
+    return host || read("HOSTNAME") || read("COMPUTERNAME");
   } catch {
     // A runtime with permissions may refuse both.
     return undefined;
   }
+}
+
+/** Without the permission, Deno would stop the program to ask its user. */
+function mayAsk(permission: object): boolean {
+  return ((globalThis as { Deno?: Deno }).Deno?.permissions?.querySync?.(permission).state ?? "granted") === "granted";
 }

@@ -17,6 +17,7 @@ import {
   UnavailableError,
   UnexpectedResponseError,
 } from "./errors.js";
+import { quoted } from "./names.js";
 
 /** A lock operation, as in its path. */
 export type Operation = "acquire" | "extend" | "release" | "status" | "list" | "revoke";
@@ -79,7 +80,7 @@ export function read(operation: Operation, uuid: string | undefined, response: A
   const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
   const retryAfter = body?.["retryAfter"];
   const isOfGateway = status === 502 || status === 504;
-  throw new kind(code, `${message} (${request})`, {
+  throw new kind(code, `${heldBy(body) ?? message} (${request})`, {
     status,
     body,
     requestId: headers.get("x-request-id") ?? undefined,
@@ -87,6 +88,16 @@ export function read(operation: Operation, uuid: string | undefined, response: A
     // Without a quorum, the server itself releases what an acquire has taken. 502 and 504 are a load balancer's.
     ambiguous: body === undefined || (kind === UnavailableError && (operation !== "acquire" || code === "internal" || isOfGateway)),
   });
+}
+
+/** The message for a refusal that names the holder. */
+export function heldBy(body: Body | undefined): string | undefined {
+  const { code, holder, retryAfter } = body ?? {};
+  if (code !== "contended" || typeof holder !== "string" || holder === "") {
+    return undefined;
+  }
+  const rest = typeof retryAfter === "number" ? `: its lease ends in ${retryAfter} ms at the latest, unless it is renewed` : "";
+  return `the lock is held by ${quoted(holder)}${rest}`;
 }
 
 function parse(text: string): Body | undefined {

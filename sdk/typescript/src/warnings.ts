@@ -71,6 +71,7 @@ export const CLIENT: Synonyms<ClientOptions> = {
   retry: "retries",
   onReleaseFailure: "onerror",
   onWarning: "",
+  onEvent: "observer listener",
 };
 const RETRY: Synonyms<RetryOptions> = {
   attempts: "retries count maxretries maxattempts",

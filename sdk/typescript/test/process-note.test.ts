@@ -22,19 +22,21 @@ function clientIn(runtime: object | undefined): Everlock {
   const own = Object.getOwnPropertyDescriptor(globalThis, "process")!;
   Object.defineProperty(globalThis, "process", { value: runtime, configurable: true });
   try {
-    return new Everlock({ endpoint: endpointOf(server), processNote: true });
+    return new Everlock({ endpoint: endpointOf(server) });
   } finally {
     Object.defineProperty(globalThis, "process", own);
   }
 }
 
 for (const Client of [Everlock, FakeEverlock]) {
-  test(`${Client.name} names the process only on request, and in no owner that the caller chose`, async () => {
-    assert.equal(await noteOf(new Client({ endpoint: endpointOf(server) })), null);
-    const everlock = new Client({ endpoint: endpointOf(server), processNote: true, onWarning: (warning) => assert.ok(isAboutNodes(warning), warning) });
+  test(`${Client.name} names the process by default, but only in an owner that it makes and renews`, async () => {
+    assert.equal(await noteOf(new Client({ endpoint: endpointOf(server), processNote: false })), null);
+    assert.equal(await noteOf(new Client({ endpoint: endpointOf(server), processNote: true }), { renew: false }), `${hostname()} pid ${process.pid}`);
+    const everlock = new Client({ endpoint: endpointOf(server), onWarning: (warning) => assert.ok(isAboutNodes(warning), warning) });
     assert.equal(await noteOf(everlock), `${hostname()} pid ${process.pid}`);
     assert.equal(await noteOf(everlock, { note: "mine" }), "mine");
     assert.equal(await noteOf(everlock, { uuid: "mine" }), null);
+    assert.equal(await noteOf(everlock, { renew: false }), null);
     assert.match((await everlock.acquire({ key: "plain" })).config.uuid, /^[0-9a-f-]{36}$/);
   });
 }
@@ -48,4 +50,15 @@ test("locks work in runtimes that hide the process or the host", async () => {
   assert.equal(await noteOf(clientIn(undefined)), null);
   assert.equal(await noteOf(clientIn({ env: {} })), null);
   assert.equal(await noteOf(clientIn({ pid: 7, getBuiltinModule: () => assert.fail("no permission") })), "unknown pid 7");
+});
+
+test("the note asks for no permission of Deno", async (context) => {
+  context.after(() => Reflect.deleteProperty(globalThis, "Deno"));
+  const runtime = { pid: 7, env: { HOSTNAME: "variable" }, getBuiltinModule: (): object => ({ hostname: () => "system" }) };
+  const noteWith = (granted: string): Promise<string | null> => {
+    const querySync = ({ name }: { name: string }): object => ({ state: name === granted ? "granted" : "prompt" });
+    Reflect.set(globalThis, "Deno", { permissions: { querySync } });
+    return noteOf(clientIn(runtime));
+  };
+  assert.deepEqual([await noteWith("sys"), await noteWith("env"), await noteWith("net")], ["system pid 7", "variable pid 7", "unknown pid 7"]);
 });

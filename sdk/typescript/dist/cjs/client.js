@@ -7,6 +7,7 @@ const acquiring_js_1 = require("./acquiring.js");
 const brand_js_1 = require("./brand.js");
 const endpoints_js_1 = require("./endpoints.js");
 const errors_js_1 = require("./errors.js");
+const events_js_1 = require("./events.js");
 const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
 const node_http_js_1 = require("./node-http.js");
@@ -53,6 +54,8 @@ class Everlock {
     #service;
     #warnings;
     #processNote;
+    /** Another process may take over a lock that is not renewed, so by default its note does not name this one. */
+    #notesUnrenewed;
     #onReleaseFailure;
     /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
     constructor(options) {
@@ -60,8 +63,10 @@ class Everlock {
         this.#warnings = new warnings_js_1.Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
-        this.#service = (0, owners_js_1.withOneLockPerOwner)(options[service_js_1.SERVICE] ?? proxyService(options, this.#warnings));
-        this.#processNote = options.processNote === true ? (0, process_note_js_1.processNote)() : undefined;
+        const service = options[service_js_1.SERVICE] ?? proxyService(options, this.#warnings);
+        this.#service = (0, events_js_1.withEvents)((0, owners_js_1.withOneLockPerOwner)(service), options.onEvent, this.#warnings);
+        this.#processNote = options.processNote === false ? undefined : (0, process_note_js_1.processNote)();
+        this.#notesUnrenewed = options.processNote === true;
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
     /**
@@ -160,7 +165,8 @@ class Everlock {
     async lock(options) {
         this.#check("lock", options);
         checkHold(options);
-        const hold = await this.#service.hold(options, this.#processNote, this.#onReleaseFailure);
+        const note = options.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
+        const hold = await this.#service.hold(options, note, this.#onReleaseFailure);
         return new lock_js_1.Lock(hold, hold.term);
     }
     /**

@@ -10,5 +10,5 @@ export type { ListOptions, ListResponse, ListedHolder, ListedLock, RevokeOptions
 export { Lock } from "./lock.js";
 export type { RetryOptions } from "./retry.js";
 export type { Fetch } from "./transport.js";
-export type { Abortable, AcquireConfig, AcquireOptions, AcquireResponse, Acquired, ClientOptions, ExtendOptions, ExtendResponse, Extended, Failure, HeldLock, Leftover, LockOptions, NotAcquired, NotExtended, NotReleased, ReleaseOptions, ReleaseResponse, Released, StatusOptions, StatusResponse, } from "./types.js";
+export type { Abortable, AcquireConfig, AcquireOptions, AcquireResponse, Acquired, ClientOptions, ExtendOptions, ExtendResponse, Extended, Failure, HeldLock, Leftover, LockEvent, LockOptions, NotAcquired, NotExtended, NotReleased, ReleaseOptions, ReleaseResponse, Released, StatusOptions, StatusResponse, } from "./types.js";
 export { uuidv7 } from "./uuid.js";

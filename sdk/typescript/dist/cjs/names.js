@@ -12,6 +12,7 @@ exports.ownerOf = ownerOf;
 exports.isGiven = isGiven;
 exports.isText = isText;
 exports.describe = describe;
+exports.quoted = quoted;
 const errors_js_1 = require("./errors.js");
 const uuid_js_1 = require("./uuid.js");
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
@@ -64,6 +65,10 @@ function describe(value) {
         return `a ${typeof value}`;
     }
     return Array.isArray(value) ? "an array" : "an object";
+}
+/** A text in quotes, in which no character can break the line, steer a terminal or turn the text around it. */
+function quoted(text) {
+    return JSON.stringify(text).replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (hidden) => `\\u{${hidden.codePointAt(0)?.toString(16)}}`);
 }
 function checkText(name, value, remedy = "") {
     if (!isText(value)) {

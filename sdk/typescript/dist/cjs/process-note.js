@@ -22,10 +22,16 @@ function processNote() {
 }
 function hostOf(process) {
     try {
-        return process.getBuiltinModule?.("node:os")?.hostname() || process.env?.["HOSTNAME"] || process.env?.["COMPUTERNAME"];
+        const read = (variable) => (mayAsk({ name: "env", variable }) ? process.env?.[variable] : undefined);
+        const host = mayAsk({ name: "sys", kind: "hostname" }) ? process.getBuiltinModule?.("node:os")?.hostname() : undefined;
+        return host || read("HOSTNAME") || read("COMPUTERNAME");
     }
     catch {
         // A runtime with permissions may refuse both.
         return undefined;
     }
+}
+/** Without the permission, Deno would stop the program to ask its user. */
+function mayAsk(permission) {
+    return (globalThis.Deno?.permissions?.querySync?.(permission).state ?? "granted") === "granted";
 }

@@ -20,4 +20,6 @@ export declare const CLASSES: Map<ErrorCode, typeof EverlockError>;
 type Body = Readonly<Record<string, unknown>>;
 /** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
 export declare function read(operation: Operation, uuid: string | undefined, response: Answer, request: string): Body;
+/** The message for a refusal that names the holder. */
+export declare function heldBy(body: Body | undefined): string | undefined;
 export {};

@@ -9,7 +9,9 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.CLASSES = void 0;
 exports.read = read;
+exports.heldBy = heldBy;
 const errors_js_1 = require("./errors.js");
+const names_js_1 = require("./names.js");
 /** The field of a response that tells whether the operation succeeded. */
 const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" };
 /** A field that only the successful responses to the other operations have. */
@@ -55,7 +57,7 @@ function read(operation, uuid, response, request) {
     const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
     const retryAfter = body?.["retryAfter"];
     const isOfGateway = status === 502 || status === 504;
-    throw new kind(code, `${message} (${request})`, {
+    throw new kind(code, `${heldBy(body) ?? message} (${request})`, {
         status,
         body,
         requestId: headers.get("x-request-id") ?? undefined,
@@ -63,6 +65,15 @@ function read(operation, uuid, response, request) {
         // Without a quorum, the server itself releases what an acquire has taken. 502 and 504 are a load balancer's.
         ambiguous: body === undefined || (kind === errors_js_1.UnavailableError && (operation !== "acquire" || code === "internal" || isOfGateway)),
     });
+}
+/** The message for a refusal that names the holder. */
+function heldBy(body) {
+    const { code, holder, retryAfter } = body ?? {};
+    if (code !== "contended" || typeof holder !== "string" || holder === "") {
+        return undefined;
+    }
+    const rest = typeof retryAfter === "number" ? `: its lease ends in ${retryAfter} ms at the latest, unless it is renewed` : "";
+    return `the lock is held by ${(0, names_js_1.quoted)(holder)}${rest}`;
 }
 function parse(text) {
     try {

@@ -18,7 +18,8 @@ export interface ClientOptions {
     readonly prefix?: string | undefined;
     /**
      * Whether `lock` and `withLock` without a `note` and a `uuid` name the host and the process in their note, as in
-     * `web-1 pid 4242`. It has no effect in a runtime without processes, such as a browser. Default `false`.
+     * `web-1 pid 4242`. It has no effect in a runtime without processes, such as a browser. By default, they do so
+     * unless the lock has `renew: false`.
      */
     readonly processNote?: boolean | undefined;
     /** Used instead of the global `fetch`. */
@@ -44,6 +45,26 @@ export interface ClientOptions {
     readonly onReleaseFailure?: ((error: EverlockError) => void) | undefined;
     /** Called once for each warning, such as one about an unknown option. Default `console.warn`. */
     readonly onWarning?: ((message: string) => void) | undefined;
+    /**
+     * Called after each wait and each hold of `lock` and `withLock`, for metrics and traces. Its promise is not awaited.
+     * If it throws or rejects, that is a warning.
+     */
+    readonly onEvent?: ((event: LockEvent) => unknown) | undefined;
+}
+/** The end of a wait or of a hold. Later releases may add kinds and fields. */
+export interface LockEvent {
+    /** `acquired` or `refused` after a wait, and `released` or `lost` after a hold. */
+    readonly kind: "acquired" | "refused" | "released" | "lost" | (string & {});
+    /** The `key`, without the client's prefix. */
+    readonly name: string;
+    /** The milliseconds of that wait or hold. */
+    readonly duration: number;
+    /** With `refused`: the code of the error, or `unavailable` after a timeout. */
+    readonly reason?: ErrorCode;
+    /** With `refused`: the note of the holder, if it is known. */
+    readonly holder?: string;
+    /** With all other kinds: the fencing token. After an upgrade or a downgrade, it is the latest one. */
+    readonly token?: number;
 }
 /** The options of all calls. */
 export interface Abortable {
@@ -260,6 +281,8 @@ export interface NotAcquired extends Failure {
     config?: AcquireConfig;
     /** The number of attempts that the server made. */
     lockAcquisitionAttempts?: number;
+    /** With `contended`: the note of the holder, or of one of several, if it is known. */
+    holder?: string;
     /** With `fifo`: how many waiters were ahead of this request. */
     position?: number;
     /** With `keepPlace`: the place in the queue, for the next acquire. */

@@ -65,6 +65,7 @@ exports.CLIENT = {
     retry: "retries",
     onReleaseFailure: "onerror",
     onWarning: "",
+    onEvent: "observer listener",
 };
 const RETRY = {
     attempts: "retries count maxretries maxattempts",

@@ -3,6 +3,7 @@ import { acquireHold } from "./acquiring.js";
 import { brand } from "./brand.js";
 import { Endpoints, refuseRedisUrl } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
+import { withEvents } from "./events.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText, ownerOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
@@ -49,6 +50,8 @@ export class Everlock {
     #service;
     #warnings;
     #processNote;
+    /** Another process may take over a lock that is not renewed, so by default its note does not name this one. */
+    #notesUnrenewed;
     #onReleaseFailure;
     /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
     constructor(options) {
@@ -56,8 +59,10 @@ export class Everlock {
         this.#warnings = new Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
-        this.#service = withOneLockPerOwner(options[SERVICE] ?? proxyService(options, this.#warnings));
-        this.#processNote = options.processNote === true ? processNote() : undefined;
+        const service = options[SERVICE] ?? proxyService(options, this.#warnings);
+        this.#service = withEvents(withOneLockPerOwner(service), options.onEvent, this.#warnings);
+        this.#processNote = options.processNote === false ? undefined : processNote();
+        this.#notesUnrenewed = options.processNote === true;
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
     /**
@@ -156,7 +161,8 @@ export class Everlock {
     async lock(options) {
         this.#check("lock", options);
         checkHold(options);
-        const hold = await this.#service.hold(options, this.#processNote, this.#onReleaseFailure);
+        const note = options.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
+        const hold = await this.#service.hold(options, note, this.#onReleaseFailure);
         return new Lock(hold, hold.term);
     }
     /**

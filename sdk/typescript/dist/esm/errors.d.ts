@@ -68,6 +68,8 @@ export declare class ContendedError extends EverlockError {
     readonly name = "ContendedError";
     /** The number of attempts that the server made. */
     get attempts(): number;
+    /** The note of the holder, or of one of several, if it is known. It is another program's text: escape it for display. */
+    get holder(): string | undefined;
     /** With `fifo`: how many waiters were ahead of this request. */
     get position(): number | undefined;
 }

@@ -68,6 +68,11 @@ export class ContendedError extends EverlockError {
     get attempts() {
         return Number(this.body?.["lockAcquisitionAttempts"] ?? 0);
     }
+    /** The note of the holder, or of one of several, if it is known. It is another program's text: escape it for display. */
+    get holder() {
+        const holder = this.body?.["holder"];
+        return typeof holder === "string" && holder !== "" ? holder : undefined;
+    }
     /** With `fifo`: how many waiters were ahead of this request. */
     get position() {
         return this.body?.["position"];

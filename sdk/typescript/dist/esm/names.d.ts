@@ -17,3 +17,5 @@ export declare function isGiven<T>(value: T): value is NonNullable<T>;
 export declare function isText(value: unknown): boolean;
 /** The kind of a value, for errors. Its content may be secret. */
 export declare function describe(value: unknown): string;
+/** A text in quotes, in which no character can break the line, steer a terminal or turn the text around it. */
+export declare function quoted(text: string): string;

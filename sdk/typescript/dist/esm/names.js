@@ -57,6 +57,10 @@ export function describe(value) {
     }
     return Array.isArray(value) ? "an array" : "an object";
 }
+/** A text in quotes, in which no character can break the line, steer a terminal or turn the text around it. */
+export function quoted(text) {
+    return JSON.stringify(text).replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (hidden) => `\\u{${hidden.codePointAt(0)?.toString(16)}}`);
+}
 function checkText(name, value, remedy = "") {
     if (!isText(value)) {
         throw invalid(`${name} is ${describe(value)}: it takes a string${remedy}`);

@@ -6,6 +6,7 @@
  * Such a response becomes an error that is `ambiguous`.
  */
 import { AuthenticationError, ContendedError, EverlockError, InvalidRequestError, NotHeldError, RateLimitedError, UnavailableError, UnexpectedResponseError, } from "./errors.js";
+import { quoted } from "./names.js";
 /** The field of a response that tells whether the operation succeeded. */
 const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" };
 /** A field that only the successful responses to the other operations have. */
@@ -51,7 +52,7 @@ export function read(operation, uuid, response, request) {
     const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
     const retryAfter = body?.["retryAfter"];
     const isOfGateway = status === 502 || status === 504;
-    throw new kind(code, `${message} (${request})`, {
+    throw new kind(code, `${heldBy(body) ?? message} (${request})`, {
         status,
         body,
         requestId: headers.get("x-request-id") ?? undefined,
@@ -59,6 +60,15 @@ export function read(operation, uuid, response, request) {
         // Without a quorum, the server itself releases what an acquire has taken. 502 and 504 are a load balancer's.
         ambiguous: body === undefined || (kind === UnavailableError && (operation !== "acquire" || code === "internal" || isOfGateway)),
     });
+}
+/** The message for a refusal that names the holder. */
+export function heldBy(body) {
+    const { code, holder, retryAfter } = body ?? {};
+    if (code !== "contended" || typeof holder !== "string" || holder === "") {
+        return undefined;
+    }
+    const rest = typeof retryAfter === "number" ? `: its lease ends in ${retryAfter} ms at the latest, unless it is renewed` : "";
+    return `the lock is held by ${quoted(holder)}${rest}`;
 }
 function parse(text) {
     try {

@@ -62,6 +62,7 @@ export const CLIENT = {
     retry: "retries",
     onReleaseFailure: "onerror",
     onWarning: "",
+    onEvent: "observer listener",
 };
 const RETRY = {
     attempts: "retries count maxretries maxattempts",

@@ -3,6 +3,7 @@
 import { DEFAULT_LEASE } from "../default-lease.js";
 import type { ErrorCode, EverlockError } from "../errors.js";
 import { isGiven } from "../names.js";
+import { heldBy } from "../response.js";
 import type { AcquireConfig, AcquireOptions, Acquired } from "../types.js";
 import type { Holders } from "./table.js";
 
@@ -19,8 +20,9 @@ export function refusal(
   key?: string,
   fields: { readonly retryAfter?: number; readonly [field: string]: unknown } = {},
 ): EverlockError {
-  const message = key === undefined ? reason : `${reason} (key ${JSON.stringify(String(key))})`;
-  return new kind(code, message, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body: { code, message, ...fields } });
+  const which = key === undefined ? "" : ` (key ${JSON.stringify(String(key))})`;
+  const body = { code, message: reason + which, ...fields };
+  return new kind(code, (heldBy(body) ?? reason) + which, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body });
 }
 
 /** The permits that a request allows. Undefined if it holds the lock alone. */

@@ -25,7 +25,7 @@ export class FakeEverlock extends Everlock {
   static { brand(this, "FakeEverlock"); }
   readonly #table: Table;
 
-  /** Of the options, only `prefix`, `processNote`, `onWarning` and `onReleaseFailure` have an effect. */
+  /** Of the options, only `prefix`, `processNote`, `onEvent`, `onWarning` and `onReleaseFailure` have an effect. */
   constructor(options: Partial<ClientOptions> = {}) {
     const table = new Table();
     const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, new Limits(prefixOf(options))) };

@@ -9,7 +9,7 @@ import type { ExtendOptions, Extended, ReleaseOptions, StatusResponse } from "..
 import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
 import type { Limits } from "./limits.js";
-import { type Holder, type Table, checkUnrevoked, keysOf, remainingOf } from "./table.js";
+import { type Holder, type Table, checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
 
 /** The holder of a key that the test has made busy. */
 const STRANGER: ListedHolder = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
@@ -111,9 +111,8 @@ function release(table: Table, options: ReleaseOptions): void {
 }
 
 function describe(holder: Holder): ListedHolder & { heldFor: number; remaining: number } {
-  const { uuid, token, since, isRevoked } = holder;
-  const note = /#(.*)/s.exec(uuid)?.[1] ?? null;
-  return { acquisition: String(token), note, heldFor: Date.now() - since, remaining: remainingOf(holder), revoked: isRevoked };
+  const { token, since, isRevoked } = holder;
+  return { acquisition: String(token), note: noteOf(holder), heldFor: Date.now() - since, remaining: remainingOf(holder), revoked: isRevoked };
 }
 
 function describeSharing(holder: Holder): NonNullable<StatusResponse["holders"]>[number] {

@@ -10,13 +10,15 @@ exports.configOf = configOf;
 exports.grantOf = grantOf;
 const default_lease_js_1 = require("../default-lease.js");
 const names_js_1 = require("../names.js");
+const response_js_1 = require("../response.js");
 /** The number of permits that stands for a read lock. */
 exports.READERS = 10_000;
 const STATUSES = { invalid_request: 400, not_held: 404, unavailable: 503 };
 /** An error with a body, which `softFail` returns. */
 function refusal(kind, code, reason, key, fields = {}) {
-    const message = key === undefined ? reason : `${reason} (key ${JSON.stringify(String(key))})`;
-    return new kind(code, message, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body: { code, message, ...fields } });
+    const which = key === undefined ? "" : ` (key ${JSON.stringify(String(key))})`;
+    const body = { code, message: reason + which, ...fields };
+    return new kind(code, ((0, response_js_1.heldBy)(body) ?? reason) + which, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body });
 }
 /** The permits that a request allows. Undefined if it holds the lock alone. */
 function permitsOf({ shared, upgradable, downgrade, permits }) {

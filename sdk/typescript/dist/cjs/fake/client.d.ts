@@ -14,7 +14,7 @@ import type { ClientOptions } from "../types.js";
  */
 export declare class FakeEverlock extends Everlock {
     #private;
-    /** Of the options, only `prefix`, `processNote`, `onWarning` and `onReleaseFailure` have an effect. */
+    /** Of the options, only `prefix`, `processNote`, `onEvent`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options?: Partial<ClientOptions>);
     /** Like the constructor: it reads no variable. So this class can replace `Everlock` in a mocked module. */
     static fromEnv(options?: Partial<ClientOptions>): FakeEverlock;

@@ -24,7 +24,7 @@ const table_js_1 = require("./table.js");
 class FakeEverlock extends client_js_1.Everlock {
     static { (0, brand_js_1.brand)(this, "FakeEverlock"); }
     #table;
-    /** Of the options, only `prefix`, `processNote`, `onWarning` and `onReleaseFailure` have an effect. */
+    /** Of the options, only `prefix`, `processNote`, `onEvent`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options = {}) {
         const table = new table_js_1.Table();
         const own = { ...options, endpoint: "", [service_js_1.SERVICE]: (0, service_js_2.serviceOf)(table, new limits_js_1.Limits((0, prefix_js_1.prefixOf)(options))) };

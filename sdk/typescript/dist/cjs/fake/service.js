@@ -106,9 +106,8 @@ function release(table, options) {
     }
 }
 function describe(holder) {
-    const { uuid, token, since, isRevoked } = holder;
-    const note = /#(.*)/s.exec(uuid)?.[1] ?? null;
-    return { acquisition: String(token), note, heldFor: Date.now() - since, remaining: (0, table_js_1.remainingOf)(holder), revoked: isRevoked };
+    const { token, since, isRevoked } = holder;
+    return { acquisition: String(token), note: (0, table_js_1.noteOf)(holder), heldFor: Date.now() - since, remaining: (0, table_js_1.remainingOf)(holder), revoked: isRevoked };
 }
 function describeSharing(holder) {
     const { note, heldFor, remaining, revoked } = describe(holder);

@@ -34,6 +34,8 @@ export interface Holder {
 export type Holders = readonly [Holder, ...Holder[]];
 /** The time until a key is free, unless it is renewed or released. */
 export declare function remainingOf({ endsAt, staysUntil, lease, isFinished }: Holder): number;
+/** The part of the owner after its `#`. */
+export declare function noteOf({ uuid }: Holder): string | null;
 /** The locks of one test double. */
 export declare class Table {
     #private;

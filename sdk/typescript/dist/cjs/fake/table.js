@@ -7,6 +7,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Table = void 0;
 exports.remainingOf = remainingOf;
+exports.noteOf = noteOf;
 exports.keysOf = keysOf;
 exports.checkUnrevoked = checkUnrevoked;
 exports.tell = tell;
@@ -22,6 +23,10 @@ const GAP = 64;
 /** The time until a key is free, unless it is renewed or released. */
 function remainingOf({ endsAt, staysUntil, lease, isFinished }) {
     return Math.max(endsAt === Infinity ? lease : endsAt - Date.now(), isFinished ? 0 : staysUntil - Date.now());
+}
+/** The part of the owner after its `#`. */
+function noteOf({ uuid }) {
+    return /#(.*)/s.exec(uuid)?.[1] ?? null;
 }
 /** The locks of one test double. */
 class Table {
@@ -171,8 +176,11 @@ class Table {
         return [...this.#holders].filter(({ key }) => keys.includes(key));
     }
     #contended(options, uuid) {
-        const times = this.#present(keysOf(options)).map(remainingOf);
-        const fields = { config: (0, answers_js_1.configOf)(options, uuid), lockAcquisitionAttempts: 1, ...(times.length > 0 && { retryAfter: Math.min(...times) }) };
+        const present = this.#present(keysOf(options));
+        const first = present.reduce((one, other) => (one && remainingOf(one) <= remainingOf(other) ? one : other), present[0]);
+        const holder = first && noteOf(first);
+        const blocker = first && { retryAfter: remainingOf(first), ...(holder && { holder }) };
+        const fields = { config: (0, answers_js_1.configOf)(options, uuid), lockAcquisitionAttempts: 1, ...blocker };
         return (0, answers_js_1.refusal)(errors_js_1.ContendedError, "contended", "the lock is busy", options.key, fields);
     }
     #grant(options, uuid, lost, waiter) {

@@ -1,13 +1,15 @@
 /** The grants and errors of the test double, with the fields that a proxy sends. */
 import { DEFAULT_LEASE } from "../default-lease.js";
 import { isGiven } from "../names.js";
+import { heldBy } from "../response.js";
 /** The number of permits that stands for a read lock. */
 export const READERS = 10_000;
 const STATUSES = { invalid_request: 400, not_held: 404, unavailable: 503 };
 /** An error with a body, which `softFail` returns. */
 export function refusal(kind, code, reason, key, fields = {}) {
-    const message = key === undefined ? reason : `${reason} (key ${JSON.stringify(String(key))})`;
-    return new kind(code, message, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body: { code, message, ...fields } });
+    const which = key === undefined ? "" : ` (key ${JSON.stringify(String(key))})`;
+    const body = { code, message: reason + which, ...fields };
+    return new kind(code, (heldBy(body) ?? reason) + which, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body });
 }
 /** The permits that a request allows. Undefined if it holds the lock alone. */
 export function permitsOf({ shared, upgradable, downgrade, permits }) {

@@ -21,7 +21,7 @@ import { Table } from "./table.js";
 export class FakeEverlock extends Everlock {
     static { brand(this, "FakeEverlock"); }
     #table;
-    /** Of the options, only `prefix`, `processNote`, `onWarning` and `onReleaseFailure` have an effect. */
+    /** Of the options, only `prefix`, `processNote`, `onEvent`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options = {}) {
         const table = new Table();
         const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, new Limits(prefixOf(options))) };

@@ -4,7 +4,7 @@ import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
 import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
-import { checkUnrevoked, keysOf, remainingOf } from "./table.js";
+import { checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
 /** The holder of a key that the test has made busy. */
 const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
 /** The operations on a table. */
@@ -103,9 +103,8 @@ function release(table, options) {
     }
 }
 function describe(holder) {
-    const { uuid, token, since, isRevoked } = holder;
-    const note = /#(.*)/s.exec(uuid)?.[1] ?? null;
-    return { acquisition: String(token), note, heldFor: Date.now() - since, remaining: remainingOf(holder), revoked: isRevoked };
+    const { token, since, isRevoked } = holder;
+    return { acquisition: String(token), note: noteOf(holder), heldFor: Date.now() - since, remaining: remainingOf(holder), revoked: isRevoked };
 }
 function describeSharing(holder) {
     const { note, heldFor, remaining, revoked } = describe(holder);

@@ -16,6 +16,10 @@ const GAP = 64;
 export function remainingOf({ endsAt, staysUntil, lease, isFinished }) {
     return Math.max(endsAt === Infinity ? lease : endsAt - Date.now(), isFinished ? 0 : staysUntil - Date.now());
 }
+/** The part of the owner after its `#`. */
+export function noteOf({ uuid }) {
+    return /#(.*)/s.exec(uuid)?.[1] ?? null;
+}
 /** The locks of one test double. */
 export class Table {
     /** After a change of these two, call `wake`. */
@@ -164,8 +168,11 @@ export class Table {
         return [...this.#holders].filter(({ key }) => keys.includes(key));
     }
     #contended(options, uuid) {
-        const times = this.#present(keysOf(options)).map(remainingOf);
-        const fields = { config: configOf(options, uuid), lockAcquisitionAttempts: 1, ...(times.length > 0 && { retryAfter: Math.min(...times) }) };
+        const present = this.#present(keysOf(options));
+        const first = present.reduce((one, other) => (one && remainingOf(one) <= remainingOf(other) ? one : other), present[0]);
+        const holder = first && noteOf(first);
+        const blocker = first && { retryAfter: remainingOf(first), ...(holder && { holder }) };
+        const fields = { config: configOf(options, uuid), lockAcquisitionAttempts: 1, ...blocker };
         return refusal(ContendedError, "contended", "the lock is busy", options.key, fields);
     }
     #grant(options, uuid, lost, waiter) {
