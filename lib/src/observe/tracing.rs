@@ -29,13 +29,15 @@
 //! Invariant: no event or span has an owner id, which is enough to release a lock, or a credential. So votes are shown by
 //! their kind only. Only the warning of a loss names its lock, and [`TracingObserver::without_names`] turns that off.
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use ::tracing::field::{Empty, debug, display};
 use ::tracing::{Level, Span, debug, enabled, info, trace, trace_span, warn};
 
-use super::observer::health::ClusterMonitor;
+use super::observer::health::{ClusterMonitor, NodeHealth};
 use super::observer::{CommandTrace, Event, Observer, Trace};
 use crate::error::messages::{MAY_HAVE_LOST, paused};
 use crate::names::NodeId;
@@ -43,6 +45,8 @@ use crate::protocol::members::marker::Cause;
 use crate::protocol::vote::Vote;
 
 const TARGET: &str = "everlock";
+/// A pause whose rest has grown by more than this has begun again.
+const PAUSE_GROWS_BY: Duration = Duration::from_secs(1);
 
 /// Writes the events of one client to `tracing`.
 #[derive(Default, derive_more::Debug)]
@@ -52,6 +56,8 @@ pub struct TracingObserver {
     next: Option<Arc<dyn Observer>>,
     hides_names: bool,
     has_one_node: AtomicBool,
+    /// The last rest of each pause that was reported. This kind of mutex keeps the type unwind safe.
+    pauses: Mutex<HashMap<NodeId, Option<Duration>>>,
 }
 
 impl TracingObserver {
@@ -72,6 +78,24 @@ impl TracingObserver {
     pub fn without_names(self) -> Self {
         Self { hides_names: true, ..self }
     }
+
+    /// Whether the health of a node or of the cluster has changed, or a pause has begun. Each check of a node repeats its
+    /// pause, and other events may have changed its health before the first one.
+    fn is_news(&self, event: &Event<'_>) -> bool {
+        let has_changed = self.monitor.event(event);
+        let pauses = || self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Event::NodeGuarded { node, remaining, .. } = *event {
+            let last = pauses().insert(node.clone(), remaining);
+            return last.is_none_or(|last| remaining > last.map(|rest| rest + PAUSE_GROWS_BY));
+        }
+        if has_changed
+            && let Some(node) = event.node()
+            && self.monitor.health(node) == NodeHealth::Up
+        {
+            pauses().remove(node);
+        }
+        has_changed
+    }
 }
 
 impl Observer for TracingObserver {
@@ -84,7 +108,7 @@ impl Observer for TracingObserver {
         if let Event::Opened { quorum, .. } = event {
             self.has_one_node.store(*quorum == 1, Ordering::Relaxed);
         }
-        write_node(event, self.monitor.event(event), self.has_one_node.load(Ordering::Relaxed));
+        write_node(event, self.is_news(event), self.has_one_node.load(Ordering::Relaxed));
         if let Some(next) = &self.next {
             next.event(event);
         }
@@ -131,7 +155,7 @@ fn write_operation(event: &Event<'_>) {
     }
 }
 
-/// `is_news` is whether the health of a node or of the cluster has changed. Many events are repeated until it does.
+/// Many events are repeated until something changes, so they are written only if they are news.
 fn write_node(event: &Event<'_>, is_news: bool, is_alone: bool) {
     match *event {
         Event::NodeUp { node, version, warnings } => {
@@ -151,7 +175,7 @@ fn write_node(event: &Event<'_>, is_news: bool, is_alone: bool) {
         Event::Answered { node, vote: Vote::Failed(fault), .. } if is_news => {
             warn!(target: TARGET, %node, fault = name(fault.kind), "node is down");
         }
-        Event::NodeGuarded { node, remaining, cause } => {
+        Event::NodeGuarded { node, remaining, cause } if is_news => {
             let effect = if is_alone {
                 paused(remaining)
             } else {

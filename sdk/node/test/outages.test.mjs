@@ -29,7 +29,8 @@ describe("in an outage", { concurrency: true }, () => {
     assert.equal(await Promise.race([waiting, sleep(2_000, "waits")]), "waits");
     await server.start();
     await waiting;
-    assert.match(warnings.join(), /new locks are paused/);
+    const pauses = warnings.filter((warning) => warning.startsWith("new locks are paused"));
+    assert.match(pauses.join(), /^new locks are paused for \d+ s, because Redis at [\d.:]+ is new or may have lost data$/);
   });
 
   test("a wait ends when the server is back, and allows only a shorter lease", async () => {

@@ -19,7 +19,7 @@ const NODE_TIMEOUT = 10_000;
 
 // Whether it is a warning of the addon that a proxy would have in its log.
 export function isAboutNodes(warning: string): boolean {
-  return !isHttp && / nodes?=|^new locks are paused/.test(warning);
+  return !isHttp && /Redis at /.test(warning);
 }
 
 // The addon's clients outlive the servers of their tests, and warn of each one.
