@@ -148,10 +148,10 @@ impl Call {
         Ok(result)
     }
 
-    /// Drops the future or its result, also one that was collected. The library then releases what it has taken.
+    /// Drops the future or its result, also one that was collected. The library then undoes what it has taken.
     fn cancel(&self) {
         if let Some(hold) = self.1.get() {
-            hold.get().abandon();
+            hold.get().undo();
         }
         if let Some((slot, task)) = self.0.get() {
             task.abort();
@@ -182,19 +182,30 @@ fn is_stall(error: &Error) -> bool {
     error.report().is_some_and(|report| report.nodes.iter().any(|(_, vote)| is_slow(vote)))
 }
 
+/// Sets an attribute of an exception.
+fn with<'py>(py: Python<'py>, error: PyErr, name: &str, value: impl IntoPyObject<'py>) -> PyErr {
+    error.value(py).setattr(name, value).err().unwrap_or(error)
+}
+
 fn exception(py: Python<'_>, error: &Error) -> PyErr {
     let message = error.to_string();
     match error {
-        Error::Contended { .. } | Error::QueueFull { .. } => errors::Contended::new_err(message),
+        Error::Contended { .. } => {
+            with(py, errors::Contended::new_err(message), "holder", error.holder())
+        }
+        Error::QueueFull { .. } => {
+            with(py, errors::Contended::new_err(message), "_reason", "queue_full")
+        }
+        Error::NotALock { .. } => {
+            with(py, errors::EverlockError::new_err(message), "_reason", "not_a_lock")
+        }
         Error::Unavailable { .. } | Error::Config(ConfigError::Unreachable { .. }) => {
             let advice = if may_pass(error) {
                 ". To retry for longer, give the Client a patience"
             } else {
                 ""
             };
-            let unavailable = errors::Unavailable::new_err(message + advice);
-            let marked = is_stall(error).then(|| unavailable.value(py).setattr("_is_stall", true));
-            marked.and_then(Result::err).unwrap_or(unavailable)
+            with(py, errors::Unavailable::new_err(message + advice), "_is_stall", is_stall(error))
         }
         // Only the extension of a manual lock can fail as revoked.
         Error::Lost

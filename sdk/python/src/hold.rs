@@ -124,13 +124,14 @@ impl Request {
     }
 }
 
-/// A lock that Python has not collected yet. No work runs under it, so dropping it releases it also during the exit.
+/// A lock that Python has not collected yet. No work has run under it, so dropping it ends it and its minimum hold, also
+/// during the exit.
 pub(crate) struct UncollectedHold(Option<Hold>);
 
 impl Drop for UncollectedHold {
     fn drop(&mut self) {
         if let Some(hold) = &self.0 {
-            hold.abandon();
+            hold.undo();
         }
     }
 }
@@ -156,16 +157,16 @@ struct Guarded {
 
 impl Drop for Guarded {
     fn drop(&mut self) {
-        self.abandon();
+        self.end(drop);
     }
 }
 
 impl Guarded {
     /// The release needs the library's thread.
-    fn abandon(&self) {
+    fn end(&self, release: fn(Guard)) {
         self.ended.cancel();
         if let Some(guard) = locked(&self.guard).take() {
-            self.runtime.spawn(async move { drop(guard) });
+            self.runtime.spawn(async move { release(guard) });
         }
     }
 }
@@ -208,6 +209,13 @@ impl Hold {
     pub(crate) fn enclosing(&self) -> Option<Enclosing> {
         let Guarded { held, has_warned, .. } = self.guarded.get()?;
         Some(Enclosing { held: held.clone(), has_warned: Arc::clone(has_warned) })
+    }
+
+    /// Releases in the background a lock under which no work has run, so that it does not stay for its minimum hold.
+    pub(crate) fn undo(&self) {
+        if let Some(guarded) = self.guarded.get() {
+            guarded.end(GuardInternal::undo);
+        }
     }
 
     fn guarded(&self) -> PyResult<&Guarded> {
@@ -268,9 +276,9 @@ impl Hold {
     }
 
     /// Releases the lock in the background.
-    pub(crate) fn abandon(&self) {
+    fn abandon(&self) {
         if let Some(guarded) = self.guarded.get() {
-            guarded.abandon();
+            guarded.end(drop);
         }
     }
 

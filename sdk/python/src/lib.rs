@@ -38,6 +38,7 @@ mod native {
         exits::{HeldBase, LockBase},
         gate::{close_gate, reset_gate},
         hold::{Hold, Request},
+        log::Line,
         runtime::Runtime,
     };
 

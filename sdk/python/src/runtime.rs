@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use crate::bell::{Bell, Channel};
 use crate::local::{self, Local};
 use crate::locked;
-use crate::log::Log;
+use crate::log::{Line, Log};
 
 /// A fork waits this long for the thread to stop.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
@@ -51,8 +51,14 @@ impl Runtime {
         Ok(Bell(Local::new(channel)))
     }
 
-    fn next_warning(&self) -> Option<String> {
+    fn next_warning(&self) -> Option<Line> {
         locked(&self.0.get()?.log.lines).pop_front()
+    }
+
+    /// Whether a warning has waited for these seconds.
+    fn has_warning(&self, age: f64) -> bool {
+        let Some(thread) = self.0.get() else { return false };
+        locked(&thread.log.lines).front().is_some_and(|line| line.age() >= age)
     }
 
     /// Stops the thread between two tasks. Otherwise a fork could copy a static value that is locked or half made.

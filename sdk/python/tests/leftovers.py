@@ -18,4 +18,4 @@ def without_leftovers():
         process.holders = {holder: hold for holder, hold in process.holders.items() if hold in holds}
         for settings in set(process.clients) - clients:
             process.clients.pop(settings, None)
-        process.log_warnings()
+        process.warnings.log_all()

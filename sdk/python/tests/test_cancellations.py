@@ -294,3 +294,21 @@ def test_an_ending_method_passes_for_an_async_def(kind: type, method: str) -> No
             asyncio.run(getattr(instance, method)())
         patched.assert_awaited_once_with(*arguments)
     assert getattr(kind, method) is function
+
+
+def test_a_grant_that_loses_the_race_with_a_cancellation_keeps_no_minimum_hold(
+    locks: Client, rival: Client, name: str
+) -> None:
+    async def race() -> None:
+        task = asyncio.ensure_future(locks.lock(name, lease=LEASE, min_hold=LEASE).hold_async())
+        await asyncio.sleep(0)
+        # This blocks the loop, so the task can't collect its grant.
+        until(lambda: locks.status(name).holders)
+        locks.status(name)
+        task.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await task
+
+    asyncio.run(race())
+    until(lambda: not rival.status(name).holders)
+    assert not rival.status(name).finished

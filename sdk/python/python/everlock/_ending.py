@@ -15,7 +15,7 @@ from typing import Any, TypeVar, cast
 
 from . import _shutdown
 from ._errors import LockLost
-from ._process import log
+from ._warnings import log
 
 Method = Callable[..., Coroutine[Any, Any, None]]
 M = TypeVar("M", bound=Method)

@@ -13,6 +13,7 @@ from ._ending import ending
 from ._errors import LockLost, Unavailable
 from ._events import Stopwatch
 from ._waiting import block, suspend
+from ._warnings import log
 
 
 class Held(_native.HeldBase):
@@ -52,7 +53,7 @@ class Held(_native.HeldBase):
 
     def remaining(self) -> float:
         """The seconds for which the lock lasts even if no renewal succeeds."""
-        self._process.log_warnings()
+        self._process.warnings.log_all()
         remaining = self._hold.remaining()
         self._notice(remaining == 0)
         return remaining
@@ -218,7 +219,7 @@ class Held(_native.HeldBase):
             return
         # The work was protected to its end.
         message = "%s: the release has failed, and is repeated in the background. The lock ends within %d s: %s"
-        _process.log.warning(message, self._names(), math.ceil(self._hold.lasts), error)
+        log.warning(message, self._names(), math.ceil(self._hold.lasts), error)
 
     # `copy.copy` would otherwise call `__reduce__`.
     def __copy__(self) -> Held:

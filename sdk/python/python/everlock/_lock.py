@@ -210,7 +210,7 @@ class _Attempt:
             self._lock._open[held] = origin
         if self._stopwatch:
             held._unreported.append(self._stopwatch)
-            self._stopwatch.report("acquired")
+            self._stopwatch.report_grant(hold.token)
         return held
 
     def fail(self, error: BaseException) -> None:
@@ -224,7 +224,7 @@ class _Attempt:
         if isinstance(error, EverlockError):
             error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}",)
             if self._stopwatch:
-                self._stopwatch.report("refused")
+                self._stopwatch.report_refusal(error)
 
 
 class RwLock:

@@ -7,7 +7,7 @@ from typing import Any, ParamSpec, TypeVar, overload
 
 from ._errors import Contended
 from ._lock import Lock
-from ._process import log
+from ._warnings import log
 
 P = ParamSpec("P")
 T = TypeVar("T")

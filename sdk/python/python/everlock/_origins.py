@@ -8,7 +8,7 @@ from typing import NamedTuple
 from ._callers import Caller, Thread, caller
 from ._expired import Expired, ExpiredCounts
 from ._held import Held
-from ._process import log
+from ._warnings import log
 
 # `inspect.CO_GENERATOR`
 _GENERATOR = 0x20

@@ -6,7 +6,6 @@ The child of a fork begins with none of them. The process id shows a fork, since
 from __future__ import annotations
 
 import atexit
-import logging
 import os
 import sys
 import time
@@ -16,8 +15,7 @@ from contextlib import suppress
 
 from . import _native
 from ._settings import Settings
-
-log = logging.getLogger("everlock")
+from ._warnings import Warnings
 
 _FEW_HOLDS = 64
 _EXIT_WITHIN = 5.0
@@ -28,6 +26,7 @@ _EXIT_SLICE = 0.01
 class Process:
     def __init__(self) -> None:
         self.runtime = _native.Runtime()
+        self.warnings = Warnings(self.runtime)
         self.clients: dict[Settings, _native.Client] = {}
         self.idle_bells: list[_native.Bell] = []
         # Only a release ends a lock. The garbage collector can't know whether the work goes on.
@@ -53,10 +52,6 @@ class Process:
         for holder, hold in self.holders.copy().items():
             if hold in ended:
                 self.holders.pop(holder, None)
-
-    def log_warnings(self) -> None:
-        while (warning := self.runtime.next_warning()) is not None:
-            log.warning("%s", warning)
 
 
 _processes: dict[int, Process] = {}
@@ -92,9 +87,10 @@ class Connection:
 
     def client(self) -> _native.Client:
         process, settings = current(), self._settings
-        return process.clients.get(settings) or process.clients.setdefault(
-            settings, _native.Client(process.runtime, settings.checked())
-        )
+        if client := process.clients.get(settings):
+            return client
+        process.warnings.watch()
+        return process.clients.setdefault(settings, _native.Client(process.runtime, settings.checked()))
 
     def close(self) -> _native.Call[object] | None:
         return _disconnect(self._settings)
@@ -109,12 +105,14 @@ def _disconnect(settings: Settings) -> _native.Call[object] | None:
 
 def _before_fork() -> None:
     if process := _processes.get(os.getpid()):
+        process.warnings.before_fork()
         process.runtime.pause()
 
 
 def _after_fork() -> None:
     if process := _processes.get(os.getpid()):
         process.runtime.resume()
+        process.warnings.after_fork()
 
 
 def _at_exit() -> None:
@@ -124,7 +122,7 @@ def _at_exit() -> None:
         for call in [*process.unfinished, *(client.drain() for client in process.clients.copy().values())]:
             while time.monotonic() < deadline and not call.wait(_EXIT_SLICE):
                 pass
-        process.log_warnings()
+        process.warnings.end()
 
 
 class _AfterExitHandlers:

@@ -2,7 +2,7 @@
 
 import sys
 
-from ._process import log
+from ._warnings import log
 
 
 def under_way() -> str | None:

@@ -40,15 +40,18 @@ def block(call: _native.Call[T], waits_for_others: bool = False, kept: list[T] |
         if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("socket"):
             if not waits_for_others and _is_gevent_hub():
                 return _block_hub(call, kept)
+            # The program may have been patched after its first call.
+            process.warnings.watch()
             _wait_in_gevent(call)
         elif (patcher := sys.modules.get("eventlet.patcher")) and patcher.is_monkey_patched("socket"):
             if not waits_for_others and _is_eventlet_hub():
                 return _block_hub(call, kept)
+            process.warnings.watch()
             _wait_in_eventlet(call)
         elif not call.wait(_SLICE):
             while not call.wait(_slice()):
-                process.log_warnings()
-        process.log_warnings()
+                process.warnings.log_all()
+        process.warnings.log_all()
         return _collect(call, kept)
     except BaseException:
         call.cancel()
@@ -216,7 +219,7 @@ class _Listener:
             for number, (call, _) in self.waiters.copy().items():
                 call.notify(self.bell, number)
             raise
-        self._process.log_warnings()
+        self._process.warnings.log_all()
 
     def close(self) -> None:
         # The child of a fork shares the loop's selector with its parent.

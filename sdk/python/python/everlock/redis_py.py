@@ -19,7 +19,7 @@ from numbers import Real
 from types import FrameType
 from typing import Any, Generic, Literal, NoReturn, TypeVar, cast
 
-from . import _arguments, _lock, _native, _process
+from . import _arguments, _lock, _native
 from ._arguments import Seconds
 from ._callers import Caller, caller
 from ._client import Client
@@ -31,6 +31,7 @@ from ._ownership import Ownership
 from ._plain_keys import check_plain_keys
 from ._reports import Status
 from ._waiting import block, suspend
+from ._warnings import log
 
 try:
     from redis import exceptions
@@ -192,7 +193,7 @@ class _BaseLock:
     def _after_exit(self, error: exceptions.LockError) -> None:
         if self.raise_on_release_error:
             raise error
-        _process.log.warning("%s", error)
+        log.warning("%s", error)
 
     def _check_moved(self, is_moved: object) -> Literal[True]:
         if is_moved is False:
