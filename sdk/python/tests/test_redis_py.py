@@ -438,8 +438,10 @@ def test_a_server_that_stalls(form, stall):
 
 
 def test_a_free_lock_is_acquired_after_a_stall_that_ends_the_connection(form):
+    events = []
     if form.is_ours:
-        form.locks = type(form.locks)(everlock.Client(form.server.url + "?init=test", global_prefix=""))
+        client = everlock.Client(form.server.url + "?init=test", global_prefix="", on_event=events.append)
+        form.locks = type(form.locks)(client)
     assert form.lock("other").acquire()
     process = form.server.redis.info()["process_id"]
     os.kill(process, signal.SIGSTOP)
@@ -448,6 +450,9 @@ def test_a_free_lock_is_acquired_after_a_stall_that_ends_the_connection(form):
         assert form.lock("job", timeout=40).acquire(blocking=False)
     finally:
         timer.join()
+    assert not form.lock("job").acquire(blocking=False)
+    # All tries of a call are one wait.
+    assert [it.kind for it in events if it.name == "job"] == (["acquired", "refused"] if form.is_ours else [])
 
 
 def test_the_forms_of_a_name(form):

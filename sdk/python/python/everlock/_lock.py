@@ -142,9 +142,10 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         who: Caller,
         origin: Origin | None = None,
         keep: Callable[[Held, Caller], None] | None = None,
+        stopwatch: Stopwatch | None = None,
     ) -> Held:
         """`keep` runs here, so that an exception in it releases the lock."""
-        attempt = _Attempt(self, wait, who)
+        attempt = _Attempt(self, wait, who, stopwatch)
         try:
             held = attempt.take(await suspend(attempt.call), origin)
             if keep:
@@ -154,6 +155,9 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
             attempt.call.cancel()
             attempt.fail(error)
             raise
+
+    def _stopwatch(self) -> Stopwatch | None:
+        return None if self._on_event is None else Stopwatch(self._on_event, self._name.removeprefix(self._prefix))
 
     def _wait_for(self, blocking: bool, timeout: Seconds | None) -> float:
         if timeout in (-1, None):
@@ -189,16 +193,16 @@ class _Attempt:
     cancels the native call before it runs any Python function.
     """
 
-    def __init__(self, lock: Lock, wait: float, who: Caller) -> None:
+    def __init__(self, lock: Lock, wait: float, who: Caller, stopwatch: Stopwatch | None = None) -> None:
+        """A caller that may try again passes the `stopwatch` of its whole wait, and reports the refusal itself."""
         self.waits = wait > 0
         self._lock = lock
         self._held: Held | None = None
         self._origin: Origin | None = None
         self._holders: list[object] = [(lock._connection.key, who, name) for name in lock._names]
         own = next(filter(None, map(_process.current().holders.get, self._holders)), None)
-        self._stopwatch = (
-            None if lock._on_event is None else Stopwatch(lock._on_event, lock._name.removeprefix(lock._prefix))
-        )
+        self._stopwatch = None if lock._on_event is None else stopwatch or lock._stopwatch()
+        self._is_only_try = stopwatch is None
         # This comes last: a traceback would keep the call, and so its lock.
         self.call = lock._connection.client().acquire(lock._request, wait, own)
 
@@ -223,7 +227,7 @@ class _Attempt:
             self._held._forget()
         if isinstance(error, EverlockError):
             error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}",)
-            if self._stopwatch:
+            if self._stopwatch and self._is_only_try:
                 self._stopwatch.report_refusal(error)
 
 

@@ -24,7 +24,7 @@ from ._arguments import Seconds
 from ._callers import Caller, caller
 from ._client import Client
 from ._ending import AsyncMethod, ending, exiting
-from ._errors import Contended, LockLost, Unavailable
+from ._errors import Contended, EverlockError, LockLost, Unavailable
 from ._held import Held
 from ._origins import Choices, Origin
 from ._ownership import Ownership
@@ -84,7 +84,8 @@ def _move_outlasts(started: float) -> bool:
 class _Tries:
     """Decides whether a failed `acquire` tries again."""
 
-    def __init__(self, wait: float) -> None:
+    def __init__(self, lock: _lock.Lock, wait: float) -> None:
+        self.stopwatch = lock._stopwatch()
         # For how long the next attempt may wait.
         self.wait = wait
         self._started = time.monotonic()
@@ -99,6 +100,8 @@ class _Tries:
         if isinstance(error, Contended) and self._has_stalled:
             self._has_stalled, self.wait = False, _UNDO
             return True
+        if self.stopwatch and isinstance(error, EverlockError):
+            self.stopwatch.report_refusal(error)
         return False
 
 
@@ -240,9 +243,9 @@ class Lock(_native.LockBase, _BaseLock):
     ) -> bool:
         """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
         lock, wait, who = self._own_lock(), self._wait(blocking, blocking_timeout, token), caller()
-        tries = _Tries(wait)
+        tries = _Tries(lock, wait)
         while True:
-            attempt = _lock._Attempt(lock, tries.wait, who)
+            attempt = _lock._Attempt(lock, tries.wait, who, tries.stopwatch)
             try:
                 self._ownership.keep(attempt.take(block(attempt.call, attempt.waits)), who)
                 return True
@@ -340,12 +343,12 @@ class AsyncLock(_BaseLock):
     ) -> bool:
         """Returns whether the lock was acquired. Raises `ConnectionError` if the servers can't grant locks."""
         lock, wait = self._own_lock(), self._wait(blocking, blocking_timeout, token)
-        who, tries = _calling_task.get() or caller(), _Tries(wait)
+        who, tries = _calling_task.get() or caller(), _Tries(lock, wait)
         while True:
             try:
-                await lock._take_async(tries.wait, who, keep=self._ownership.keep)
+                await lock._take_async(tries.wait, who, keep=self._ownership.keep, stopwatch=tries.stopwatch)
                 return True
-            except (Contended, Unavailable) as error:
+            except EverlockError as error:
                 if not tries.go_on(error):
                     return _refuse(error)
             await asyncio.sleep(_STALL_STEP)
