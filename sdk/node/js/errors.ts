@@ -1,7 +1,7 @@
 /** Turns the failures of the addon into the errors of the HTTP client. */
 
 import { ConfigurationError, EverlockError } from "../../typescript/src/errors.js";
-import { CLASSES } from "../../typescript/src/response.js";
+import { CLASSES, heldBy } from "../../typescript/src/response.js";
 import type { Outcome, Refusal } from "./port.js";
 
 /** Returns the body of a call for this key, or throws its error. */
@@ -14,7 +14,8 @@ export function bodyOf<T>(outcome: Outcome<T>, key: unknown): T {
 
 /** The error for a call that has failed. A list has no key. */
 export function errorOf(body: Refusal, key: unknown): EverlockError {
-  const { code, message, retryAfter } = body;
+  const { code, retryAfter } = body;
+  const message = heldBy(body) ?? body.message;
   if (code === "configuration") {
     return new ConfigurationError(message);
   }

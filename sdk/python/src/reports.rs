@@ -40,6 +40,7 @@ impl From<everlock::operator::Holder> for Holder {
 pub(crate) struct Status {
     finished: bool,
     queue_length: u32,
+    waiters: u32,
     paused_for: Option<f64>,
     holders: Vec<Holder>,
 }
@@ -49,6 +50,7 @@ impl From<LockStatus> for Status {
         Self {
             finished: status.holder.as_ref().is_some_and(|holder| holder.finished),
             queue_length: status.queue_length,
+            waiters: status.waiters.max(status.queue_length),
             paused_for: status.paused_for.map(|time| time.as_secs_f64()),
             holders: status.holder.into_iter().chain(status.holders).map(Holder::from).collect(),
         }

@@ -24,7 +24,7 @@ def test_each_lock_that_is_renewed_names_its_process(locks: Client, name: str) -
         readers = client.rw_lock(name)
         for lock in (client.lock(name), client.semaphore(name, 2), readers.read(), readers.write()):
             with lock:
-                assert refusal(client, name).holder == note
+                assert [holder.note for holder in client.status(name).holders] == [note]
         assert client.once(name)(refusal)(client, name).holder == note
     with Locks(locks).lock(name):
         assert refusal(locks, name).holder == note

@@ -86,6 +86,7 @@ def test_a_queue_keeps_its_order(client: Client, name: str) -> None:
         for _ in range(4):
             turns.append(pool.submit(take, lock))
             until(lambda: client.status(name).queue_length == len(turns))
+        assert client.status(name).waiters >= len(turns)
     tokens = [turn.result() for turn in turns]
     assert tokens == sorted(tokens)
 

@@ -1,12 +1,13 @@
 """The library's warnings reach `logging` when they happen, once, and as sentences."""
 
 import re
+import subprocess
 
 import pytest
 
 import everlock
 from leftovers import without_leftovers
-from servers import PATIENCE, Server, output, until
+from servers import EVERLOCK, PATIENCE, Server, output, until
 
 # `lose` makes the library warn, and returns a later time. Its native calls log nothing themselves.
 PROGRAM = f"""
@@ -86,11 +87,14 @@ def test_each_pause_is_logged_once_and_an_outage_without_a_call(caplog: pytest.L
         until(lambda: is_paused(locks))
         assert len(logged("new locks are paused")) == 1
 
+        subprocess.run([EVERLOCK, "cluster", "resume", f"--node={server.url}"], check=True, capture_output=True)
+        until(lambda: locks.status("a").paused_for is None)
+        caplog.clear()
         server.close()
-        (*_, down) = until(lambda: logged("is down"))
-        assert re.fullmatch(r"Redis at [\d.:]+ is down(: it | \()[^=]+", down)
+        for line in until(lambda: logged("is down")):
+            assert re.fullmatch(r"Redis at [\d.:]+ is down(: it | \()[^=]+", line)
         server.start()
-        until(lambda: len(logged("new locks are paused")) == 2)
+        until(lambda: logged("new locks are paused"))
 
 
 def is_paused(locks: everlock.Client) -> bool:

@@ -14,10 +14,10 @@ before(async () => {
 });
 after(() => server.stop());
 
-// The error of a writer while another call has the lock with these options. It shows no owner id.
-function refusalBy(everlock: Everlock, options: Partial<LockOptions>): Promise<ContendedError> {
+// The error of a `request` while another call has the lock with these options. It shows no owner id.
+function refusalBy(everlock: Everlock, options: Partial<LockOptions>, request: Partial<LockOptions> = {}): Promise<ContendedError> {
   return everlock.withLock({ ...options, key: "k" }, async ({ uuid }) => {
-    const error: unknown = await everlock.lock({ key: "k", wait: 0 }).catch((refusal: unknown) => refusal);
+    const error: unknown = await everlock.lock({ ...request, key: "k", wait: 0 }).catch((refusal: unknown) => refusal);
     assert.ok(error instanceof ContendedError, String(error));
     assert.ok(!inspect(error, { depth: null }).includes(uuid.split("#")[0]!));
     return error;
@@ -30,10 +30,15 @@ for (const Client of [Everlock, FakeEverlock]) {
     const { holder, message, retryAfterMs } = await refusalBy(everlock, {});
     assert.equal(holder, `${hostname()} pid ${process.pid}`);
     assert.ok(message.startsWith(`the lock is held by "${holder}": its lease ends in ${retryAfterMs} ms at the latest, unless it is renewed (`), message);
-    assert.equal((await refusalBy(everlock, { shared: true, note: "reader" })).holder, "reader");
+    assert.equal((await refusalBy(everlock, { permits: 2, take: 2, note: "both" }, { permits: 2 })).holder, "both");
+    assert.equal((await refusalBy(everlock, { note: "writer" }, { shared: true })).holder, "writer");
+    assert.equal((await refusalBy(everlock, { shared: true })).holder, undefined);
     const unknown = await refusalBy(everlock, { uuid: "owner-without-a-note" });
     assert.equal(unknown.holder, undefined);
     assert.doesNotMatch(unknown.message, /held by "/);
+    const job = { key: "job", minHold: 60_000, wait: 0 };
+    await everlock.withLock({ ...job, note: "has run it" }, () => {});
+    await assert.rejects(everlock.lock(job), { holder: "has run it" });
     const soft = await everlock.withLock({ key: "k", note: "web-1" }, () => everlock.acquire({ key: "k", wait: 0, softFail: true }));
     assert.equal(soft.acquired || soft.holder, "web-1");
   });

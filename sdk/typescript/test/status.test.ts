@@ -35,8 +35,11 @@ test("status shows whether a lock is held, and for how long", async () => {
 
   const waiting = everlock.acquire({ key: "state", wait: 20_000, fifo: true });
   await eventually("the request waits", async () => (await everlock.status({ key: "state" })).queueLength === 1);
+  assert.equal((await everlock.status({ key: "state" })).waiters, 1);
   await everlock.release(config);
   await everlock.release((await waiting).config);
+  // The servers count a client until it stops listening for releases.
+  await eventually("no request waits", async () => (await everlock.status({ key: "state" })).waiters === undefined);
   assert.deepEqual(await everlock.status({ key: "state" }), FREE);
 });
 

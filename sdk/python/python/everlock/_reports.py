@@ -26,6 +26,8 @@ class Status:
     """Whether only a minimum hold keeps the lock."""
     queue_length: int
     """The requests that wait with `fifo`."""
+    waiters: int = 0
+    """At least this many requests wait, counted as in `list`."""
     paused_for: float | None = None
     """For how long new locks are paused. Redis may have lost data then, so a holder may exist that is not shown."""
 

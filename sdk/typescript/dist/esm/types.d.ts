@@ -336,6 +336,8 @@ export interface StatusResponse {
     readonly remaining: number | null;
     /** The number of requests that wait with `fifo`. */
     readonly queueLength: number;
+    /** At least this many requests wait, counted as in `list`. Only if there are any. */
+    readonly waiters?: number;
     /** The number of owners that hold the lock with `permits` or `shared`. */
     readonly permitsHeld: number;
     /** These owners, the one that has held the lock longest first. Only if there are any. */

@@ -131,6 +131,7 @@ function statusOf(table: Table, key: string): StatusResponse {
     heldFor,
     remaining,
     queueLength: table.waiters(key).filter(({ fifo }) => fifo).length,
+    ...(table.waiters(key).length > 0 && { waiters: table.waiters(key).length }),
     permitsHeld: holders.length,
     ...(holders.length > 0 && { holders }),
     ...(holders.length > 0 && table.waiters(key).some((waiter) => permitsOf(waiter) === undefined) && { writersWaiting: 1 }),

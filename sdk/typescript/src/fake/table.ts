@@ -216,7 +216,8 @@ export class Table {
   #contended(options: AcquireOptions, uuid: string): EverlockError {
     const present = this.#present(keysOf(options));
     const first = present.reduce((one, other) => (one && remainingOf(one) <= remainingOf(other) ? one : other), present[0]);
-    const holder = first && noteOf(first);
+    // A writer learns nothing about the readers or permits in its way.
+    const holder = first && (first.permits === undefined || permitsOf(options) !== undefined) && noteOf(first);
     const blocker = first && { retryAfter: remainingOf(first), ...(holder && { holder }) };
     const fields = { config: configOf(options, uuid), lockAcquisitionAttempts: 1, ...blocker };
     return refusal(ContendedError, "contended", "the lock is busy", options.key, fields);

@@ -124,6 +124,7 @@ function statusOf(table, key) {
         heldFor,
         remaining,
         queueLength: table.waiters(key).filter(({ fifo }) => fifo).length,
+        ...(table.waiters(key).length > 0 && { waiters: table.waiters(key).length }),
         permitsHeld: holders.length,
         ...(holders.length > 0 && { holders }),
         ...(holders.length > 0 && table.waiters(key).some((waiter) => (0, answers_js_1.permitsOf)(waiter) === undefined) && { writersWaiting: 1 }),

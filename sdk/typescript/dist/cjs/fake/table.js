@@ -178,7 +178,8 @@ class Table {
     #contended(options, uuid) {
         const present = this.#present(keysOf(options));
         const first = present.reduce((one, other) => (one && remainingOf(one) <= remainingOf(other) ? one : other), present[0]);
-        const holder = first && noteOf(first);
+        // A writer learns nothing about the readers or permits in its way.
+        const holder = first && (first.permits === undefined || (0, answers_js_1.permitsOf)(options) !== undefined) && noteOf(first);
         const blocker = first && { retryAfter: remainingOf(first), ...(holder && { holder }) };
         const fields = { config: (0, answers_js_1.configOf)(options, uuid), lockAcquisitionAttempts: 1, ...blocker };
         return (0, answers_js_1.refusal)(errors_js_1.ContendedError, "contended", "the lock is busy", options.key, fields);
