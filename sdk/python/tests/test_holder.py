@@ -26,8 +26,8 @@ def test_each_lock_that_is_renewed_names_its_process(locks: Client, name: str) -
             with lock:
                 assert [holder.note for holder in client.status(name).holders] == [note]
         assert client.once(name)(refusal)(client, name).holder == note
-    with Locks(locks).lock(name):
-        assert refusal(locks, name).holder == note
+    with Locks(client).lock(name):
+        assert refusal(client, name).holder == note
 
 
 def test_the_child_of_a_fork_names_itself(nodes: list[Server], name: str) -> None:

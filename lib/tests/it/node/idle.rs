@@ -5,8 +5,9 @@ use crate::support::prelude::*;
 /// Two rounds of the maintenance. After them, the highest time of a marker that no client has raised is over.
 const WATCHED: Duration = Duration::from_secs(10);
 
+/// Each connection logs in with one `HELLO`, and gets its name with another.
 fn connections(server: &RedisServer) -> u64 {
-    calls(server, "hello")
+    calls(server, "hello").div_ceil(2)
 }
 
 #[tokio::test]

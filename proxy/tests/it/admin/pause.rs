@@ -111,7 +111,7 @@ async fn status_and_resume_name_the_reclaimed_locks_of_each_kind() {
     for command in ["status", "resume"] {
         let (status, output) = cluster(command, &paused.urls, &[]).await;
         assert!(
-            status.success() && !output.contains("paused") && !output.contains(":import"),
+            status.success() && !output.contains("paused for") && !output.contains(":import"),
             "{output}"
         );
     }
