@@ -3,7 +3,6 @@
 //! Invariant: a node loses its vote for that only while all others vote.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -92,7 +91,6 @@ impl Cluster {
         &self,
         names: &[Resource],
     ) -> Result<Vec<BTreeSet<LackedAcquisition>>, ConfigError> {
-        let names = &Arc::from(names);
         let read = |node: usize| async move {
             let locks = self.maintenance.client(node).read(names).await;
             locks.map_err(|fault| self.unread(node, &fault))

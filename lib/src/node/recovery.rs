@@ -51,6 +51,7 @@ pub(crate) enum RecoveryOp {
     Mark(Change),
     /// Lists the next held locks. The cursor is zero for the first ones.
     Scan(u64),
+    /// Reads locks. A node may answer only for the first ones, so that its other clients need not wait.
     Read(Arc<[Resource]>),
     /// Like `Scan`, for the keys that begin with `start`.
     Find {
@@ -65,7 +66,7 @@ pub(crate) enum RecoveryOp {
         owner: String,
         most: Duration,
     },
-    /// Reads the holders and the waiters of locks.
+    /// Reads the holders and the waiters of locks, or of the first ones like `Read`.
     Survey(Arc<[Resource]>),
     Store {
         claim: u64,
@@ -148,16 +149,12 @@ impl RecoveryClient<'_> {
         matches!(self.send(request).await, Ok(Response::Done(true)))
     }
 
-    /// A node may read only the first locks, so that its other clients need not wait. Each part has its own timeout.
     pub(crate) async fn survey(self, names: &[Resource]) -> Result<Vec<Seen>, Fault> {
         let mut all = Vec::with_capacity(names.len());
-        while let Some(rest) = names.get(all.len()..).filter(|rest| !rest.is_empty()) {
-            match self.send(RecoveryOp::Survey(rest.into())).await? {
-                Response::Surveyed(locks) if (1..=rest.len()).contains(&locks.len()) => {
-                    all.extend(locks)
-                }
-                _ => return Err(unsupported()),
-            }
+        while let rest @ [_, ..] = &names[all.len()..] {
+            let response = self.send(RecoveryOp::Survey(rest.into())).await?;
+            let Response::Surveyed(locks) = response else { return Err(unsupported()) };
+            all.extend(some_of(rest, locks)?);
         }
         Ok(all)
     }
@@ -169,12 +166,22 @@ impl RecoveryClient<'_> {
         }
     }
 
-    pub(crate) async fn read(
+    /// Reads all of these locks. Each part has its own timeout.
+    pub(crate) async fn read(self, names: &[Resource]) -> Result<Vec<Option<StoredLock>>, Fault> {
+        let mut all = self.read_first(names).await?;
+        while let rest @ [_, ..] = &names[all.len()..] {
+            all.extend(self.read_first(rest).await?);
+        }
+        Ok(all)
+    }
+
+    /// Reads as many of these locks as suit one request, from the first on.
+    pub(crate) async fn read_first(
         self,
-        names: &Arc<[Resource]>,
+        names: &[Resource],
     ) -> Result<Vec<Option<StoredLock>>, Fault> {
-        match self.send(RecoveryOp::Read(Arc::clone(names))).await? {
-            Response::Locks(locks) if locks.len() == names.len() => Ok(locks),
+        match self.send(RecoveryOp::Read(names.into())).await? {
+            Response::Locks(locks) => some_of(names, locks),
             _ => Err(unsupported()),
         }
     }
@@ -217,6 +224,12 @@ impl RecoveryClient<'_> {
         // A node that fails here is not confirmed, which is safe.
         let _ = self.send(RecoveryOp::Confirm(at)).await;
     }
+}
+
+/// The answers for the first of these names. Fails if they make no progress.
+fn some_of<T>(names: &[Resource], answers: Vec<T>) -> Result<Vec<T>, Fault> {
+    let is_part = (names.len().min(1)..=names.len()).contains(&answers.len());
+    is_part.then_some(answers).ok_or_else(unsupported)
 }
 
 fn unsupported() -> Fault {

@@ -96,7 +96,7 @@ impl Group {
 
     /// The owners whose entries are on a quorum of nodes. Fails unless a quorum answers.
     pub(crate) async fn share_holders(&self, key: &Resource) -> Result<Vec<ShareHolder>, Error> {
-        let (names, timeout) = (&Arc::from([key.clone()]), self.settings.node_timeout);
+        let (names, timeout) = (std::slice::from_ref(key), self.settings.node_timeout);
         let read = (0..self.nodes.len()).map(async |node| {
             let locks = self.reader(node, timeout).read(names).await;
             let mut locks = locks.map_err(|fault| (node, Vote::Failed(fault)))?;

@@ -69,7 +69,7 @@ impl Healer {
         let reader = |node: &usize| self.group.reader(*node, self.group.settings.node_timeout);
         let clients = missed.answered.iter().map(reader).collect();
         let peers = Peers { clients, nodes: self.group.nodes.len(), target: None };
-        let witnesses = peers.witness(&Arc::from([lock.clone()])).await.unwrap_or_default();
+        let witnesses = peers.witness(std::slice::from_ref(lock)).await.unwrap_or_default();
         for (peer, release) in witnesses.into_iter().flat_map(|witness| witness.missed) {
             let node = missed.answered[peer];
             if missed.suspects.contains(&node) {

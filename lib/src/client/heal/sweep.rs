@@ -3,7 +3,6 @@
 //! A process that is killed takes the undos and releases with it that a node has not executed. Its successor finds
 //! their values before a rebuild spreads them.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -56,7 +55,7 @@ impl Healer {
     async fn sweep_page(&self, sweep: &Sweep) -> Result<Option<u64>, Fault> {
         let reader = |node| self.group.reader(node, self.group.settings.node_timeout);
         let (keys, next) = reader(sweep.node).find(&sweep.prefix, sweep.cursor).await?;
-        let keys: Arc<[_]> = keys.into_iter().filter(|key| !key.is_reserved()).collect();
+        let keys: Vec<_> = keys.into_iter().filter(|key| !key.is_reserved()).collect();
         if keys.is_empty() {
             return Ok(next);
         }

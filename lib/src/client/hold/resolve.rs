@@ -14,8 +14,11 @@ use crate::client::grant::lock_ref::{LockRef, Stated};
 use crate::client::group::Group;
 use crate::config::check_want;
 use crate::error::Error;
+use crate::protocol::op::Op;
+use crate::protocol::quorum::replies::Replies;
 use crate::protocol::shared::Access;
 use crate::protocol::step::{Sighting, UNKNOWN};
+use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::vote::Vote;
 use crate::protocol::want::Want;
 
@@ -127,13 +130,21 @@ impl Holds {
         let is_semaphore = matches!(named.permits, Some(Want::Permits { .. }));
         let held = named.with_key(&self.first().namespace).ok().filter(|_| is_semaphore);
         let (Some(held), Error::NotHeld { report }) = (held, &error) else { return error };
-        let holders =
-            self.group(&held.resource).share_holders(&held.resource).await.unwrap_or_default();
-        let others = holders.iter().filter(|holder| *holder.owner != *held.owner.as_str());
-        match others.map(|holder| holder.remaining).min() {
-            None => error,
-            retry_after => Error::HeldByAnother { retry_after, report: report.clone() },
+        let (group, op) = (self.group(&held.resource), Op::Inspect { lock: held.resource.clone() });
+        let leases = |replies: &Replies| -> Vec<_> {
+            let of_node = |vote| match vote {
+                &Vote::Holder { ref owner, remaining, .. } if StoredOwner::is_shares(owner) => {
+                    remaining
+                }
+                _ => None,
+            };
+            replies.votes().flatten().filter_map(of_node).collect()
+        };
+        let leases = leases(&group.ask_for(&op, |it| leases(it).len() >= group.quorum()).await);
+        if leases.len() < group.quorum() {
+            return error;
         }
+        Error::HeldByAnother { retry_after: leases.into_iter().min(), report: report.clone() }
     }
 }
 

@@ -35,8 +35,7 @@ pub struct LockStatus {
     pub permits_held: u32,
     /// These owners, the one that has held the lock longest first.
     pub holders: Vec<Holder>,
-    /// The number of writers that wait for them, and keep new readers and permits out. Of the waiters of one client,
-    /// only the first is counted.
+    /// The number of writers that wait for them, and keep new readers and permits out.
     pub writers_waiting: u32,
     /// What nodes have of the lock besides the values of its holders.
     pub leftovers: Vec<Leftover>,

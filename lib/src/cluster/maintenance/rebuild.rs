@@ -11,7 +11,6 @@ pub(crate) mod witness;
 
 use std::collections::{BTreeMap, HashSet};
 use std::slice::from_ref;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
@@ -239,25 +238,23 @@ impl Rebuild<'_> {
         let (mut done, mut memory) = (HashSet::new(), 0);
         for peer in self.peers.clone() {
             let mut cursor = Some(0);
-            while let Some(names) = self.page(peer, &mut cursor).await? {
-                let names: Arc<[_]> =
-                    names.into_iter().filter(|name| !done.contains(name)).collect();
-                if names.is_empty() {
-                    continue;
-                }
-                let mut locks = Vec::new();
-                for (name, mut witness) in names.iter().zip(self.witness(&names).await?) {
-                    self.note_missed(&mut witness);
-                    if let Some(lock) = self.begin_anew(name, witness) {
-                        locks.push((name.clone(), Some(lock)));
+            while let Some(mut names) = self.page(peer, &mut cursor).await? {
+                names.retain(|name| !done.contains(name));
+                while !names.is_empty() {
+                    let (witnesses, mut locks) = (self.witness(&names).await?, Vec::new());
+                    for (name, mut witness) in names.drain(..witnesses.len()).zip(witnesses) {
+                        self.note_missed(&mut witness);
+                        if let Some(lock) = self.begin_anew(&name, witness) {
+                            locks.push((name.clone(), Some(lock)));
+                        }
+                        if memory < NAMES_MEMORY {
+                            memory += name.as_str().len() + NAME_OVERHEAD;
+                            done.insert(name);
+                        }
                     }
-                    if memory < NAMES_MEMORY {
-                        memory += name.as_str().len() + NAME_OVERHEAD;
-                        done.insert(name.clone());
-                    }
+                    self.copied += locks.len() as u64;
+                    self.store(locks).await?;
                 }
-                self.copied += locks.len() as u64;
-                self.store(locks).await?;
             }
         }
         Ok(())
@@ -278,7 +275,7 @@ impl Rebuild<'_> {
     async fn delete_ended(&mut self) -> Result<(), Stop> {
         let (mut cursor, mut later) = (Some(0), SecondPass::default());
         while let Some(names) = self.page(self.target, &mut cursor).await? {
-            self.compare(names.into(), &mut later).await?;
+            self.compare(&names, &mut later).await?;
         }
         for _ in 0..CONVERSION_ROUNDS {
             if later.converted.is_empty() && later.unsettled.is_empty() {
@@ -286,7 +283,7 @@ impl Rebuild<'_> {
             }
             self.conflicts.extend(std::mem::take(&mut later.unsettled));
             self.sleep(SETTLE_TIME).await?;
-            self.compare(std::mem::take(&mut later.converted).into(), &mut later).await?;
+            self.compare(&std::mem::take(&mut later.converted), &mut later).await?;
         }
         Ok(())
     }
@@ -294,15 +291,27 @@ impl Rebuild<'_> {
     /// Compares these locks on the node with another witness.
     async fn compare(
         &mut self,
-        names: Arc<[Resource]>,
+        mut names: &[Resource],
         later: &mut SecondPass,
     ) -> Result<(), Stop> {
-        if names.is_empty() {
-            return Ok(());
+        while !names.is_empty() {
+            names = &names[self.compare_first(names, later).await?..];
         }
-        let own = self.client(self.target).read(&names).await.map_err(self.failed(self.target))?;
+        Ok(())
+    }
+
+    /// Returns how many of these locks it has compared.
+    async fn compare_first(
+        &mut self,
+        names: &[Resource],
+        later: &mut SecondPass,
+    ) -> Result<usize, Stop> {
+        let own = self.client(self.target).read_first(names).await;
+        let own = own.map_err(self.failed(self.target))?;
+        let witnesses = self.witness(&names[..own.len()]).await?;
+        let compared = witnesses.len();
         let (mut changes, mut ended) = (Vec::new(), Vec::new());
-        for ((name, own), witness) in names.iter().zip(own).zip(self.witness(&names).await?) {
+        for ((name, own), witness) in names.iter().zip(own).zip(witnesses) {
             let Some(lock) = own else { continue };
             let (own, entries) = (Candidate::of(&lock), lock.shares.as_deref().unwrap_or_default());
             if has_converted(entries, &witness.shares) || witness.shows_downgrade_of(from_ref(&own))
@@ -337,7 +346,7 @@ impl Rebuild<'_> {
             let deleted = self.client(self.target).delete_shares(self.claim, ended).await;
             deleted.map_err(self.failed(self.target))?.then_some(()).ok_or(Stop::NotClaimed)?;
         }
-        self.store(changes).await
+        self.store(changes).await.map(|()| compared)
     }
 
     /// Replaces placeholders once at most one of their owners is left. A lock is done after a witness that changes
@@ -350,26 +359,35 @@ impl Rebuild<'_> {
             if round > 0 {
                 self.sleep(CONFLICT_INTERVAL).await?;
             }
-            let names: Arc<[_]> = self.conflicts.keys().cloned().collect();
-            let mut changes = Vec::new();
-            for (name, witness) in names.iter().zip(self.witness(&names).await?) {
-                let earlier = self.conflicts.remove(name).unwrap_or_default();
-                if witness.shows_downgrade_of(&earlier) {
-                    changes.push((name.clone(), self.begin_anew(name, witness)));
-                    continue;
-                }
-                let owners = remaining(&earlier, witness.owners);
-                let has_changed = owners.len() < earlier.len();
-                if has_changed {
-                    changes.push((name.clone(), copy(&owners)));
-                }
-                if owners.len() > 1 || has_changed && !owners.is_empty() {
-                    self.conflicts.insert(name.clone(), owners);
-                }
+            let mut names: Vec<_> = self.conflicts.keys().cloned().collect();
+            while !names.is_empty() {
+                let witnesses = self.witness(&names).await?;
+                let locks = names.drain(..witnesses.len()).zip(witnesses);
+                let changes = locks.filter_map(|(name, it)| self.resolve(name, it)).collect();
+                self.store(changes).await?;
             }
-            self.store(changes).await?;
         }
         Ok(())
+    }
+
+    /// The next value of a lock with a placeholder, if this witness changes it.
+    fn resolve(
+        &mut self,
+        name: Resource,
+        witness: Witness,
+    ) -> Option<(Resource, Option<StoredLock>)> {
+        let earlier = self.conflicts.remove(&name).unwrap_or_default();
+        if witness.shows_downgrade_of(&earlier) {
+            let value = self.begin_anew(&name, witness);
+            return Some((name, value));
+        }
+        let owners = remaining(&earlier, witness.owners);
+        let has_changed = owners.len() < earlier.len();
+        let change = has_changed.then(|| (name.clone(), copy(&owners)));
+        if owners.len() > 1 || has_changed && !owners.is_empty() {
+            self.conflicts.insert(name, owners);
+        }
+        change
     }
 
     /// Lets the node vote, if the peers have kept their data and their clocks since the first markers.

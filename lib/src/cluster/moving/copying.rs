@@ -6,7 +6,6 @@
 //! Invariant: the peers are read only after their retirement, and checked after the last read.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -63,11 +62,14 @@ pub(super) async fn copy(
         let clock = side.cluster.clock();
         while !names.is_empty() {
             let (mut recent, mut settled) = (Vec::new(), clock.now());
-            for page in names.chunks(PAGE) {
-                let witnesses = peers.witness(&Arc::from(page)).await;
+            let mut rest = &names[..];
+            while !rest.is_empty() {
+                let witnesses = peers.witness(&rest[..rest.len().min(PAGE)]).await;
                 let witnesses = witnesses.map_err(|(peer, fault)| {
                     side.failure(INTERRUPTED, source.peers[peer], &fault)
                 })?;
+                let (page, others) = rest.split_at(witnesses.len());
+                rest = others;
                 let mut locks = Vec::new();
                 for (name, witness) in page.iter().zip(witnesses) {
                     let Some(lock) = witness.copy() else { continue };

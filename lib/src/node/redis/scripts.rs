@@ -157,7 +157,7 @@ scripts! {
     SHORTEN = "shorten.lua";
     SURVEY = "survey.lua";
     // The parts.
-    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_permits.lua", "newest.lua", "paused.lua",
+    ["companion.lua", "cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_permits.lua", "newest.lua", "paused.lua",
         "released.lua", "renew.lua", "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "unconverted.lua", "tombstone.lua"]
 }
 

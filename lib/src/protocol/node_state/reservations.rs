@@ -35,6 +35,7 @@ pub(super) fn vote(
                 limit: *limit,
                 expires: now.plus(TICKET_LIFE),
             });
+            return Vote::Queue { length: 0 };
         }
         _ => {}
     }

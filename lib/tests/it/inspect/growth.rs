@@ -77,3 +77,68 @@ async fn a_status_that_cannot_read_the_readers_fails_instead_of_showing_none() {
     forbid(1);
     assert_unavailable(&client.status("r").await);
 }
+
+/// The most arguments of any command that the server has logged.
+fn most_arguments(server: &RedisServer) -> usize {
+    let log = server.command(&["SLOWLOG", "GET", "10000"]);
+    let more = |line: &str| line.strip_prefix("... (")?.split(' ').next()?.parse().ok();
+    log.lines().filter_map(more).max().unwrap()
+}
+
+#[tokio::test]
+async fn a_rebuild_and_a_move_copy_many_readers_in_parts() {
+    let (cluster, client) = real_for_a_crowd(3).await;
+    let counts = [2_500, 600, 600, 600, 20];
+    for (number, count) in counts.into_iter().enumerate() {
+        readers(&client, &format!("r{number}"), count).await;
+    }
+    client.drained(SLOW_STEP).await;
+    let has_all = async |server: &RedisServer| {
+        let entries = |number| format!("r{number}~holders");
+        let stored = |number| server.command(&["HKEYS", &entries(number)]).lines().count();
+        // The newest entry has another field, which may stay after that has moved.
+        counts.iter().enumerate().all(|(number, count)| stored(number).abs_diff(*count) <= 1)
+    };
+    let new = RedisCluster::start(1);
+    for server in [&cluster[0], &new[0]] {
+        server.command(&["CONFIG", "SET", "slowlog-max-len", "10000"]);
+        server.command(&["CONFIG", "SET", "slowlog-log-slower-than", "1000"]);
+    }
+
+    cluster[0].command(&["FLUSHALL"]);
+    let votes = async || client.readiness().await.nodes.iter().all(|(_, it)| *it == Vote::Pong);
+    assert!(eventually(MINUTE, async || has_all(&cluster[0]).await && votes().await).await);
+    drop(client);
+    operator(cluster.urls()).move_to(&operator(new.urls())).finish().await.unwrap();
+    assert!(has_all(&new[0]).await);
+    // An entry has five arguments.
+    assert!(most_arguments(&cluster[0]).max(most_arguments(&new[0])) < 5_100);
+    let client = builder(&new).node_timeout(SLOW_STEP).connect().await.unwrap();
+    let listed: Vec<_> = listed(&client, "").await.iter().map(|it| it.holders.len()).collect();
+    assert_eq!(listed, counts);
+}
+
+#[tokio::test]
+async fn waiting_writers_and_a_repeated_release_do_not_read_all_others() {
+    let (cluster, client) = real_for_a_crowd(1).await;
+    let server = &cluster[0];
+    let permit = client.acquire("pool", once().lease(MINUTE).permits(3)).await.unwrap();
+    let nobody = (permit.resource(), &OwnerId::fresh());
+    let error = client.release(LockRef::from(nobody).permits(3)).await.unwrap_err();
+    assert!(matches!(error, Error::HeldByAnother { retry_after: Some(_), .. }), "{error:?}");
+    assert_eq!(calls(server, "hgetall"), 0);
+
+    let _readers = readers(&client, "r", 20).await;
+    let writers = join_all((0..100).map(|_| client.acquire("r", patient().exclusive())));
+    let watch = async {
+        let waiting = async || client.status("r").await.unwrap().writers_waiting;
+        assert!(eventually(SLOW_STEP, async || waiting().await == 100).await);
+        let (renewals, reads) = (calls(server, "pexpire"), calls(server, "zrangebyscore"));
+        assert!(eventually(SLOW_STEP, async || calls(server, "pexpire") > renewals + 200).await);
+        assert!(calls(server, "zrangebyscore") - reads < 150);
+    };
+    tokio::select! {
+        _ = writers => unreachable!(),
+        () = watch => {}
+    }
+}

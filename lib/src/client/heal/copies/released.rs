@@ -23,7 +23,7 @@ impl Healer {
         let holder = HolderId::of(lock.owner.as_str(), lock.share.as_deref());
         let timeout = self.group.settings.node_timeout;
         let reader = self.group.reader(node, timeout);
-        let found = reader.read(&Arc::from([holder.key(&lock.key)])).await.unwrap_or_default();
+        let found = reader.read(&[holder.key(&lock.key)]).await.unwrap_or_default();
         let mut tombstones = found.iter().flatten().filter_map(|it| Tombstone::read(&it.value));
         if !tombstones
             .any(|it| it.covers(Entry::Held { number: lock.number, since: lock.acquired_at }))

@@ -1,8 +1,6 @@
 //! Reads locks from the peers of a rebuild, without those that were released (`protocol/rebuild/tombstone.rs`).
 
-use std::sync::Arc;
-
-use futures_util::future::{join, try_join_all};
+use futures_util::future::{TryFutureExt as _, join, try_join_all};
 
 use super::{Rebuild, Stop};
 use crate::cluster::STEP_TIMEOUT;
@@ -23,7 +21,9 @@ const MAX_MISSED: usize = 2_000;
 type Values<'a> = Vec<Option<&'a StoredLock>>;
 
 impl Rebuild<'_> {
-    pub(super) async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Stop> {
+    /// See [`Peers::witness`].
+    pub(super) async fn witness(&mut self, names: &[Resource]) -> Result<Vec<Witness>, Stop> {
+        self.keep_claim().await?;
         let clients = self.peers.iter().map(|peer| self.client(*peer)).collect();
         let (nodes, target) = (self.maintenance.nodes.len(), Some(self.client(self.target)));
         let read = Peers { clients, nodes, target }.witness(names).await;
@@ -62,10 +62,11 @@ pub(crate) struct Peers<'a> {
 /// The index of a peer that has failed, with its fault.
 type Failed = (usize, Fault);
 
-impl Peers<'_> {
-    /// Reads one witness of each lock.
-    pub(crate) async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Failed> {
-        let all = self.read_peers(names).await?;
+impl<'n> Peers<'n> {
+    /// Reads one witness of each of the first locks. These are all, unless they have very many readers or permits.
+    pub(crate) async fn witness(&self, names: &[Resource]) -> Result<Vec<Witness>, Failed> {
+        let all = self.on_each(|peer| peer.read_first(names)).await?;
+        let names = &names[..all.iter().map(Vec::len).min().unwrap_or(names.len())];
         let of_lock = |index: usize| all.iter().map(|locks| locks[index].as_ref()).collect();
         let locks: Vec<Values<'_>> = (0..names.len()).map(of_lock).collect();
         let tombstones = self.tombstones(names, &locks).await?;
@@ -90,10 +91,10 @@ impl Peers<'_> {
         if holders.is_empty() {
             return Ok(found);
         }
-        let keys = holders.iter().map(|(index, holder)| holder.key(&names[*index])).collect();
+        let keys: Vec<_> = holders.iter().map(|(index, it)| it.key(&names[*index])).collect();
         // If the target fails, so does the next write.
         let of_target = async { self.target?.read(&keys).await.ok() };
-        let (of_peers, of_target) = join(self.read_peers(&keys), of_target).await;
+        let (of_peers, of_target) = join(self.on_each(|peer| peer.read(&keys)), of_target).await;
         for of_peer in of_peers?.into_iter().chain(of_target) {
             for ((index, holder), tombstone) in holders.iter().zip(of_peer) {
                 let tombstone = tombstone.and_then(|it| Tombstone::read(&it.value));
@@ -103,13 +104,12 @@ impl Peers<'_> {
         Ok(found)
     }
 
-    async fn read_peers(
+    async fn on_each<T, F: Future<Output = Result<T, Fault>>>(
         &self,
-        keys: &Arc<[Resource]>,
-    ) -> Result<Vec<Vec<Option<StoredLock>>>, Failed> {
-        let read = |peer: usize| async move {
-            self.clients[peer].read(keys).await.map_err(|fault| (peer, fault))
-        };
-        try_join_all((0..self.clients.len()).map(read)).await
+        ask: impl Fn(RecoveryClient<'n>) -> F,
+    ) -> Result<Vec<T>, Failed> {
+        let of_peer =
+            |(peer, client): (usize, &_)| ask(*client).map_err(move |fault| (peer, fault));
+        try_join_all(self.clients.iter().enumerate().map(of_peer)).await
     }
 }

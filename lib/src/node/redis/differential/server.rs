@@ -216,7 +216,15 @@ impl TestServer {
                 Ok(Response::Marked(marker::mark(connection, &change).await?.into()))
             }
             RecoveryOp::Scan(cursor) => rebuilding::scan(connection, cursor).await,
-            RecoveryOp::Read(names) => rebuilding::read(connection, &names).await,
+            RecoveryOp::Read(names) => {
+                let mut all = Vec::new();
+                while all.len() < names.len() {
+                    let part = rebuilding::read(connection, &names[all.len()..]).await?;
+                    let Response::Locks(locks) = part else { return Ok(part) };
+                    all.extend(locks);
+                }
+                Ok(Response::Locks(all))
+            }
             RecoveryOp::Find { start, cursor } => listing::find(connection, &start, cursor).await,
             RecoveryOp::Lacking(names) => listing::lacking(connection, &names).await,
             RecoveryOp::Shorten { lock, owner, most } => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
-use super::rebuilding::page;
+use super::rebuilding::{MAX_ENTRIES, page};
 use super::shares;
 use crate::names::Resource;
 use crate::node::recovery::Response;
@@ -20,10 +20,8 @@ use crate::protocol::inspect::survey::{Seen, SeenHolder};
 use crate::protocol::vote::Fault;
 use crate::time::millis_ceil;
 
-/// The most locks of one script call, and about the most readers and permits. Each takes the server a few microseconds.
-/// The comparison with nodes in memory has only small locks, and must also see those that need several calls.
+/// The most locks of one script call. Each takes the server a few microseconds.
 const MAX_KEYS: usize = 1_000;
-const MAX_ENTRIES: usize = if cfg!(test) { 2 } else { 1_000 };
 
 /// The next held locks whose keys begin like this. It reads no other keys, so the user needs no access to them.
 pub(crate) async fn find(

@@ -25,6 +25,9 @@ use crate::time::millis_ceil;
 
 /// The number of names that one script call looks at, so that other commands wait about a millisecond at most.
 const PAGE: u32 = 500;
+/// About the most entries that one request reads, and the most that one script call stores. The comparison with nodes in
+/// memory has only small locks, and must also see those that need several calls.
+pub(super) const MAX_ENTRIES: usize = if cfg!(test) { 2 } else { 1_000 };
 
 /// Sends writes of a rebuild for shared locks. Returns whether the claim was valid for all.
 async fn write_shares(connection: &mut Connection, write: &Pipeline) -> Result<bool, Fault> {
@@ -50,13 +53,15 @@ pub(crate) async fn scan(connection: &mut Connection, cursor: u64) -> Result<Res
     page(connection, &SCAN, cursor, None).await
 }
 
+/// Reads at least one of these locks, from the first on. The entries of each are read at one moment.
 pub(crate) async fn read(
     connection: &mut Connection,
     names: &[Resource],
 ) -> Result<Response, Fault> {
     let keys: Vec<_> = names.iter().map(|name| connection.keys.of(name.as_str())).collect();
     let mut write = Pipeline::new();
-    scripts::script(&mut write, &READ, &keys);
+    // An entry has a member for its expiry, and one for each permit.
+    scripts::script(&mut write, &READ, &keys).arg(connection.keys.prefix()).arg(2 * MAX_ENTRIES);
     let locks: Vec<(Vec<u8>, u64)> = connection.call(&READ, &write).await?;
     let lock = |(value, left)| {
         (left > 0).then(|| StoredLock { value, lease: Duration::from_millis(left), shares: None })
@@ -88,14 +93,18 @@ pub(crate) async fn store(
         locks.iter().partition(|(_, lock)| lock.as_ref().is_some_and(StoredLock::may_have_shares));
     let mut write = Pipeline::new();
     for (name, lock) in shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?))) {
-        let call = shares::call(&mut write, &COPY_SHARES, (&connection.keys, name)).arg("store");
-        call.arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
-        call.arg(u8::from(lock.shares.is_some()));
-        for StoredShare { owner, entry, permits, lease } in lock.shares.iter().flatten() {
-            call.arg(shares::field(owner, permits.is_exclusive())).arg(entry.head());
-            call.arg(millis_ceil(*lease))
-                .arg(permits.total)
-                .arg(PermitNumbers::text(&permits.numbers));
+        let entries = lock.shares.as_deref().unwrap_or_default();
+        for first in (0..entries.len().max(1)).step_by(MAX_ENTRIES) {
+            let call = shares::call(&mut write, &COPY_SHARES, (&connection.keys, name));
+            call.arg("store").arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
+            call.arg(u8::from(lock.shares.is_some() && first == 0));
+            for StoredShare { owner, entry, permits, lease } in
+                entries[first..].iter().take(MAX_ENTRIES)
+            {
+                call.arg(shares::field(owner, permits.is_exclusive())).arg(entry.head());
+                call.arg(millis_ceil(*lease)).arg(permits.total);
+                call.arg(PermitNumbers::text(&permits.numbers));
+            }
         }
     }
     if !write_shares(connection, &write).await? {

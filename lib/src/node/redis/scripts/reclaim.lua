@@ -43,18 +43,30 @@ if has_entry and is_released(field) or is_writer and is_released('w' .. owner) t
 local refusal = value and {'held', call('PTTL', LOCK), call('GET', LOCK)}
 if state == 'placeholder' then return refusal end
 
+local own, highest = {}, 0
+for _, permit in ipairs(numbers_of(permits or '')) do own[permit], highest = true, math.max(highest, permit) end
+
 -- Whether an entry of a shared lock conflicts with the reclaimed one. The holders of other permits may be alive, and stay.
 local function excludes(other)
-  if is_writer or other.total == 0 then return true end
-  local own = {}
-  for _, permit in ipairs(numbers_of(permits)) do
-    if permit > other.total then return true end
-    own[permit] = true
-  end
+  if is_writer or other.total == 0 or highest > other.total then return true end
   for _, permit in ipairs(numbers_of(other.permits)) do
     if own[permit] or permit > total then return true end
   end
   return false
+end
+
+-- The fields of the entries that may be the owner's or exclude it, as the keys of a table.
+local function suspects()
+  local fields = {[field] = true}
+  if not is_writer and is_uniform(total, permits) then
+    for permit in string.gmatch(permits, '%d+') do
+      for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, permit, permit)) do fields[sub(member, #permit + 1)] = true end
+    end
+  elseif is_writer or conflicts(field, total, permits, read(field)) then
+    local all = call('HGETALL', HOLDERS)
+    for i = 1, #all, 2 do fields[all[i]] = true end
+  end
+  return fields
 end
 
 -- The owner's own value, and those that exclude it.
@@ -66,10 +78,7 @@ if state == 'exclusive' then
   found[1].expiry = now_ms + call('PTTL', LOCK)
 elseif state == 'shared' then
   remove_expired()
-  local is_alone = not is_writer and not conflicts(field, total, permits, read(field))
-  local all = is_alone and {field} or call('HGETALL', HOLDERS)
-  for i = 1, #all, 2 do
-    local name = all[i]
+  for name in pairs(suspects()) do
     local other = read(name)
     if other and other.expiry >= now_ms and (sub(name, 2) == owner or excludes(other)) then
       other.field, other.owner = name, sub(name, 2)

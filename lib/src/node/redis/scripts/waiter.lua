@@ -2,7 +2,7 @@
 -- its limit.
 -- KEYS[1]  the lock   KEYS[2]  the reservations by their expiry in milliseconds
 -- ARGV[1]  set, remove or count   ARGV[2]  the reservation: its priority, its limit and its request
--- Replies  marks and the number of those with a limit of zero | left and whether other waiters are woken
+-- Replies  marks, and to count, the number of those with a limit of zero | left and whether other waiters are woken
 
 local call = redis.call
 if ARGV[1] == 'remove' then
@@ -20,6 +20,8 @@ if ARGV[1] == 'set' then
   call('PEXPIRE', KEYS[2], TICKET_LIFE)
   local expired = call('ZCOUNT', KEYS[2], '-inf', now - 1)
   if expired > 0 then call('ZREMRANGEBYRANK', KEYS[2], 0, expired - 1) end
+  -- Each waiter sends this every second, so it must not read the others.
+  return {'marks', 0}
 end
 local writers = 0
 for _, reservation in ipairs(call('ZRANGEBYSCORE', KEYS[2], now, '+inf')) do
