@@ -32,7 +32,7 @@ var program = cmp.Or(os.Getenv("EVERLOCK"), "../../../target/debug/everlock")
 func init() { logging.Disable() }
 
 // is fails the test unless err is the wanted one, which may be nil.
-func is(t *testing.T, err, want error) {
+func is(t testing.TB, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
 		t.Fatalf("got the error %v, want %v", err, want)
@@ -54,7 +54,7 @@ func equal[T any](t *testing.T, got, want T) {
 	}
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
+func eventually(t testing.TB, what string, holds func() bool) {
 	t.Helper()
 	for began := time.Now(); !holds(); time.Sleep(50 * time.Millisecond) {
 		if time.Since(began) > patience {
@@ -66,7 +66,7 @@ func eventually(t *testing.T, what string, holds func() bool) {
 func errorOf[T any](_ T, err error) error { return err }
 
 // start runs a server on a loopback address of its own, so no other program takes its port.
-func start(t *testing.T, command func(host, port string) []string) (address string, kill func()) {
+func start(t testing.TB, command func(host, port string) []string) (address string, kill func()) {
 	listener, err := net.Listen("tcp", fmt.Sprintf("127.%d.%d.1:0", 1+rand.N(250), rand.N(250)))
 	is(t, err, nil)
 	address = listener.Addr().String()
@@ -105,7 +105,7 @@ type deployment struct {
 }
 
 // deploy starts the servers and a proxy. Without other flags, the proxy waits for a node even on a busy machine.
-func deploy(t *testing.T, nodes int, proxyFlags ...string) *deployment {
+func deploy(t testing.TB, nodes int, proxyFlags ...string) *deployment {
 	d := new(deployment)
 	var all []pools.Pool
 	for range nodes {
@@ -134,14 +134,14 @@ func deploy(t *testing.T, nodes int, proxyFlags ...string) *deployment {
 }
 
 // run runs a command of the program on the nodes.
-func (d *deployment) run(t *testing.T, words ...string) {
+func (d *deployment) run(t testing.TB, words ...string) {
 	if output, err := exec.Command(program, append(words, d.flags...)...).CombinedOutput(); err != nil {
 		t.Fatal(err, string(output))
 	}
 }
 
 // take waits for a lock of everlock.
-func (d *deployment) take(t *testing.T, name string, options ...everlock.Option) *everlock.Lock {
+func (d *deployment) take(t testing.TB, name string, options ...everlock.Option) *everlock.Lock {
 	t.Helper()
 	lock, err := d.locks.Lock(t.Context(), name, append(options, everlock.Wait(patience))...)
 	is(t, err, nil)
