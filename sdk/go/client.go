@@ -114,6 +114,8 @@ func New(config Config) (*Client, error) {
 			MaxIdleConnsPerHost: 256,
 			IdleConnTimeout:     20 * time.Second,
 			TLSHandshakeTimeout: responseTimeout,
+			// The responses are too short to compress, and the offer costs each request a map of headers.
+			DisableCompression: true,
 		}
 	}
 	// The API key must not follow a redirect.

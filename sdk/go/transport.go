@@ -20,7 +20,7 @@ const (
 	minRenewWithin, maxRenewWithin = 100, 365 * 24 * 3600 * 1000
 )
 
-// request has the fields of all requests, and those of a grant's config. Times are in milliseconds.
+// request has the fields of all requests. Times are in milliseconds.
 type request struct {
 	Key            string   `json:"key"`
 	UUID           string   `json:"uuid,omitempty"`
@@ -46,6 +46,12 @@ func (r *request) held() request {
 	return request{Key: r.Key, UUID: r.UUID, Also: r.Also, Permits: r.Permits, Shared: r.Shared, MinHold: r.MinHold}
 }
 
+// grantConfig has the fields of a grant's config that the client reads.
+type grantConfig struct {
+	UUID  string `json:"uuid"`
+	Lease int64  `json:"lease"`
+}
+
 type body struct {
 	statusBody
 	Acquired      bool              `json:"acquired"`
@@ -53,7 +59,7 @@ type body struct {
 	Released      bool              `json:"released"`
 	Code          string            `json:"code"`
 	Message       string            `json:"message"`
-	Config        request           `json:"config"`
+	Config        grantConfig       `json:"config"`
 	FencingToken  uint64            `json:"fencingToken"`
 	FencingTokens map[string]uint64 `json:"fencingTokens"`
 	Permit        int               `json:"permit"`
@@ -212,8 +218,10 @@ func (c *Client) exchange(ctx context.Context, url string, closes bool, fields r
 		if !isKnown {
 			r.grantedAt = time.Now()
 		}
-	} else if seconds, err := strconv.Atoi(response.Header.Get("Retry-After")); err == nil {
-		r.retryAfter = time.Duration(seconds) * time.Second
+	} else if header := response.Header.Get("Retry-After"); header != "" {
+		if seconds, err := strconv.Atoi(header); err == nil {
+			r.retryAfter = time.Duration(seconds) * time.Second
+		}
 	}
 	return nil
 }
