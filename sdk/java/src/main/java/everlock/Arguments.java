@@ -31,8 +31,9 @@ final class Arguments {
     }
 
     static long millis(String argument, Duration value, long least) {
-        require(value != null && value.compareTo(Duration.ofMillis(least)) >= 0,
-                argument + " must be at least " + least + " ms, but is " + value);
+        if (value == null || value.compareTo(Duration.ofMillis(least)) < 0) {
+            throw new IllegalArgumentException(argument + " must be at least " + least + " ms, but is " + value);
+        }
         return value.compareTo(Duration.ofMillis(FOREVER)) < 0 ? value.toMillis() : FOREVER;
     }
 
@@ -58,7 +59,9 @@ final class Arguments {
 
     static String text(String argument, String value, int least, int most) {
         int bytes = value != null && UTF_8.newEncoder().canEncode(value) ? value.getBytes(UTF_8).length : -1;
-        require(least <= bytes && bytes <= most, argument + " must be " + least + " to " + most + " bytes of UTF-8");
+        if (bytes < least || bytes > most) {
+            throw new IllegalArgumentException(argument + " must be " + least + " to " + most + " bytes of UTF-8");
+        }
         return value;
     }
 

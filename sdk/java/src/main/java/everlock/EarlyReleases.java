@@ -9,9 +9,9 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 final class EarlyReleases {
     private final AtomicBoolean hasWarned = new AtomicBoolean();
 
-    /** The calling thread has just released these keys. */
+    /** The calling thread has just released these keys in a transaction that may write. */
     void note(Set<String> keys) {
-        if (!hasWarned.get() && Transactions.mayWrite()) {
+        if (!hasWarned.get()) {
             new Commit(hasWarned, keys).register();
         }
     }

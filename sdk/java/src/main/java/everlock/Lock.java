@@ -5,6 +5,7 @@ import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.LinkedHashSet;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
@@ -42,8 +43,11 @@ public final class Lock {
         fields.addProperty("key", client.prefix().key("name", name));
         Arguments.require(also != null, "also must not be null");
         var others = new JsonArray();
-        Arrays.stream(also).distinct().filter(other -> !name.equals(other))
-                .forEach(other -> others.add(client.prefix().key("each of also", other)));
+        for (String other : new LinkedHashSet<>(Arrays.asList(also))) {
+            if (!name.equals(other)) {
+                others.add(client.prefix().key("each of also", other));
+            }
+        }
         if (!others.isEmpty()) {
             fields.add("also", others);
         }
@@ -175,7 +179,7 @@ public final class Lock {
 
     /** Follows a release by the application. Permits guard no data, and a minimum hold outlasts the release. */
     void noteRelease() {
-        if (!fields.has("permits") && Json.number(fields, "minHold") == 0) {
+        if (!fields.has("permits") && Json.number(fields, "minHold") == 0 && Transactions.mayWrite()) {
             client.earlyReleases().note(keys());
         }
     }

@@ -34,6 +34,9 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
         JsonObject body = Json.parse(text);
         int status = response.statusCode();
         if (status == 200 && confirms(body, operation, uuid)) {
+            if (!body.has("validity")) {
+                return new Reply(status, body, null, 0, null, null);
+            }
             // How long the response was under way is unknown, so its arrival does not count.
             long handled = number(response, "Server-Timing", HANDLED);
             Moment answered = sent.plus(Math.min(Math.max(handled, 0), sent.elapsed()));
