@@ -15,7 +15,7 @@ func BenchmarkHoldAThousand(b *testing.B) {
 		for i := range 1000 {
 			locks = append(locks, take(b, client, fmt.Sprint(i)))
 		}
-		time.Sleep(30 * time.Second)
+		time.Sleep(15 * time.Second) // This is longer than their lease.
 		for _, lock := range locks {
 			is(b, lock.Unlock(b.Context()), nil)
 		}
