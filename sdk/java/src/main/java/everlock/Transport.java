@@ -96,6 +96,9 @@ final class Transport {
             timer.cancel(false);
             if (cancelled != null) {
                 sending.cancel(true);
+            } else {
+                // With up to two cores, the JDK would start a thread only to complete this future.
+                sending.complete(null);
             }
             connections.giveBack(pool);
         });
