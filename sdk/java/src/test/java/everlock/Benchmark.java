@@ -1,6 +1,5 @@
 package everlock;
 
-import static everlock.Servers.together;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.lang.management.ManagementFactory;
@@ -9,7 +8,10 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.UUID;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CyclicBarrier;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicIntegerArray;
 import java.util.concurrent.atomic.AtomicLong;
@@ -33,7 +35,7 @@ import org.springframework.context.annotation.Import;
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 class Benchmark {
     private static final int TURNS = 21;
-    private static final long TURN_NANOS = 60_000_000;
+    private static final long TURN_NANOS = 50_000_000;
     /** The compiler needs this long. */
     private static final long WARM_UP_MILLIS = 25_000;
     /** Each name has this text, so the keys that are left can be found. */
@@ -43,6 +45,8 @@ class Benchmark {
             new Load("64 threads", 64, 64, 10),
             new Load("16 threads want one name", 16, 1, 10),
             new Load("64 threads, names of 500 bytes", 64, 64, 500));
+    /** New threads would take longer to start than a turn lasts. */
+    private static final ExecutorService THREADS = Executors.newCachedThreadPool();
 
     private record Load(String title, int threads, int names, int nameBytes) {
     }
@@ -93,6 +97,7 @@ class Benchmark {
                                 new Side("`@Locked`", spring.getBean(Annotated.class)::run)));
             } finally {
                 redisson.shutdown();
+                THREADS.shutdown();
             }
         }
     }
@@ -181,7 +186,7 @@ class Benchmark {
         private final String title;
         private final Cycle cycle;
         private final List<Double> rates = new ArrayList<>();
-        private final AtomicLong locks = new AtomicLong();
+        private long locks;
         private long cpuNanos;
 
         Side(String title, Cycle cycle) {
@@ -191,7 +196,7 @@ class Benchmark {
 
         void clear() {
             rates.clear();
-            locks.set(0);
+            locks = 0;
             cpuNanos = 0;
         }
 
@@ -205,7 +210,7 @@ class Benchmark {
                 began.set(System.nanoTime());
             });
             var rate = new DoubleAdder();
-            together(load.threads, () -> {
+            Callable<Long> thread = () -> {
                 int own = numbers.getAndIncrement() % load.names;
                 String name = MARK + ("%0" + (load.nameBytes - MARK.length()) + "d").formatted(own);
                 Runnable work = () -> {
@@ -222,8 +227,11 @@ class Benchmark {
                     cycle.run(name, work);
                 }
                 rate.add(count * 1e9 / (System.nanoTime() - began.get()));
-                return locks.addAndGet(count);
-            });
+                return count;
+            };
+            for (var count : THREADS.invokeAll(Collections.nCopies(load.threads, thread))) {
+                locks += count.get();
+            }
             cpuNanos += cpuNanos();
             rates.add(rate.sum());
         }
@@ -236,7 +244,7 @@ class Benchmark {
         }
 
         double micros() {
-            return cpuNanos / 1e3 / locks.get();
+            return cpuNanos / 1e3 / locks;
         }
 
         private static long cpuNanos() {
