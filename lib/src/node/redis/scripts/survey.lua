@@ -8,18 +8,18 @@
 
 --include entry.lua
 --include revoked.lua
-local call, sub, prefix, room = redis.call, string.sub, ARGV[1], ARGV[3] + 0
+local KEYS, call, try, sub = KEYS, redis.call, redis.pcall, string.sub
+local tokens, prefix, room = KEYS[1], ARGV[1], ARGV[3] + 0
 
 local function companion(key, suffix)
   local colon = string.find(key, ':', #prefix + 1, true) or #key + 1
   return sub(key, 1, colon - 1) .. suffix .. sub(key, colon)
 end
 
--- This runs for every lock, so it avoids patterns. The value of another client has no revocation.
-local function add(lock, key, value, left, total)
-  local acquired_at, last = acquired_at_in(value), #lock
-  local revoked = is_revoked(KEYS[1], key, owner_in(value), acquired_at)
-  lock[last + 1], lock[last + 2], lock[last + 3], lock[last + 4] = value, left, revoked and 1 or 0, total
+-- Returns 1 if the holder with this value is revoked, or else 0. The value of another client has no revocation.
+-- This runs for every lock, so it avoids patterns.
+local function revoked_flag(key, value)
+  return is_revoked(tokens, key, owner_in(value), acquired_at_in(value)) and 1 or 0
 end
 
 -- Adds the entries of a shared lock (see holders.lua) that expire at `from` or later, as far as there is room, and counts
@@ -29,7 +29,10 @@ local function add_entries(lock, key, from)
   local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
   local hash, index = companion(key, '~holders'), companion(key, '~slots')
   local function add_entry(head, expiry, total, owner)
-    if head and expiry + 0 >= now then add(lock, key, head .. owner, expiry - now, total + 0) end
+    if head and expiry + 0 >= now then
+      local value, at = head .. owner, #lock
+      lock[at + 1], lock[at + 2], lock[at + 3], lock[at + 4] = value, expiry - now, revoked_flag(key, value), total + 0
+    end
   end
   add_entry(string.match(call('HGET', hash, 'newest') or '', '^(%S+ )(.............)%d+ (%d+) %d+s(.*)'))
   from = string.format('%d', math.max(from, now))
@@ -50,24 +53,27 @@ for i = 2, #KEYS do
   lists[i - 1] = companion(KEYS[i], '~waiting')
 end
 -- Few locks have a queue, so one command looks at all. Without a permission, only the waiters are missing.
-local has_queues = redis.pcall('EXISTS', unpack(queues)) ~= 0
-local has_lists = redis.pcall('EXISTS', unpack(lists)) ~= 0
-local subscribers = redis.pcall('PUBSUB', ARGV[2], unpack(channels))
+local has_queues = try('EXISTS', unpack(queues)) ~= 0
+local has_lists = try('EXISTS', unpack(lists)) ~= 0
+local subscribers = try('PUBSUB', ARGV[2], unpack(channels))
 
 for i = 2, #KEYS do
-  local key = KEYS[i]
-  local queued = has_queues and tonumber(redis.pcall('ZCARD', queues[i - 1])) or 0
+  local key, waiters = KEYS[i], subscribers[2 * i - 2] or 0
+  if has_queues then waiters = math.max(waiters, tonumber(try('ZCARD', queues[i - 1])) or 0) end
   -- A waiting list has two members for each process.
-  local listed = has_lists and tonumber(redis.pcall('ZCARD', lists[i - 1])) or 0
-  local lock, value = {math.max(queued, listed / 2, subscribers[2 * i - 2] or 0)}, redis.pcall('GET', key)
+  if has_lists then waiters = math.max(waiters, (tonumber(try('ZCARD', lists[i - 1])) or 0) / 2) end
+  local value = try('GET', key)
   if value == 'SHARED_VALUE' then
-    reply[1] = add_entries(lock, key, i == 2 and ARGV[4] or 0)
-  elseif type(value) == 'string' then
-    add(lock, key, value, call('PTTL', key), 0)
+    reply[i] = {waiters}
+    reply[1] = add_entries(reply[i], key, i == 2 and ARGV[4] or 0)
+  elseif value and not value.err then
+    -- A table that is built at once need not grow.
+    reply[i] = {waiters, value, call('PTTL', key), revoked_flag(key, value), 0}
   elseif value and not string.find(value.err, 'WRONGTYPE') then
     return value
+  else
+    reply[i] = {waiters}
   end
-  reply[i] = lock
   if room <= 0 then break end
 end
 return reply
