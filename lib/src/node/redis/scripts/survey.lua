@@ -17,9 +17,10 @@ local function companion(key, suffix)
 end
 
 -- Returns 1 if the holder with this value is revoked, or else 0. The value of another client has no revocation.
--- This runs for every lock, so it avoids patterns.
+-- This runs for every lock, and few have a revocation. So it first asks with an empty `acquired_at`, which any covers.
 local function revoked_flag(key, value)
-  return is_revoked(tokens, key, owner_in(value), acquired_at_in(value)) and 1 or 0
+  local owner = sub(value, OWNER_AT)
+  return is_revoked(tokens, key, owner, '') and is_revoked(tokens, key, owner, acquired_at_in(value)) and 1 or 0
 end
 
 -- Adds the entries of a shared lock (see holders.lua) that expire at `from` or later, as far as there is room, and counts
