@@ -6,15 +6,11 @@
 --          fields for each holder: its value, the rest of its lease or -1 if that never ends, whether it is revoked, and
 --          its total if it is an entry of a shared lock or else 0
 
+--include companion.lua
 --include entry.lua
 --include revoked.lua
-local KEYS, call, try, sub = KEYS, redis.call, redis.pcall, string.sub
-local tokens, prefix, room = KEYS[1], ARGV[1], ARGV[3] + 0
-
-local function companion(key, suffix)
-  local colon = string.find(key, ':', #prefix + 1, true) or #key + 1
-  return sub(key, 1, colon - 1) .. suffix .. sub(key, colon)
-end
+local KEYS, call, try = KEYS, redis.call, redis.pcall
+local tokens, room = KEYS[1], ARGV[3] + 0
 
 -- Returns 1 if the holder with this value is revoked, or else 0. The value of another client has no revocation.
 -- This runs for every lock, and few have a revocation. So it first asks with an empty `acquired_at`, which any covers.
@@ -50,8 +46,9 @@ end
 
 local channels, queues, lists, reply = {}, {}, {}, {0}
 for i = 2, #KEYS do
-  queues[i - 1], channels[i - 1] = companion(KEYS[i], '~queue'), 'CHANNEL' .. KEYS[i]
-  lists[i - 1] = companion(KEYS[i], '~waiting')
+  local first, rest = around_companion(KEYS[i])
+  queues[i - 1], lists[i - 1] = first .. '~queue' .. rest, first .. '~waiting' .. rest
+  channels[i - 1] = 'CHANNEL' .. KEYS[i]
 end
 -- Few locks have a queue, so one command looks at all. Without a permission, only the waiters are missing.
 local has_queues = try('EXISTS', unpack(queues)) ~= 0
