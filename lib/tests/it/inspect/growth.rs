@@ -142,3 +142,24 @@ async fn waiting_writers_and_a_repeated_release_do_not_read_all_others() {
         () = watch => {}
     }
 }
+
+#[tokio::test]
+async fn a_long_queue_becomes_a_skip_list_and_keeps_its_order() {
+    let (cluster, client) = real_for_a_crowd(1).await;
+    let first = client.acquire("r", once()).await.unwrap();
+    let mut waiters = Vec::new();
+    for length in 1..=20 {
+        let own = client.clone();
+        waiters.push(tokio::spawn(async move {
+            let grant = own.acquire("r", patient().fifo(true)).await.unwrap();
+            own.release(&grant).await.map(|_| grant.token())
+        }));
+        let has_joined = async || client.status("r").await.unwrap().queue_length == length;
+        assert!(eventually(SLOW_STEP, has_joined).await);
+    }
+    for key in ["r~queue", "r~beats"] {
+        assert_eq!(cluster[0].command(&["OBJECT", "ENCODING", key]).trim(), "skiplist");
+    }
+    client.release(&first).await.unwrap();
+    assert!(join_all(waiters).await.into_iter().map(|it| it.unwrap().unwrap()).is_sorted());
+}
