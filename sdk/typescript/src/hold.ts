@@ -13,6 +13,7 @@
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
 
+import { Abort } from "./abort.js";
 import { elapsedSince, timer, untilAborted } from "./clock.js";
 import { withinMaxHold } from "./default-lease.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
@@ -59,7 +60,7 @@ export interface Term {
   readonly grant: Acquired;
   readonly lock: HeldLock;
   /** Aborted when the lock is converted, released or lost. */
-  readonly over: AbortController;
+  readonly over: Abort;
   readonly renewals: Renewals;
   /** Whether the owner has begun an acquire that is not a part of this term. */
   readonly isAcquiredAgain: () => boolean;
@@ -80,9 +81,9 @@ export class Hold {
   /** The ends of `minHold` and `maxHold` on the monotonic clock. A change of the wall clock must not move them. */
   readonly #staysUntil: number;
   readonly #renewsUntil: number;
-  readonly #lost = new AbortController();
+  readonly #lost = new Abort();
   /** Aborted when the lock is released or lost. */
-  readonly #ended = new AbortController();
+  readonly #ended = new Abort();
   /** The lease of renewals. */
   #lease: number;
   #limit: TimeLimit | undefined;
@@ -122,7 +123,7 @@ export class Hold {
   /** The milliseconds for which the lock is still held in this term. */
   remainingMs(term: Term): number {
     this.#check();
-    return term.over.signal.aborted ? 0 : remaining(term.validity);
+    return term.over.isAborted ? 0 : remaining(term.validity);
   }
 
   /** Extends the lease to at least this time from now. */
@@ -197,7 +198,7 @@ export class Hold {
       this.#requireUnended();
       return this.#convert(granted);
     } catch (error) {
-      const reason = this.#ended.signal.aborted ? this.#whyEnded() : error;
+      const reason = this.#ended.isAborted ? this.#whyEnded() : error;
       this.#loseIfGone(error);
       await this.release().catch(() => {});
       throw reason;
@@ -209,7 +210,7 @@ export class Hold {
     this.#check();
     this.#cancelReleaseAtLimit();
     // A lost lock may have a successor with the same uuid, which its release must not end.
-    const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
+    const hasSuccessor = this.#isAbandoned || (this.#lost.isAborted && this.#term.isAcquiredAgain());
     this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
     return this.#releasing;
   }
@@ -228,7 +229,7 @@ export class Hold {
   /** Marks the lock as lost, unless it has ended. */
   lose(reason: string): void {
     this.#check();
-    if (!this.#ended.signal.aborted) {
+    if (!this.#ended.isAborted) {
       this.#lose(reason, undefined);
     }
   }
@@ -243,7 +244,7 @@ export class Hold {
   /** Sets the function that is called when the lock is released or lost. */
   onEnd(callback: () => void): void {
     this.#onEnd = callback;
-    if (this.#ended.signal.aborted) {
+    if (this.#ended.isAborted) {
       callback();
     }
   }
@@ -255,7 +256,7 @@ export class Hold {
     const term: Term = {
       grant: granted.body,
       lock,
-      over: new AbortController(),
+      over: new Abort(),
       renewals: new Renewals({
         lease: () => this.#lease,
         isAwaited: () => this.#limit?.isAwaited === true,
@@ -395,7 +396,7 @@ export class Hold {
       term.renewWithin = Math.min(renewWithinOf(reply.body), this.#limit ? term.renewWithin : Infinity);
       return this.#limit?.hasMovedSince(plan) ? undefined : elapsedSince(reply.sentAt);
     } catch (error) {
-      if (!term.over.signal.aborted && !this.#adoptsMaxLease(error)) {
+      if (!term.over.isAborted && !this.#adoptsMaxLease(error)) {
         this.#failure = error;
         this.#loseIfGone(error);
         this.#limit?.failed(plan, error);
@@ -436,7 +437,7 @@ export class Hold {
     const failure = outcomes.find((error) => error !== undefined && !isAbsent(error));
     const error = failure ?? (outcomes.includes(undefined) ? undefined : outcomes[0]);
     this.#loseIfGone(error);
-    this.#lost.signal.throwIfAborted();
+    this.#lost.throwIfAborted();
     if (error instanceof EverlockError) {
       const rest = Math.max(this.#lease, remaining(term.validity), this.#staysUntil - performance.now());
       error.message += `. The release has failed, and the lock ${endsWithin(rest)}`;
@@ -475,27 +476,27 @@ export class Hold {
 
   #require(term: Term): void {
     this.#requireUnended();
-    if (term.over.signal.aborted) {
+    if (term.over.isAborted) {
       throw new NotHeldError("not_held", "the lock was converted: use the result of upgrade or downgrade");
     }
   }
 
   #requireUnended(): void {
     this.#check();
-    if (this.#ended.signal.aborted) {
+    if (this.#ended.isAborted) {
       throw this.#whyEnded();
     }
   }
 
   #whyEnded(): unknown {
-    return this.#lost.signal.aborted ? this.#lost.signal.reason : new NotHeldError("not_held", "the lock was released");
+    return this.#lost.isAborted ? this.#lost.signal.reason : new NotHeldError("not_held", "the lock was released");
   }
 
   #scheduleCheck(): void {
     this.#cancelCheck();
     this.#cancelCheck = timer(Math.min(remaining(this.#term.validity), CHECK_EVERY), false, () => {
       this.#check();
-      if (!this.#ended.signal.aborted) {
+      if (!this.#ended.isAborted) {
         this.#scheduleCheck();
       }
     });
@@ -503,7 +504,7 @@ export class Hold {
 
   /** Notices that the lock has expired. */
   #check(): void {
-    if (!this.#ended.signal.aborted && remaining(this.#term.validity) === 0) {
+    if (!this.#ended.isAborted && remaining(this.#term.validity) === 0) {
       if (this.#isAtLimit(this.#term)) {
         this.#lose(REACHED, undefined);
         return;
@@ -523,7 +524,7 @@ export class Hold {
   }
 
   #lose(reason: string, cause: unknown): void {
-    if (!this.#ended.signal.aborted) {
+    if (!this.#ended.isAborted) {
       this.#planReleaseAtLimit();
     }
     this.#end();

@@ -7,6 +7,7 @@
  * `extendBy` is added only once. Releases that no caller waits for keep the process alive for one spell at most.
  */
 
+import type { Abort } from "./abort.js";
 import { Backlog } from "./backlog.js";
 import { endsInTime, sleep, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
@@ -227,7 +228,7 @@ export class Operations {
       }
     };
     const releaseAfter = (...delays: number[]): Promise<void> =>
-      this.releases.track(lock, (stopped) => release(delays, stopped), false).catch(() => {});
+      this.releases.track(lock, ({ signal }) => release(delays, signal), false).catch(() => {});
     this.#spells.begin();
     const first = releaseAfter(...UNDO_DELAYS);
     // The process and `settled` wait for these releases until the spell ends. They go on if the process does.
@@ -250,7 +251,7 @@ export class Operations {
   /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
   repeatRelease(lock: HeldLock, withinMs: number): void {
     const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
-    const send = async (stopped: AbortSignal): Promise<unknown> => this.#post("release", { ...lock }, await this.#spells.turn(stopped));
+    const send = async ({ signal }: Abort): Promise<unknown> => this.#post("release", { ...lock }, await this.#spells.turn(signal));
     this.#backlog.add(async () =>
       performance.now() > end || isAcquiredAgain() ||
       this.releases.track(lock, send, false).then(() => true, (error: unknown) => !isTransient(error)));

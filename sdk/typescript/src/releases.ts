@@ -4,6 +4,7 @@
  * Invariant: an acquire is sent only after all earlier releases of its keys and uuid have ended or are cancelled.
  */
 
+import { Abort } from "./abort.js";
 import { namesOf } from "./names.js";
 import type { HeldLock } from "./types.js";
 
@@ -14,7 +15,7 @@ const REMEMBERED = 10_000;
 interface Pending {
   readonly names: readonly string[];
   /** Aborted to prevent those that are planned. */
-  readonly stopped: AbortController;
+  readonly stopped: Abort;
   readonly ended: Promise<unknown>;
   /** Whether `settled` waits for them. */
   readonly isAwaited: boolean;
@@ -39,9 +40,9 @@ export class Releases {
   }
 
   /** Runs releases of a lock. Their signal is aborted if the owner acquires the lock again. */
-  track<T>(lock: HeldLock, release: (stopped: AbortSignal) => Promise<T>, isAwaited: boolean = true): Promise<T> {
-    const stopped = new AbortController();
-    const result = release(stopped.signal);
+  track<T>(lock: HeldLock, release: (stopped: Abort) => Promise<T>, isAwaited: boolean = true): Promise<T> {
+    const stopped = new Abort();
+    const result = release(stopped);
     const ended = result.catch(() => {}).finally(() => this.#pending.delete(pending));
     const pending = { names: namesOf(lock), stopped, ended, isAwaited };
     this.#pending.add(pending);

@@ -5,6 +5,7 @@
  * program blocks the event loop.
  */
 
+import { Abort } from "./abort.js";
 import { timer } from "./clock.js";
 import { type Outcome, nextRenewal } from "./schedule.js";
 
@@ -38,7 +39,7 @@ export function renewWithinOf({ renewWithin }: { readonly renewWithin?: unknown 
 /** The renewals of one lock. */
 export class Renewals {
   readonly #lock: Renewable;
-  readonly #cancelled = new AbortController();
+  readonly #cancelled = new Abort();
   readonly #inProgress = new Set<Promise<void>>();
   #cancelTimer: () => void = () => {};
   #isStopped = false;

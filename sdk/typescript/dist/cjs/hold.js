@@ -15,6 +15,7 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Hold = void 0;
+const abort_js_1 = require("./abort.js");
 const clock_js_1 = require("./clock.js");
 const default_lease_js_1 = require("./default-lease.js");
 const errors_js_1 = require("./errors.js");
@@ -43,9 +44,9 @@ class Hold {
     /** The ends of `minHold` and `maxHold` on the monotonic clock. A change of the wall clock must not move them. */
     #staysUntil;
     #renewsUntil;
-    #lost = new AbortController();
+    #lost = new abort_js_1.Abort();
     /** Aborted when the lock is released or lost. */
-    #ended = new AbortController();
+    #ended = new abort_js_1.Abort();
     /** The lease of renewals. */
     #lease;
     #limit;
@@ -81,7 +82,7 @@ class Hold {
     /** The milliseconds for which the lock is still held in this term. */
     remainingMs(term) {
         this.#check();
-        return term.over.signal.aborted ? 0 : (0, validity_js_1.remaining)(term.validity);
+        return term.over.isAborted ? 0 : (0, validity_js_1.remaining)(term.validity);
     }
     /** Extends the lease to at least this time from now. */
     async extend(term, lease, { signal }) {
@@ -156,7 +157,7 @@ class Hold {
             return this.#convert(granted);
         }
         catch (error) {
-            const reason = this.#ended.signal.aborted ? this.#whyEnded() : error;
+            const reason = this.#ended.isAborted ? this.#whyEnded() : error;
             this.#loseIfGone(error);
             await this.release().catch(() => { });
             throw reason;
@@ -167,7 +168,7 @@ class Hold {
         this.#check();
         this.#cancelReleaseAtLimit();
         // A lost lock may have a successor with the same uuid, which its release must not end.
-        const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
+        const hasSuccessor = this.#isAbandoned || (this.#lost.isAborted && this.#term.isAcquiredAgain());
         this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
         return this.#releasing;
     }
@@ -185,7 +186,7 @@ class Hold {
     /** Marks the lock as lost, unless it has ended. */
     lose(reason) {
         this.#check();
-        if (!this.#ended.signal.aborted) {
+        if (!this.#ended.isAborted) {
             this.#lose(reason, undefined);
         }
     }
@@ -198,7 +199,7 @@ class Hold {
     /** Sets the function that is called when the lock is released or lost. */
     onEnd(callback) {
         this.#onEnd = callback;
-        if (this.#ended.signal.aborted) {
+        if (this.#ended.isAborted) {
             callback();
         }
     }
@@ -209,7 +210,7 @@ class Hold {
         const term = {
             grant: granted.body,
             lock,
-            over: new AbortController(),
+            over: new abort_js_1.Abort(),
             renewals: new renewals_js_1.Renewals({
                 lease: () => this.#lease,
                 isAwaited: () => this.#limit?.isAwaited === true,
@@ -340,7 +341,7 @@ class Hold {
             return this.#limit?.hasMovedSince(plan) ? undefined : (0, clock_js_1.elapsedSince)(reply.sentAt);
         }
         catch (error) {
-            if (!term.over.signal.aborted && !this.#adoptsMaxLease(error)) {
+            if (!term.over.isAborted && !this.#adoptsMaxLease(error)) {
                 this.#failure = error;
                 this.#loseIfGone(error);
                 this.#limit?.failed(plan, error);
@@ -378,7 +379,7 @@ class Hold {
         const failure = outcomes.find((error) => error !== undefined && !isAbsent(error));
         const error = failure ?? (outcomes.includes(undefined) ? undefined : outcomes[0]);
         this.#loseIfGone(error);
-        this.#lost.signal.throwIfAborted();
+        this.#lost.throwIfAborted();
         if (error instanceof errors_js_1.EverlockError) {
             const rest = Math.max(this.#lease, (0, validity_js_1.remaining)(term.validity), this.#staysUntil - performance.now());
             error.message += `. The release has failed, and the lock ${(0, operations_js_1.endsWithin)(rest)}`;
@@ -411,31 +412,31 @@ class Hold {
     }
     #require(term) {
         this.#requireUnended();
-        if (term.over.signal.aborted) {
+        if (term.over.isAborted) {
             throw new errors_js_1.NotHeldError("not_held", "the lock was converted: use the result of upgrade or downgrade");
         }
     }
     #requireUnended() {
         this.#check();
-        if (this.#ended.signal.aborted) {
+        if (this.#ended.isAborted) {
             throw this.#whyEnded();
         }
     }
     #whyEnded() {
-        return this.#lost.signal.aborted ? this.#lost.signal.reason : new errors_js_1.NotHeldError("not_held", "the lock was released");
+        return this.#lost.isAborted ? this.#lost.signal.reason : new errors_js_1.NotHeldError("not_held", "the lock was released");
     }
     #scheduleCheck() {
         this.#cancelCheck();
         this.#cancelCheck = (0, clock_js_1.timer)(Math.min((0, validity_js_1.remaining)(this.#term.validity), CHECK_EVERY), false, () => {
             this.#check();
-            if (!this.#ended.signal.aborted) {
+            if (!this.#ended.isAborted) {
                 this.#scheduleCheck();
             }
         });
     }
     /** Notices that the lock has expired. */
     #check() {
-        if (!this.#ended.signal.aborted && (0, validity_js_1.remaining)(this.#term.validity) === 0) {
+        if (!this.#ended.isAborted && (0, validity_js_1.remaining)(this.#term.validity) === 0) {
             if (this.#isAtLimit(this.#term)) {
                 this.#lose(time_limit_js_1.REACHED, undefined);
                 return;
@@ -453,7 +454,7 @@ class Hold {
         }
     }
     #lose(reason, cause) {
-        if (!this.#ended.signal.aborted) {
+        if (!this.#ended.isAborted) {
             this.#planReleaseAtLimit();
         }
         this.#end();

@@ -6,6 +6,7 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Releases = void 0;
+const abort_js_1 = require("./abort.js");
 const names_js_1 = require("./names.js");
 /** The number of acquires that are remembered. It bounds their memory. */
 const REMEMBERED = 10_000;
@@ -27,8 +28,8 @@ class Releases {
     }
     /** Runs releases of a lock. Their signal is aborted if the owner acquires the lock again. */
     track(lock, release, isAwaited = true) {
-        const stopped = new AbortController();
-        const result = release(stopped.signal);
+        const stopped = new abort_js_1.Abort();
+        const result = release(stopped);
         const ended = result.catch(() => { }).finally(() => this.#pending.delete(pending));
         const pending = { names: (0, names_js_1.namesOf)(lock), stopped, ended, isAwaited };
         this.#pending.add(pending);

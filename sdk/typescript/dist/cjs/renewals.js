@@ -8,6 +8,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Renewals = void 0;
 exports.renewWithinOf = renewWithinOf;
+const abort_js_1 = require("./abort.js");
 const clock_js_1 = require("./clock.js");
 const schedule_js_1 = require("./schedule.js");
 /** The time between two renewals while a caller waits for one, in milliseconds. */
@@ -23,7 +24,7 @@ function renewWithinOf({ renewWithin }) {
 /** The renewals of one lock. */
 class Renewals {
     #lock;
-    #cancelled = new AbortController();
+    #cancelled = new abort_js_1.Abort();
     #inProgress = new Set();
     #cancelTimer = () => { };
     #isStopped = false;

@@ -12,6 +12,7 @@
  * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
+import { Abort } from "./abort.js";
 import { EverlockError } from "./errors.js";
 import { type Operations } from "./operations.js";
 import { Renewals } from "./renewals.js";
@@ -39,7 +40,7 @@ export interface Term {
     readonly grant: Acquired;
     readonly lock: HeldLock;
     /** Aborted when the lock is converted, released or lost. */
-    readonly over: AbortController;
+    readonly over: Abort;
     readonly renewals: Renewals;
     /** Whether the owner has begun an acquire that is not a part of this term. */
     readonly isAcquiredAgain: () => boolean;

@@ -12,6 +12,7 @@
  * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
  *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
+import { Abort } from "./abort.js";
 import { elapsedSince, timer, untilAborted } from "./clock.js";
 import { withinMaxHold } from "./default-lease.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
@@ -40,9 +41,9 @@ export class Hold {
     /** The ends of `minHold` and `maxHold` on the monotonic clock. A change of the wall clock must not move them. */
     #staysUntil;
     #renewsUntil;
-    #lost = new AbortController();
+    #lost = new Abort();
     /** Aborted when the lock is released or lost. */
-    #ended = new AbortController();
+    #ended = new Abort();
     /** The lease of renewals. */
     #lease;
     #limit;
@@ -78,7 +79,7 @@ export class Hold {
     /** The milliseconds for which the lock is still held in this term. */
     remainingMs(term) {
         this.#check();
-        return term.over.signal.aborted ? 0 : remaining(term.validity);
+        return term.over.isAborted ? 0 : remaining(term.validity);
     }
     /** Extends the lease to at least this time from now. */
     async extend(term, lease, { signal }) {
@@ -153,7 +154,7 @@ export class Hold {
             return this.#convert(granted);
         }
         catch (error) {
-            const reason = this.#ended.signal.aborted ? this.#whyEnded() : error;
+            const reason = this.#ended.isAborted ? this.#whyEnded() : error;
             this.#loseIfGone(error);
             await this.release().catch(() => { });
             throw reason;
@@ -164,7 +165,7 @@ export class Hold {
         this.#check();
         this.#cancelReleaseAtLimit();
         // A lost lock may have a successor with the same uuid, which its release must not end.
-        const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
+        const hasSuccessor = this.#isAbandoned || (this.#lost.isAborted && this.#term.isAcquiredAgain());
         this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
         return this.#releasing;
     }
@@ -182,7 +183,7 @@ export class Hold {
     /** Marks the lock as lost, unless it has ended. */
     lose(reason) {
         this.#check();
-        if (!this.#ended.signal.aborted) {
+        if (!this.#ended.isAborted) {
             this.#lose(reason, undefined);
         }
     }
@@ -195,7 +196,7 @@ export class Hold {
     /** Sets the function that is called when the lock is released or lost. */
     onEnd(callback) {
         this.#onEnd = callback;
-        if (this.#ended.signal.aborted) {
+        if (this.#ended.isAborted) {
             callback();
         }
     }
@@ -206,7 +207,7 @@ export class Hold {
         const term = {
             grant: granted.body,
             lock,
-            over: new AbortController(),
+            over: new Abort(),
             renewals: new Renewals({
                 lease: () => this.#lease,
                 isAwaited: () => this.#limit?.isAwaited === true,
@@ -337,7 +338,7 @@ export class Hold {
             return this.#limit?.hasMovedSince(plan) ? undefined : elapsedSince(reply.sentAt);
         }
         catch (error) {
-            if (!term.over.signal.aborted && !this.#adoptsMaxLease(error)) {
+            if (!term.over.isAborted && !this.#adoptsMaxLease(error)) {
                 this.#failure = error;
                 this.#loseIfGone(error);
                 this.#limit?.failed(plan, error);
@@ -375,7 +376,7 @@ export class Hold {
         const failure = outcomes.find((error) => error !== undefined && !isAbsent(error));
         const error = failure ?? (outcomes.includes(undefined) ? undefined : outcomes[0]);
         this.#loseIfGone(error);
-        this.#lost.signal.throwIfAborted();
+        this.#lost.throwIfAborted();
         if (error instanceof EverlockError) {
             const rest = Math.max(this.#lease, remaining(term.validity), this.#staysUntil - performance.now());
             error.message += `. The release has failed, and the lock ${endsWithin(rest)}`;
@@ -408,31 +409,31 @@ export class Hold {
     }
     #require(term) {
         this.#requireUnended();
-        if (term.over.signal.aborted) {
+        if (term.over.isAborted) {
             throw new NotHeldError("not_held", "the lock was converted: use the result of upgrade or downgrade");
         }
     }
     #requireUnended() {
         this.#check();
-        if (this.#ended.signal.aborted) {
+        if (this.#ended.isAborted) {
             throw this.#whyEnded();
         }
     }
     #whyEnded() {
-        return this.#lost.signal.aborted ? this.#lost.signal.reason : new NotHeldError("not_held", "the lock was released");
+        return this.#lost.isAborted ? this.#lost.signal.reason : new NotHeldError("not_held", "the lock was released");
     }
     #scheduleCheck() {
         this.#cancelCheck();
         this.#cancelCheck = timer(Math.min(remaining(this.#term.validity), CHECK_EVERY), false, () => {
             this.#check();
-            if (!this.#ended.signal.aborted) {
+            if (!this.#ended.isAborted) {
                 this.#scheduleCheck();
             }
         });
     }
     /** Notices that the lock has expired. */
     #check() {
-        if (!this.#ended.signal.aborted && remaining(this.#term.validity) === 0) {
+        if (!this.#ended.isAborted && remaining(this.#term.validity) === 0) {
             if (this.#isAtLimit(this.#term)) {
                 this.#lose(REACHED, undefined);
                 return;
@@ -450,7 +451,7 @@ export class Hold {
         }
     }
     #lose(reason, cause) {
-        if (!this.#ended.signal.aborted) {
+        if (!this.#ended.isAborted) {
             this.#planReleaseAtLimit();
         }
         this.#end();

@@ -176,7 +176,7 @@ export class Operations {
                 });
             }
         };
-        const releaseAfter = (...delays) => this.releases.track(lock, (stopped) => release(delays, stopped), false).catch(() => { });
+        const releaseAfter = (...delays) => this.releases.track(lock, ({ signal }) => release(delays, signal), false).catch(() => { });
         this.#spells.begin();
         const first = releaseAfter(...UNDO_DELAYS);
         // The process and `settled` wait for these releases until the spell ends. They go on if the process does.
@@ -198,7 +198,7 @@ export class Operations {
     /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
     repeatRelease(lock, withinMs) {
         const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
-        const send = async (stopped) => this.#post("release", { ...lock }, await this.#spells.turn(stopped));
+        const send = async ({ signal }) => this.#post("release", { ...lock }, await this.#spells.turn(signal));
         this.#backlog.add(async () => performance.now() > end || isAcquiredAgain() ||
             this.releases.track(lock, send, false).then(() => true, (error) => !isTransient(error)));
     }

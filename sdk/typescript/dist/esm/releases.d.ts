@@ -3,6 +3,7 @@
  *
  * Invariant: an acquire is sent only after all earlier releases of its keys and uuid have ended or are cancelled.
  */
+import { Abort } from "./abort.js";
 import type { HeldLock } from "./types.js";
 /** The releases of one client. */
 export declare class Releases {
@@ -10,7 +11,7 @@ export declare class Releases {
     /** Waits until all releases have ended. */
     settled(): Promise<void>;
     /** Runs releases of a lock. Their signal is aborted if the owner acquires the lock again. */
-    track<T>(lock: HeldLock, release: (stopped: AbortSignal) => Promise<T>, isAwaited?: boolean): Promise<T>;
+    track<T>(lock: HeldLock, release: (stopped: Abort) => Promise<T>, isAwaited?: boolean): Promise<T>;
     /** Records an acquire with a uuid that may have been used before. Resolves when it can be sent. */
     beforeAcquire(lock: HeldLock): Promise<unknown>;
     /** Returns a function that tells whether the owner may have begun to acquire the lock again since now. */

@@ -3,6 +3,7 @@
  *
  * Invariant: an acquire is sent only after all earlier releases of its keys and uuid have ended or are cancelled.
  */
+import { Abort } from "./abort.js";
 import { namesOf } from "./names.js";
 /** The number of acquires that are remembered. It bounds their memory. */
 const REMEMBERED = 10_000;
@@ -24,8 +25,8 @@ export class Releases {
     }
     /** Runs releases of a lock. Their signal is aborted if the owner acquires the lock again. */
     track(lock, release, isAwaited = true) {
-        const stopped = new AbortController();
-        const result = release(stopped.signal);
+        const stopped = new Abort();
+        const result = release(stopped);
         const ended = result.catch(() => { }).finally(() => this.#pending.delete(pending));
         const pending = { names: namesOf(lock), stopped, ended, isAwaited };
         this.#pending.add(pending);

@@ -4,6 +4,7 @@
  * A slow renewal is not given up, but joined by another one. Its response may have arrived already, while the
  * program blocks the event loop.
  */
+import { Abort } from "./abort.js";
 import { timer } from "./clock.js";
 import { nextRenewal } from "./schedule.js";
 /** The time between two renewals while a caller waits for one, in milliseconds. */
@@ -19,7 +20,7 @@ export function renewWithinOf({ renewWithin }) {
 /** The renewals of one lock. */
 export class Renewals {
     #lock;
-    #cancelled = new AbortController();
+    #cancelled = new Abort();
     #inProgress = new Set();
     #cancelTimer = () => { };
     #isStopped = false;

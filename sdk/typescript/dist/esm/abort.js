@@ -1,0 +1,35 @@
+/** Aborts without an `AbortSignal` until one is needed. In Node.js, a signal is costly to make and to abort. */
+/** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
+export class Abort {
+    #controller;
+    #isAborted = false;
+    #reason;
+    /** Like the `aborted` of the signal. */
+    get isAborted() {
+        return this.#isAborted;
+    }
+    /** It is always the same one, and is aborted already if it is first read after the abort. */
+    get signal() {
+        if (this.#controller === undefined) {
+            this.#controller = new AbortController();
+            if (this.#isAborted) {
+                this.#controller.abort(this.#reason);
+            }
+        }
+        return this.#controller.signal;
+    }
+    /** Only the first reason counts. */
+    abort(reason) {
+        if (!this.#isAborted) {
+            this.#isAborted = true;
+            this.#reason = reason;
+            this.#controller?.abort(reason);
+        }
+    }
+    /** Throws the reason if there was an abort. */
+    throwIfAborted() {
+        if (this.#isAborted) {
+            throw this.signal.reason;
+        }
+    }
+}
