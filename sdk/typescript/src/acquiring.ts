@@ -21,7 +21,9 @@ export async function acquireHold(
 ): Promise<Hold> {
   const started = now();
   const [wanted, timeLimit] = [given.lease ?? DEFAULT_LEASE, given.timeLimit ?? Infinity];
-  const uncut = { ...given, leaseUpTo: leaseUpToOf(given) };
+  // The field comes first, since V8 is slow to add one to a copy.
+  const uncut = { leaseUpTo: undefined as number | undefined, ...given };
+  uncut.leaseUpTo = leaseUpToOf(given);
   let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
   let first: Reply<Acquired>;
   try {

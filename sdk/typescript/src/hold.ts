@@ -252,7 +252,8 @@ export class Hold {
   /** The new term lasts for `promised` milliseconds, even if the time limit is closer. */
   #termOf(granted: Reply<Acquired>, promised: number): Term {
     const { key, uuid, also, permits, minHold, lease } = granted.body.config;
-    const lock = { key, uuid, also, permits, minHold };
+    // Its copies get a step, and V8 is slow to add a field to a copy.
+    const lock = { key, uuid, also, permits, minHold, step: undefined };
     const term: Term = {
       grant: granted.body,
       lock,

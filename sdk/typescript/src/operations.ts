@@ -266,12 +266,15 @@ export class Operations {
   ): Promise<Reply<Acquired>> {
     const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
     const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
-    const kind = { exclusive, take: takeOf(options), upgradable, upgrade, downgrade };
-    const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence };
-    const fields = { ...lock, ...kind, lease, leaseUpTo, minHold, ...waiting };
+    // The literal names all fields, since V8 is slow to add one to a copy.
+    const fields = {
+      key: lock.key, uuid: lock.uuid, also: lock.also, permits: lock.permits, shared: lock.shared,
+      exclusive, take: takeOf(options), upgradable, upgrade, downgrade, lease, leaseUpTo, minHold,
+      wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, step: undefined,
+    };
     const proxies = this.#target.endpoints.count;
     const end = isGiven(wait ?? retryAttempts) ? performance.now() + longestWaitOf(options) : Infinity;
-    const { body, ...reply } = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
+    const granted = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
       signal?.throwIfAborted();
       const until = performance.now() + waitMs;
       // After the wait, the proxies share one timeout.
@@ -286,9 +289,16 @@ export class Operations {
         throw error;
       }
     });
-    const tokens = body.fencingTokens && { fencingTokens: this.#withoutPrefix(body.fencingTokens) };
-    const keys = { key, ...(also && (body.config.also !== undefined || also.length === 0) && { also }) };
-    return { ...reply, body: { ...body, ...tokens, config: { ...body.config, ...keys } } };
+    // Nothing else has this response, so its keys lose their prefix in place.
+    const { body } = granted;
+    body.config.key = key;
+    if (also && (body.config.also !== undefined || also.length === 0)) {
+      body.config.also = also;
+    }
+    if (body.fencingTokens) {
+      body.fencingTokens = this.#withoutPrefix(body.fencingTokens);
+    }
+    return granted;
   }
 
   /** Returns the grant once all options have taken effect. */

@@ -14,7 +14,9 @@ const waiting_js_1 = require("./waiting.js");
 async function acquireHold(operations, given, uuid, onReleaseFailure) {
     const started = (0, clock_js_1.now)();
     const [wanted, timeLimit] = [given.lease ?? default_lease_js_1.DEFAULT_LEASE, given.timeLimit ?? Infinity];
-    const uncut = { ...given, leaseUpTo: (0, default_lease_js_1.leaseUpToOf)(given) };
+    // The field comes first, since V8 is slow to add one to a copy.
+    const uncut = { leaseUpTo: undefined, ...given };
+    uncut.leaseUpTo = (0, default_lease_js_1.leaseUpToOf)(given);
     let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
     let first;
     try {

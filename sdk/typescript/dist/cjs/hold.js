@@ -206,7 +206,8 @@ class Hold {
     /** The new term lasts for `promised` milliseconds, even if the time limit is closer. */
     #termOf(granted, promised) {
         const { key, uuid, also, permits, minHold, lease } = granted.body.config;
-        const lock = { key, uuid, also, permits, minHold };
+        // Its copies get a step, and V8 is slow to add a field to a copy.
+        const lock = { key, uuid, also, permits, minHold, step: undefined };
         const term = {
             grant: granted.body,
             lock,

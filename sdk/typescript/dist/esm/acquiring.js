@@ -11,7 +11,9 @@ import { longestWaitOf } from "./waiting.js";
 export async function acquireHold(operations, given, uuid, onReleaseFailure) {
     const started = now();
     const [wanted, timeLimit] = [given.lease ?? DEFAULT_LEASE, given.timeLimit ?? Infinity];
-    const uncut = { ...given, leaseUpTo: leaseUpToOf(given) };
+    // The field comes first, since V8 is slow to add one to a copy.
+    const uncut = { leaseUpTo: undefined, ...given };
+    uncut.leaseUpTo = leaseUpToOf(given);
     let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
     let first;
     try {
