@@ -20,7 +20,7 @@ const AGENT = { keepAlive: true, keepAliveMsecs: 60_000, timeout: 4_000, maxFree
 /** What this file uses of `node:http` and `node:https`. */
 interface Http {
   readonly Agent: new (options: typeof AGENT) => object;
-  request(url: string, options: object): Outgoing;
+  request(options: object): Outgoing;
 }
 
 interface Outgoing {
@@ -60,7 +60,10 @@ export function nodeTransport(given: Headers): Transport {
   const headers = { ...Object.fromEntries([...given].filter(([name]) => name !== "host")), "accept-encoding": "identity" };
   return (url, body) => {
     const { http, agent } = poolOf(url, load);
-    const request = http.request(url, { method: "POST", headers, agent });
+    // Node.js would turn a URL into a dozen options, and copy them several times.
+    const target = new URL(url);
+    const [hostname, port] = [withoutBrackets(target.hostname), target.port === "" ? undefined : Number(target.port)];
+    const request = http.request({ protocol: target.protocol, hostname, port, path: target.pathname, method: "POST", headers, agent });
     const answer = new Promise<Answer>((resolve, reject) => {
       request.on("response", (response) => collect(response, resolve, reject)).on("error", reject);
     });
@@ -70,6 +73,11 @@ export function nodeTransport(given: Headers): Transport {
     request.end(body);
     return { answer, cancel: () => request.destroy() };
   };
+}
+
+/** A URL has brackets around an IPv6 address. */
+function withoutBrackets(hostname: string): string {
+  return hostname.startsWith("[") ? hostname.slice(1, -1) : hostname;
 }
 
 function poolOf(url: string, load: Load): Pool {

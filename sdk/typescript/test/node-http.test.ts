@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { type AddressInfo, type Server as Listener, type Socket, connect, createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { type AddressInfo, type Server as Listener, type Socket, connect, createServer, isIPv6 } from "node:net";
+import { networkInterfaces, tmpdir } from "node:os";
 import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { type TestContext, after, before, describe, test } from "node:test";
@@ -35,15 +35,15 @@ function withBoth(name: string, check: (create: Create, key: string, t: TestCont
 }
 
 // Returns the address, and all connections so far.
-async function listen(t: TestContext, listener: Listener): Promise<[string, Socket[]]> {
+async function listen(t: TestContext, listener: Listener, host: string = "127.0.0.1"): Promise<[string, Socket[]]> {
   const sockets: Socket[] = [];
   listener.on("connection", (socket) => sockets.push(socket.on("error", () => {})));
   t.after(() => {
     listener.close();
     sockets.forEach((socket) => socket.destroy());
   });
-  await once(listener.listen(0, "127.0.0.1"), "listening");
-  return [`127.0.0.1:${(listener.address() as AddressInfo).port}`, sockets];
+  await once(listener.listen(0, host), "listening");
+  return [`${isIPv6(host) ? `[${host}]` : host}:${(listener.address() as AddressInfo).port}`, sockets];
 }
 
 function relay(socket: Socket): void {
@@ -98,6 +98,15 @@ withBoth("a lock is released although the server has just closed the kept connec
   const [address, sockets] = await listen(t, createServer(relay));
   await create(`http://${address}`).withLock({ key }, () => sockets.forEach((socket) => socket.destroy()));
   assert.ok(await isFree(server.url, key));
+});
+
+withBoth("an endpoint may have an IPv6 address", async (create, key, t) => {
+  if (!Object.values(networkInterfaces()).flat().some((one) => one?.address === "::1")) {
+    t.skip("the machine has no IPv6");
+    return;
+  }
+  const [address] = await listen(t, createServer(relay), "::1");
+  assert.equal(await create(`http://${address}`).withLock({ key }, () => "done"), "done");
 });
 
 withBoth("headers and long texts arrive, and a redirect is not followed", async (create, key, t) => {

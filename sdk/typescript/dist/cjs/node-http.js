@@ -27,7 +27,10 @@ function nodeTransport(given) {
     const headers = { ...Object.fromEntries([...given].filter(([name]) => name !== "host")), "accept-encoding": "identity" };
     return (url, body) => {
         const { http, agent } = poolOf(url, load);
-        const request = http.request(url, { method: "POST", headers, agent });
+        // Node.js would turn a URL into a dozen options, and copy them several times.
+        const target = new URL(url);
+        const [hostname, port] = [withoutBrackets(target.hostname), target.port === "" ? undefined : Number(target.port)];
+        const request = http.request({ protocol: target.protocol, hostname, port, path: target.pathname, method: "POST", headers, agent });
         const answer = new Promise((resolve, reject) => {
             request.on("response", (response) => collect(response, resolve, reject)).on("error", reject);
         });
@@ -37,6 +40,10 @@ function nodeTransport(given) {
         request.end(body);
         return { answer, cancel: () => request.destroy() };
     };
+}
+/** A URL has brackets around an IPv6 address. */
+function withoutBrackets(hostname) {
+    return hostname.startsWith("[") ? hostname.slice(1, -1) : hostname;
 }
 function poolOf(url, load) {
     const scheme = url.startsWith("https:") ? "https" : "http";
