@@ -269,8 +269,15 @@ async function deleteUntil(key: string, lost: AbortSignal, deadline: number = pe
   }
 }
 
-describe("the table of scenarios", { concurrency: true }, () => {
-  for (const play of scenarios.map((scenario) => new Play(scenario))) {
-    test(play.name, () => play.run());
-  }
-});
+function playTogether(title: string, group: readonly Scenario[]): void {
+  describe(title, { concurrency: true }, () => {
+    for (const play of group.map((scenario) => new Play(scenario))) {
+      test(play.name, () => play.run());
+    }
+  });
+}
+
+// While all scenarios begin, a turn of the event loop can take seconds on a busy machine. A restart and the renewal
+// after it need several turns within one lease, so the restarts come after the others.
+playTogether("the table of scenarios", scenarios.filter(({ ending }) => ending !== "restart"));
+playTogether("the table's scenarios with a restart", scenarios.filter(({ ending }) => ending === "restart"));
