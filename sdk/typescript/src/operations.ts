@@ -7,6 +7,7 @@
  * `extendBy` is added only once. Releases that no caller waits for keep the process alive for one spell at most.
  */
 
+import type { Abort } from "./abort.js";
 import { Backlog } from "./backlog.js";
 import { endsInTime, sleep, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
@@ -227,7 +228,7 @@ export class Operations {
       }
     };
     const releaseAfter = (...delays: number[]): Promise<void> =>
-      this.releases.track(lock, (stopped) => release(delays, stopped), false).catch(() => {});
+      this.releases.track(lock, ({ signal }) => release(delays, signal), false).catch(() => {});
     this.#spells.begin();
     const first = releaseAfter(...UNDO_DELAYS);
     // The process and `settled` wait for these releases until the spell ends. They go on if the process does.
@@ -250,7 +251,7 @@ export class Operations {
   /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
   repeatRelease(lock: HeldLock, withinMs: number): void {
     const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
-    const send = async (stopped: AbortSignal): Promise<unknown> => this.#post("release", { ...lock }, await this.#spells.turn(stopped));
+    const send = async ({ signal }: Abort): Promise<unknown> => this.#post("release", { ...lock }, await this.#spells.turn(signal));
     this.#backlog.add(async () =>
       performance.now() > end || isAcquiredAgain() ||
       this.releases.track(lock, send, false).then(() => true, (error: unknown) => !isTransient(error)));
@@ -265,12 +266,15 @@ export class Operations {
   ): Promise<Reply<Acquired>> {
     const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
     const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
-    const kind = { exclusive, take: takeOf(options), upgradable, upgrade, downgrade };
-    const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence };
-    const fields = { ...lock, ...kind, lease, leaseUpTo, minHold, ...waiting };
+    // The literal names all fields, since V8 is slow to add one to a copy.
+    const fields = {
+      key: lock.key, uuid: lock.uuid, also: lock.also, permits: lock.permits, shared: lock.shared,
+      exclusive, take: takeOf(options), upgradable, upgrade, downgrade, lease, leaseUpTo, minHold,
+      wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, step: undefined,
+    };
     const proxies = this.#target.endpoints.count;
     const end = isGiven(wait ?? retryAttempts) ? performance.now() + longestWaitOf(options) : Infinity;
-    const { body, ...reply } = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
+    const granted = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
       signal?.throwIfAborted();
       const until = performance.now() + waitMs;
       // After the wait, the proxies share one timeout.
@@ -285,9 +289,16 @@ export class Operations {
         throw error;
       }
     });
-    const tokens = body.fencingTokens && { fencingTokens: this.#withoutPrefix(body.fencingTokens) };
-    const keys = { key, ...(also && (body.config.also !== undefined || also.length === 0) && { also }) };
-    return { ...reply, body: { ...body, ...tokens, config: { ...body.config, ...keys } } };
+    // Nothing else has this response, so its keys lose their prefix in place.
+    const { body } = granted;
+    body.config.key = key;
+    if (also && (body.config.also !== undefined || also.length === 0)) {
+      body.config.also = also;
+    }
+    if (body.fencingTokens) {
+      body.fencingTokens = this.#withoutPrefix(body.fencingTokens);
+    }
+    return granted;
   }
 
   /** Returns the grant once all options have taken effect. */
