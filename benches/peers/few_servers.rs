@@ -64,7 +64,12 @@ async fn requests(plan: Plan) -> Vec<Row> {
     // Initialises the node for the proxy.
     connect(nodes.urls()).await;
     let mut peers = http_peers::all(&nodes).await;
-    let wanted = ["everlock serve", "everlock serve, two proxies", "rslock behind hyper"];
+    let wanted = [
+        "everlock serve",
+        "everlock serve, two proxies",
+        http_peers::AUDITED,
+        "rslock behind hyper",
+    ];
     peers.retain(|(name, _)| wanted.contains(name));
     let measure = async |peer: &_| http::measure(peer, &nodes, (64, false), plan.time).await;
     plan.compare(&nodes, &count(64, "connection"), &peers, measure).await

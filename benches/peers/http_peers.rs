@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use everlock_benches::{LEASE, Server, runtime};
-use everlock_testkit::{RedisCluster, ReservedPort};
+use everlock_testkit::{RedisCluster, ReservedPort, TempDir};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
@@ -20,6 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::etcd::{self, Folder};
 
+pub(crate) const AUDITED: &str = "everlock serve, audit log";
 const SERVER: &str = "EVERLOCK_BENCH_SERVER";
 
 /// The API of a server.
@@ -39,22 +40,33 @@ pub(crate) struct Peer {
     pub(crate) key: Option<String>,
     /// Removed after the server has ended.
     _data: Option<Folder>,
+    _log: Option<TempDir>,
 }
 
 /// Starts all servers that are installed, with these nodes.
 pub(crate) async fn all(nodes: &RedisCluster) -> Vec<(&'static str, Peer)> {
-    let peer =
-        |server, key| Peer { server, other: None, dialect: Dialect::Evermind, key, _data: None };
+    let peer = |server, key| Peer {
+        server,
+        other: None,
+        dialect: Dialect::Evermind,
+        key,
+        _data: None,
+        _log: None,
+    };
     let plain = Server::everlock(nodes, &[], &[]).await;
     let two_threads = Server::everlock(nodes, &["--threads", "2"], &[]).await;
     let (first, other) =
         (Server::everlock(nodes, &[], &[]).await, Server::everlock(nodes, &[], &[]).await);
     let (with_keys, key) = everlock_with_keys(nodes).await;
+    let folder = TempDir::new("audit");
+    let log = folder.path().join("audit.log").display().to_string();
+    let audited = Server::everlock(nodes, &["--audit-log", &log], &[]).await;
     let mut all = vec![
         ("everlock serve", peer(plain, None)),
         ("everlock serve, two threads", peer(two_threads, None)),
         ("everlock serve, two proxies", Peer { other: Some(other), ..peer(first, None) }),
         ("everlock serve, keys, metrics", peer(with_keys, Some(key))),
+        (AUDITED, Peer { _log: Some(folder), ..peer(audited, None) }),
         ("rslock behind hyper", peer(own(Some(nodes.urls())).await, None)),
         ("hyper alone", peer(own(None).await, None)),
     ];
@@ -63,7 +75,7 @@ pub(crate) async fn all(nodes: &RedisCluster) -> Vec<(&'static str, Peer)> {
         let server = members.remove(0);
         all.push((
             "etcd",
-            Peer { server, other: None, dialect: Dialect::Etcd, key: None, _data: Some(data) },
+            Peer { dialect: Dialect::Etcd, _data: Some(data), ..peer(server, None) },
         ));
     }
     all

@@ -8,6 +8,7 @@
 
 #![allow(clippy::cast_precision_loss, clippy::print_stderr, reason = "the output is for people")]
 
+mod blocking;
 mod drawing;
 mod etcd;
 mod failover;
@@ -99,8 +100,9 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 27] = [
+const PARTS: [Part; 28] = [
     ("few-servers", few_servers::run),
+    ("blocking", blocking::run),
     ("own-keys", own_keys::run),
     ("renewals", renewals::run),
     ("guards", guards::run),

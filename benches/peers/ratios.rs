@@ -1,8 +1,9 @@
 //! The first table of a report. It is computed from the rounds of the other tables.
 
 use crate::http::FAIR;
+use crate::http_peers::AUDITED;
 use crate::table::{Row, Table};
-use crate::{failover, few_servers, guards, managed, renewals, start};
+use crate::{blocking, failover, few_servers, guards, managed, renewals, start};
 
 /// A row, by its load and its client.
 type Of = (&'static str, &'static str);
@@ -36,6 +37,12 @@ const SOURCES: &[Source] = &[
             ("1 server, 8 tasks", few_servers::DROPPED), Some(("1 server, 8 tasks", "everlock"))),
         ("the same, 64 tasks", "÷ awaited release",
             ("1 server, 64 tasks", few_servers::DROPPED), Some(("1 server, 64 tasks", "everlock"))),
+    ] },
+    Source { table: blocking::TITLE, column: "locks/s", lines: &[
+        ("locks/s of blocking calls on one server, 1 thread", "÷ rslock", ("1 thread", "everlock"), Some(("1 thread", "rslock"))),
+        ("the same, 16 threads", "÷ rslock", ("16 threads", "everlock"), Some(("16 threads", "rslock"))),
+        ("the same with names of 900 bytes", "÷ rslock",
+            ("16 threads, long names", "everlock"), Some(("16 threads, long names", "rslock"))),
     ] },
     Source { table: "One key per task", column: "locks/s", lines: &[
         ("locks/s on five servers, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
@@ -86,6 +93,7 @@ const SOURCES: &[Source] = &[
     Source { table: few_servers::OVER_HTTP, column: "locks/s", lines: &[
         ("locks/s over HTTP on one server, 64 connections", "÷ rslock behind hyper",
             (HTTP, "everlock serve"), Some((HTTP, "rslock behind hyper"))),
+        ("locks/s with an audit log", "÷ without one", (HTTP, AUDITED), Some((HTTP, "everlock serve"))),
     ] },
     Source { table: "Over HTTP", column: "locks/s", lines: &[
         ("the same on five", "÷ rslock behind hyper",
