@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use everlock::clock::WallTime;
 use everlock::cluster::{LastWait, NodeOverview, Overview};
 use everlock::internal::majority;
+use everlock::operator::Cause;
 use serde::Serialize;
 
 use crate::settings::shown;
@@ -27,16 +28,22 @@ impl Period {
             let time = UNIX_EPOCH + Duration::from_micros(time.as_micros());
             humantime::format_rfc3339_seconds(time).to_string()
         };
-        let why = wait.cause.map(|cause| cause.to_string());
+        let why = match wait.cause {
+            Some(Cause::Lost) => {
+                "the server was new, flushed, or restarted without its data".into()
+            }
+            Some(cause) => cause.to_string(),
+            None => "the server may have evicted keys".into(),
+        };
         Self {
             from: wait.from.map(text),
             until: text(wait.until),
-            why: why.unwrap_or_else(|| "the server may have evicted keys".to_owned()),
+            why,
             length: wait.from.map(|from| wait.until.saturating_since(from)),
         }
     }
 
-    /// Such as `from 2027-01-01T04:00:00Z until 2027-01-01T04:00:32Z (32s): it is new, or lost its data`.
+    /// Such as `from 2027-01-01T04:00:00Z until 2027-01-01T04:00:32Z (32s): the server was restarted or replaced`.
     pub(super) fn text(&self) -> String {
         let from = self.from.as_ref().map(|from| format!("from {from} ")).unwrap_or_default();
         let rounded = |time: Duration| Duration::from_secs(time.as_secs().max(1));

@@ -151,7 +151,7 @@ async fn a_lock_that_was_lost_in_a_restart() {
     let waited =
         |node: usize| answer.contains(&format!("{} last did not vote", site.nodes[node].addr()));
     assert!(
-        answer.contains("it is new, or lost its data") && (waited(0) || waited(1)) && !waited(2),
+        answer.contains("restarted without its data") && (waited(0) || waited(1)) && !waited(2),
         "{answer}"
     );
 }
