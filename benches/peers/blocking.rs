@@ -1,5 +1,6 @@
 //! Threads without a runtime: the blocking client, beside rslock in `block_on`.
 
+use std::iter::from_fn;
 use std::thread::scope;
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
 fn measure(cycle: Cycle<'_>, names: &[String], time: Duration) -> Figures {
     let started = SystemClock.now();
     let passed = || SystemClock.now().saturating_since(started);
-    let work = |name| (0..).take_while(|_| passed() < time).map(|_| cycle(name)).count();
+    let work = |name| from_fn(|| (passed() < time).then(|| cycle(name))).count();
     let locks: usize = scope(|threads| {
         let all: Vec<_> = names.iter().map(|name| threads.spawn(move || work(name))).collect();
         all.into_iter().map(|thread| thread.join().expect("a thread does not fail")).sum()

@@ -5,8 +5,9 @@
 mod file;
 
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, UNIX_EPOCH};
 
+use everlock::clock::{Clock as _, SystemClock};
 use serde::Serialize;
 
 use self::file::LogFile;
@@ -78,7 +79,7 @@ impl AuditLog {
             #[serde(flatten)]
             entry: &'a Entry<'a>,
         }
-        let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+        let time = now();
         let line = serde_json::to_string(&Line { time, entry });
         self.0.append(&printable::line(&line.expect("these types can be written as JSON")));
     }
@@ -93,4 +94,10 @@ impl Drop for AuditLog {
     fn drop(&mut self) {
         self.flush();
     }
+}
+
+/// The present time, as a line has it.
+fn now() -> String {
+    let time = UNIX_EPOCH + Duration::from_micros(SystemClock.wall().as_micros());
+    humantime::format_rfc3339_millis(time).to_string()
 }

@@ -164,10 +164,13 @@ impl Renewer {
         let claim = self.owners.claim(locks.names(), &spec);
         let mut tenure = self.prepare_guard(&mut spec)?;
         let (on_event, name) = (self.group.on_event.as_ref(), locks.names().first());
-        let stopwatch =
-            on_event.zip(name).map(|(it, name)| Stopwatch::start(it, &self.group.clock, name));
+        let stopwatch = on_event
+            .zip(name)
+            .map(|(it, name)| Box::new(Stopwatch::start(it, &self.group.clock, name)));
         let refused = |error: Error| {
-            stopwatch.iter().for_each(|it| it.refused(&error));
+            if let Some(stopwatch) = &stopwatch {
+                stopwatch.refused(&error);
+            }
             error
         };
         let state = CallState { place, ..CallState::default() };

@@ -64,9 +64,9 @@ pub(crate) struct Stopwatch {
 }
 
 impl Stopwatch {
-    pub(crate) fn start(on_event: &OnEvent, clock: &Arc<dyn Clock>, name: &Resource) -> Box<Self> {
+    pub(crate) fn start(on_event: &OnEvent, clock: &Arc<dyn Clock>, name: &Resource) -> Self {
         let (on_event, clock, name) = (Arc::clone(on_event), Arc::clone(clock), name.clone());
-        Box::new(Self { since: clock.now(), on_event, clock, name, token: None, end: None })
+        Self { since: clock.now(), on_event, clock, name, token: None, end: None }
     }
 
     pub(crate) fn acquired(&mut self, token: FencingToken) {

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -111,7 +111,7 @@ fn notice_of(lost: usize) -> String {
     if lost == 0 {
         return String::new();
     }
-    let time = humantime::format_rfc3339_millis(SystemTime::now());
+    let time = super::now();
     format!("{{\"time\":\"{time}\",\"event\":\"lines_lost\",\"count\":{lost}}}\n")
 }
 

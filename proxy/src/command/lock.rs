@@ -167,7 +167,7 @@ impl LockArgs {
         };
         let acquired_at = SystemClock.now();
         let token = acquired.answer.known.fencing_token;
-        audit.iter().for_each(|it| it.acquired(token));
+        audit.as_ref().inspect(|it| it.acquired(token));
         // Renewals need not cover the shortest time again.
         let raised = Duration::from_millis(acquired.answer.known.renewal_lease.unwrap_or(0));
         acquired.lease = acquired.lease.min(lease).max(raised);
@@ -203,7 +203,7 @@ impl LockArgs {
         } else {
             client.finish(acquired.min_hold).await
         };
-        audit.iter().for_each(|it| it.ended((token, held_for), &ended, &released));
+        audit.as_ref().inspect(|it| it.ended((token, held_for), &ended, &released));
         let status = ended?;
         let lease = acquired.lease.max(min_hold);
         if let Some(problem) =

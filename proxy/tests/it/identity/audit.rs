@@ -103,7 +103,9 @@ async fn two_proxies_share_a_file_that_is_rotated_and_write_their_last_lines_at_
         }
     }))
     .await;
-    proxies.iter_mut().for_each(|proxy| proxy.process.signal(Signal::TERM));
+    for proxy in &mut proxies {
+        proxy.process.signal(Signal::TERM);
+    }
     join_all(proxies.iter_mut().map(|proxy| proxy.process.wait_exit(SOON))).await;
     assert_eq!((lines(&old, 0).await.len(), lines(&path, 0).await.len()), (2, 2 * 99));
 }

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use everlock::clock::{Clock as _, SystemClock};
 use everlock_testkit::{ProcessUnderTest, RedisCluster, RedisServer, TempDir, eventually};
 use serde_json::Value;
 
@@ -86,6 +87,10 @@ fn last_pause(output: &str) -> [SystemTime; 2] {
     [words[0], words[2]].map(|time| humantime::parse_rfc3339(time).unwrap())
 }
 
+fn now() -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_micros(SystemClock.wall().as_micros())
+}
+
 fn time_of(line: &Value) -> SystemTime {
     humantime::parse_rfc3339(line["time"].as_str().unwrap()).unwrap()
 }
@@ -136,7 +141,7 @@ async fn a_lock_that_was_lost_in_a_restart() {
     let site = Site::start(3, "5s").await;
     let mut holder = site.hanging_job("--note web-1").await;
     assert!(!site.ask("Why was a lock lost?").await.contains("last"));
-    let began = SystemTime::now();
+    let began = now();
     (0..2).for_each(|node| site.nodes.kill(node));
     (0..2).for_each(|node| site.nodes.restart(node));
     assert_eq!(holder.wait_exit(SOON).await.code(), Some(76), "{}", holder.output());
@@ -182,7 +187,7 @@ async fn a_pause_in_the_night() {
     let [refused] = &lines_of_json(&site.ask("Who ran the job?").await)[..] else { panic!() };
     let ([from, until], at) = (last_pause(&answer), time_of(refused));
     assert!(refused["reason"] == "unavailable" && from <= at, "{refused}\n{answer}");
-    assert!(until >= from + Duration::from_secs(5) && until <= SystemTime::now(), "{answer}");
+    assert!(until >= from + Duration::from_secs(5) && until <= now(), "{answer}");
 }
 
 #[tokio::test]

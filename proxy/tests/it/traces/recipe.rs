@@ -12,6 +12,7 @@ use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 
 use crate::support::SOON;
 
+#[allow(clippy::disallowed_methods, reason = "a span needs the time of the standard library")]
 fn record(tracer: &impl Tracer, event: &LockEvent<'_>) {
     let is_wait = matches!(event.kind, LockEventKind::Acquired | LockEventKind::Refused);
     let attributes = [

@@ -178,7 +178,9 @@ impl Dialer {
     pub(crate) async fn feed(&self, address: &Address) -> Option<Feed> {
         let credentials = self.login.credentials().await.ok()?;
         let mut feed = Feed::over(self.socket(address).await.ok()?);
-        credentials.iter().for_each(|credentials| feed.send(auth(credentials)));
+        if let Some(credentials) = &credentials {
+            feed.send(auth(credentials));
+        }
         feed.send(naming((!self.is_resp2.load(Ordering::Relaxed)).then_some(2)));
         if credentials.is_some() {
             feed.next().await.filter(|heard| !matches!(heard, Heard::Error(_)))?;

@@ -358,10 +358,8 @@ impl Session<'_> {
                 }
                 let must_wait = self.restrict(&request.op, &mut reply.vote, is_late, now);
                 self.activity.answered(&request.op, &reply.vote, now);
-                let (sender, details) = (
-                    request.sender,
-                    details(&request.op, own, reading.as_ref(), &reply.vote, note),
-                );
+                let details = details(&request.op, own, reading.as_ref(), &reply.vote, note);
+                let sender = request.sender;
                 if must_wait {
                     self.late.push(LateReply { arrived: now, sender, reply, details });
                 } else {
