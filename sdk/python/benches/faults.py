@@ -39,7 +39,7 @@ def arguments() -> argparse.Namespace:
     return options
 
 
-def run_round(program: str, case: Case, phase: float, finished: "SimpleQueue[tuple[Case, Outcome]]") -> None:
+def run_round(program: str, case: Case, phase: float, finished: SimpleQueue[tuple[Case, Outcome]]) -> None:
     """A round that can't be measured has no outcome. The others still count."""
     multiprocessing.current_process().name = f"{case}, phase {phase:.2f}"
     try:

@@ -5,7 +5,6 @@ import copy
 import gc
 import inspect
 import pickle
-import sys
 import types
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
@@ -70,15 +69,12 @@ async def cancel_gather(ending: Ending) -> None:
 
 
 async def wait_for_no_time(ending: Ending) -> None:
-    with pytest.raises(asyncio.TimeoutError):
+    with pytest.raises(TimeoutError):
         await asyncio.wait_for(ending, 0)
 
 
 async def fail_in_a_task_group(ending: Ending) -> None:
-    if sys.version_info < (3, 11):
-        await ending
-        pytest.skip("TaskGroup needs Python 3.11")
-    with pytest.raises(Exception, match="TaskGroup"):
+    with pytest.RaisesGroup(OSError):
         async with asyncio.TaskGroup() as group:
             group.create_task(ending)
             raise OSError
@@ -171,8 +167,7 @@ def test_a_generator_that_is_closed_in_a_cancelled_scope_leaves_no_lock(
 
     async def main() -> None:
         await anext(parts := stream())
-        # In Python 3.10, the scope does not recognise its own cancellation here.
-        with suppress(asyncio.CancelledError), anyio.CancelScope() as scope:
+        with anyio.CancelScope() as scope:
             scope.cancel()
             await parts.aclose()
 
@@ -255,7 +250,7 @@ def test_a_coroutine_that_is_only_created_begins_nothing(locks: Client, rival: C
 
 def test_an_ending_passes_for_a_coroutine(locks: Client, name: str) -> None:
     @types.coroutine
-    def delegate(ending: Ending) -> Generator[Any, None, None]:
+    def delegate(ending: Ending) -> Generator[Any]:
         yield from ending
 
     async def main() -> None:

@@ -5,7 +5,6 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack
-from typing import TypeVar
 
 import pytest
 
@@ -14,10 +13,8 @@ from everlock.redis_py import Locks
 from leftovers import without_leftovers
 from servers import PATIENCE, Server, output, until
 
-T = TypeVar("T")
 
-
-def in_thread(work: Callable[[], T], number: int | None = None) -> tuple[int | None, Future[T]]:
+def in_thread[T](work: Callable[[], T], number: int | None = None) -> tuple[int | None, Future[T]]:
     """Runs the work in a new thread, which gets this number if possible. Returns its number, and the outcome."""
     outcome: Future[T] = Future()
 

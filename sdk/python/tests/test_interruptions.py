@@ -60,9 +60,6 @@ class Interrupter:
             # The traceback of this profiler would keep a new object, which a real exception drops.
             is_function &= frame.f_code.co_name != "__init__"
             return is_function and frame.f_back is not None and frame.f_back.f_code.co_filename.startswith(SOURCES)
-        if sys.version_info < (3, 11) and event == "call" and frame.f_lasti >= 0:
-            # This version also reports each `await` through which a coroutine is continued, but runs no handler there.
-            return False
         return event in ("call", "c_return") and frame.f_code.co_filename.startswith(SOURCES)
 
 

@@ -24,9 +24,6 @@ from leftovers import without_leftovers
 from servers import PATIENCE, ROOT, Server, cluster, until
 
 GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
-# Python 3.10 gets redis-py 8.1. There, only our own lock is tested.
-IS_OLD = redis.VERSION < (8, 2)
-TOO_OLD = "the guide compares with the lock of redis-py 8.2, and earlier ones have other errors and arguments"
 FORMS = ["redis", "redis.asyncio", "everlock", "everlock.asyncio"]
 
 
@@ -104,8 +101,6 @@ def loop():
 
 @pytest.fixture(params=FORMS)
 def form(request, loop):
-    if "everlock" not in request.param and IS_OLD:
-        pytest.skip(TOO_OLD)
     with Server() as server, without_leftovers():
         yield Form(request.param, server, loop)
 
@@ -113,8 +108,6 @@ def form(request, loop):
 @pytest.fixture(params=FORMS)
 def lasting_form(request: pytest.FixtureRequest, loop: asyncio.AbstractEventLoop) -> Iterator[Form]:
     """On one primary as in production, where our lease is 30 s."""
-    if "everlock" not in request.param and IS_OLD:
-        pytest.skip(TOO_OLD)
     with cluster(1) as (server,), without_leftovers():
         yield Form(request.param, server, loop, query="")
 
@@ -123,7 +116,6 @@ def raises(kind, name="job"):
     return pytest.raises(kind, check=lambda error: type(error) is kind and error.lock_name == name)
 
 
-@pytest.mark.skipif(IS_OLD, reason=TOO_OLD)
 @pytest.mark.parametrize(("theirs", "ours"), [(redis.Redis, Locks), (redis.asyncio.Redis, AsyncLocks)])
 def test_the_parameters_have_the_same_names_order_and_defaults(theirs, ours):
     def parameters(function):

@@ -1,7 +1,6 @@
 """Hazard: `LockLost` replaces a cancellation or an exit, so a worker that handles losses never stops."""
 
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack, suppress
 
@@ -66,8 +65,6 @@ async def at_the_end_of_a_with(lock: Lock, held: Held) -> None:
 
 
 async def after_an_error_of_the_cleanup(lock: Lock, held: Held) -> None:
-    if sys.version_info < (3, 11):
-        pytest.skip("a task shows its cancellation from Python 3.11 on")
     try:
         raise OSError
     except OSError:
@@ -158,7 +155,7 @@ def test_a_loss_is_raised_beside_an_ordinary_error_and_after_a_cancellation_has_
     async def main() -> None:
         try:
             await asyncio.wait_for(asyncio.sleep(PATIENCE), 0.01)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             with pytest.raises(LockLost):
                 await lost[0].release_async()
         with suppress(asyncio.CancelledError):

@@ -1,7 +1,5 @@
 """Tells tasks, greenlets and threads apart. Their numbers can't do that, since a new one may get that of an old one."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import weakref
@@ -40,7 +38,7 @@ def caller() -> Caller:
     """The task, greenlet or thread."""
     try:
         task: Caller | None = sys.modules["asyncio"].current_task()
-    except (KeyError, AttributeError, RuntimeError):
+    except KeyError, AttributeError, RuntimeError:
         # asyncio is not imported yet, or does not run in this thread.
         task = None
     return task or _thread()

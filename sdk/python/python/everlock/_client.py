@@ -1,7 +1,5 @@
 """The client, which makes locks and shows who holds them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 

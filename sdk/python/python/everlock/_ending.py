@@ -5,28 +5,25 @@ classes here stand in for the function and for its coroutine. Each gives the typ
 since `inspect` and `unittest.mock` accept no other, and a program may await only what `inspect.iscoroutine` accepts.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Coroutine, Generator
 from types import CoroutineType, FunctionType, MethodType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from . import _shutdown
 from ._errors import LockLost
 from ._warnings import log
 
 Method = Callable[..., Coroutine[Any, Any, None]]
-M = TypeVar("M", bound=Method)
 
 
-def ending(method: M) -> M:
+def ending[M: Method](method: M) -> M:
     """Decorates an `async def` that begins its work before its first wait, and whose work outlives a cancellation."""
     return cast(M, _EndingMethod(method))
 
 
-def exiting(method: M) -> M:
+def exiting[M: Method](method: M) -> M:
     """`ending` for `__aexit__`. The call runs the object's `_release_early`, which must bear a repetition."""
     return cast(M, _ExitingMethod(method))
 
@@ -100,7 +97,7 @@ class _Ending(Coroutine[Any, Any, None]):
     def __repr__(self) -> str:
         return repr(self._coroutine)
 
-    def __await__(self) -> Generator[Any, Any, None]:
+    def __await__(self) -> Generator[Any, Any]:
         return self._coroutine.__await__()
 
     # For `yield from` in a generator with `types.coroutine`.

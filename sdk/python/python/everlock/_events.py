@@ -1,7 +1,5 @@
 """Tells a client's `on_event` of waits and holds. It runs in the caller, since the library's thread calls no Python."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ A throttle never releases them, so they can't be kept. But a late `release` must
 valid acquisition of another caller.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import NoReturn
 

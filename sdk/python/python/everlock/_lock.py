@@ -1,7 +1,5 @@
 """A named lock, which threads and tasks may share."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Coroutine

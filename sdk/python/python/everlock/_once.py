@@ -3,14 +3,11 @@
 import functools
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 
 from ._errors import Contended
 from ._lock import Lock
 from ._warnings import log
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Once:
@@ -18,10 +15,12 @@ class Once:
         self._lock_for = lock_for
 
     @overload
-    def __call__(self, job: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
+    def __call__[**P, T](
+        self, job: Callable[P, Coroutine[Any, Any, T]]
+    ) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
 
     @overload
-    def __call__(self, job: Callable[P, T]) -> Callable[P, T | None]: ...
+    def __call__[**P, T](self, job: Callable[P, T]) -> Callable[P, T | None]: ...
 
     def __call__(self, job: Callable[..., Any]) -> Callable[..., Any]:
         if not callable(job) or inspect.isgeneratorfunction(job) or inspect.isasyncgenfunction(job):

@@ -1,7 +1,5 @@
 """Decides which acquisition of a shared lock object ends."""
 
-from __future__ import annotations
-
 from types import FrameType
 from typing import NamedTuple
 

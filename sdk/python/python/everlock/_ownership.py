@@ -1,7 +1,5 @@
 """Decides which acquisition a call concerns, for a lock object in the manner of redis-py."""
 
-from __future__ import annotations
-
 import threading
 from types import FrameType, SimpleNamespace
 

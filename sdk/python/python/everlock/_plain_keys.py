@@ -1,7 +1,5 @@
 """Checks that a client stores each lock under its plain name, as redis-py does, unless its program chose otherwise."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

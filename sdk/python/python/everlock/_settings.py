@@ -3,8 +3,6 @@
 A pickle has the paths of files, but never their content: that may be a private key, and may change.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from typing import Any

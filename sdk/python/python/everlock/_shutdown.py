@@ -25,8 +25,8 @@ def _cancels_this_task(error: BaseException) -> bool:
     try:
         asyncio = sys.modules["asyncio"]
         return isinstance(error, asyncio.CancelledError) and bool(asyncio.current_task().cancelling())
-    except (KeyError, AttributeError, RuntimeError):
-        # No task runs in this thread, or Python is older than 3.11.
+    except KeyError, AttributeError, RuntimeError:
+        # No task runs in this thread.
         return False
 
 

@@ -10,15 +10,13 @@ from contextlib import contextmanager, suppress
 from contextvars import Context
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
+
+# The import takes longer than a short script's lock.
+lazy import asyncio
 
 from . import _native, _process
 
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop, Future
-
-T = TypeVar("T")
 Callback = Callable[[], object]
 # Makes a loop call back while a file descriptor is readable, and returns the function that ends this.
 Watch = Callable[[int, Callback], Callback]
@@ -30,7 +28,7 @@ _LONGEST_SLICE = 10.0
 _LINGER = 1.0
 
 
-def block(call: _native.Call[T], waits_for_others: bool = False, kept: list[T] | None = None) -> T:
+def block[T](call: _native.Call[T], waits_for_others: bool = False, kept: list[T] | None = None) -> T:
     """Signal handlers may run in the hub of gevent or eventlet, which can't switch to another greenlet.
 
     There, a call stops the whole thread. One that `waits_for_others` might never end then, so it gets the hub's error.
@@ -58,7 +56,7 @@ def block(call: _native.Call[T], waits_for_others: bool = False, kept: list[T] |
         raise
 
 
-def _collect(call: _native.Call[T], kept: list[T] | None) -> T:
+def _collect[T](call: _native.Call[T], kept: list[T] | None) -> T:
     """Also adds the result to `kept`, where an exception from a signal handler can't drop it."""
     if kept is None:
         return call.result()
@@ -74,18 +72,15 @@ def _slice() -> float:
     return min(_SLICE * threading.active_count(), _LONGEST_SLICE)
 
 
-async def suspend(call: _native.Call[T], must_finish: bool = False, kept: list[T] | None = None) -> T:
+async def suspend[T](call: _native.Call[T], must_finish: bool = False, kept: list[T] | None = None) -> T:
     def wake() -> None:
         if not done.done():
             done.set_result(None)
 
     process = _process.current() if must_finish else None
     try:
-        # The import takes longer than a short script's lock.
-        import asyncio
-
         loop, number = asyncio.get_running_loop(), next(_numbers)
-        done: Future[None] = loop.create_future()
+        done: asyncio.Future[None] = loop.create_future()
         # If the child of a fork closes or collects a uvloop, that unwatches its sockets in the parent, too.
         if isinstance(loop, asyncio.BaseEventLoop) and (listener := _kept_listener(loop)):
             try:
@@ -109,7 +104,7 @@ async def suspend(call: _native.Call[T], must_finish: bool = False, kept: list[T
         raise
 
 
-def _watch_in_loop(loop: AbstractEventLoop, descriptor: int, callback: Callback) -> Callback:
+def _watch_in_loop(loop: asyncio.AbstractEventLoop, descriptor: int, callback: Callback) -> Callback:
     try:
         loop.add_reader(descriptor, callback)
     except NotImplementedError:
@@ -159,7 +154,7 @@ def _is_eventlet_hub() -> bool:
     return eventlet.getcurrent() is eventlet.hubs.get_hub().greenlet
 
 
-def _block_hub(call: _native.Call[T], kept: list[T] | None) -> T:
+def _block_hub[T](call: _native.Call[T], kept: list[T] | None) -> T:
     """Leaves the warnings to a later call, since handlers of `logging` may switch."""
     while not call.wait(_SLICE):
         pass
@@ -242,7 +237,7 @@ class _KeptListener(_Listener):
     Only the loop and its waiting tasks refer to it. So it ends when the loop is closed or collected.
     """
 
-    def __init__(self, process: _process.Process, loop: AbstractEventLoop) -> None:
+    def __init__(self, process: _process.Process, loop: asyncio.AbstractEventLoop) -> None:
         def watch(descriptor: int, callback: Callback) -> Callback:
             # The loop would keep the context variables of the first caller.
             Context().run(loop.add_reader, descriptor, callback)
@@ -254,7 +249,7 @@ class _KeptListener(_Listener):
 
     def close_if_idle(self) -> None:
         """Leaves the loops of other threads alone."""
-        runs_elsewhere = self._loop.is_running() and self._loop is not sys.modules["asyncio"]._get_running_loop()
+        runs_elsewhere = self._loop.is_running() and self._loop is not asyncio._get_running_loop()
         if self._thread == threading.get_ident() and not runs_elsewhere and not self.waiters:
             _kept.pop((self._process, id(self._loop)), None)
             self.close()
@@ -265,7 +260,7 @@ _kept: WeakValueDictionary[tuple[_process.Process, int], _KeptListener] = WeakVa
 _numbers = count(1)
 
 
-def _kept_listener(loop: AbstractEventLoop) -> _KeptListener | None:
+def _kept_listener(loop: asyncio.AbstractEventLoop) -> _KeptListener | None:
     """`None` if the loop can't watch a socket."""
     process = _process.current()
     try:

@@ -8,8 +8,6 @@ Invariants:
 - `threading` shows a thread only while it logs, since a program may wait for all of its threads.
 """
 
-from __future__ import annotations
-
 import _thread
 import logging
 import sys

@@ -17,7 +17,7 @@ from contextvars import ContextVar
 from decimal import Decimal
 from numbers import Real
 from types import FrameType
-from typing import Any, Generic, Literal, NoReturn, TypeVar, cast
+from typing import Any, Literal, NoReturn, cast
 
 from . import _arguments, _lock, _native
 from ._arguments import Seconds
@@ -47,7 +47,6 @@ except ModuleNotFoundError as missing:
 __all__ = ["AsyncLock", "AsyncLocks", "Lock", "Locks"]
 
 _Name = str | bytes | memoryview
-_L = TypeVar("_L", bound="_BaseLock")
 
 _MANUAL = "To let another process release a lock, use `acquire` and `release` of `everlock.Client.manual`"
 # The seconds for which a call is repeated if a server does not answer in time. redis-py waits for such a server, too.
@@ -56,7 +55,6 @@ _STALL_STEP = 0.05
 # The seconds that the client gets to remove the key of an attempt which the server has executed late.
 _UNDO = 1.0
 
-_M = TypeVar("_M")
 # The task that has called a method of an `AsyncLock`. With `wait_for` or `gather`, another task runs the coroutine.
 _calling_task: ContextVar[Caller | None] = ContextVar("everlock.redis_py", default=None)
 
@@ -67,8 +65,8 @@ class _NotingCaller(AsyncMethod):
         return super().__call__(*args, **kwargs)
 
 
-def _noting_caller(method: _M) -> _M:
-    return cast(_M, _NotingCaller(cast(Any, method)))
+def _noting_caller[M](method: M) -> M:
+    return cast(M, _NotingCaller(cast(Any, method)))
 
 
 def _outlasts(error: Unavailable, started: float) -> bool:
@@ -316,7 +314,6 @@ class AsyncLock(_BaseLock):
     """Behaves like `redis.asyncio.lock.Lock`. `AsyncLocks.lock` makes one."""
 
     async def __aenter__(self) -> AsyncLock:
-        # Python 3.10 runs signal handlers at a jump, so there is none before the `return`.
         if await self.acquire():
             return self
         raise self._not_acquired()
@@ -404,8 +401,8 @@ class AsyncLock(_BaseLock):
             seconds, adds = 0, True
 
 
-class _Factory(Generic[_L]):
-    _kind: type[_L]
+class _Factory[L: _BaseLock]:
+    _kind: type[L]
 
     def __init__(self, client: Client, *, allow_prefix: bool = False) -> None:
         """Raises `ValueError` if a prefix would keep these locks and those of redis-py from excluding each other.
@@ -433,7 +430,7 @@ class _Factory(Generic[_L]):
         raise_on_release_error: bool = True,
         *,
         min_hold: Seconds | None = None,
-    ) -> _L:
+    ) -> L:
         """Takes the arguments of redis-py's `lock`. This only checks them; `acquire` or `with` takes the lock.
 
         Args:
