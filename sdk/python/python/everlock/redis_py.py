@@ -178,10 +178,7 @@ class _BaseLock:
         return held
 
     def _error(self, kind: type[exceptions.LockError], message: str) -> exceptions.LockError:
-        # Older versions of redis-py take no name.
-        error = kind(message)
-        error.lock_name = self.name  # type: ignore[assignment]
-        return error
+        return kind(message, lock_name=self.name)  # type: ignore[arg-type]
 
     def _translate(self, error: LockLost | Unavailable, action: str) -> Exception:
         if isinstance(error, Unavailable):
