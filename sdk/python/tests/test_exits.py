@@ -93,29 +93,6 @@ def test_a_finalizer_releases_a_lock_at_the_exit(nodes, rival, name):
     rival.lock(name, wait=PATIENCE).hold().release()
 
 
-@pytest.mark.parametrize(
-    "start",
-    [
-        "multiprocessing.get_context('fork').Process(target=main).start()",
-        "atexit._clear(); main()",
-        "atexit._run_exitfuncs(); main()",
-    ],
-    ids=["multiprocessing", "cleared", "run"],
-)
-def test_threads_go_on_if_the_exit_handlers_are_dropped_early(nodes, name, start):
-    code = f"""
-        import atexit, multiprocessing, threading
-        def work():
-            with locks.lock({name!r}):
-                print("held")
-        def main():
-            (worker := threading.Thread(target=work, daemon=True)).start()
-            worker.join({PATIENCE})
-        {start}
-    """
-    assert output(nodes, code) == ["held"]
-
-
 def test_new_clients_of_a_daemon_thread_do_not_stop_the_finalizers_of_the_application():
     code = """if True:
         import sys, threading, weakref

@@ -125,20 +125,6 @@ def _at_exit() -> None:
         process.warnings.end()
 
 
-class _AfterExitHandlers:
-    """Closes the gate of src/gate.rs. An exit handler would be too early, since a later one may wait for a thread.
-
-    `atexit` drops the arguments of its handlers after it has run them all, and before Python ends the daemon threads.
-    """
-
-    def __del__(self) -> None:
-        # With a caller, the program goes on. For example, multiprocessing clears the handlers in a new child.
-        if sys._getframe().f_back is None:
-            _native.close_gate()
-
-
 if sys.platform != "win32":
     os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_processes.clear)
-    os.register_at_fork(after_in_child=_native.reset_gate)
 atexit.register(_at_exit)
-atexit.register(lambda _: None, _AfterExitHandlers())
