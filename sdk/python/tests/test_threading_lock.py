@@ -1,9 +1,16 @@
 """CPython's own tests of `threading.Lock`."""
 
+import glob
+import importlib
+import os
 import uuid
 
 import pytest
-from test import lock_tests
+import test
+
+# Many builds of Python have only the helpers of its tests. Debian's package then supplies the file.
+test.__path__ += map(os.path.dirname, glob.glob("/usr/lib/python3*/test/lock_tests.py"))
+lock_tests = importlib.import_module("test.lock_tests")
 
 
 class TestLock(lock_tests.LockTests):
