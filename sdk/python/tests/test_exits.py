@@ -81,16 +81,31 @@ def test_a_cancelled_acquire_that_ends_during_the_exit_leaves_no_lock(nodes, nam
     assert subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE) == "free\n"
 
 
-def test_a_finalizer_releases_a_lock_at_the_exit(nodes, rival, name):
+@pytest.mark.parametrize("imports", ["normal", "all"])
+def test_a_finalizer_releases_a_lock_at_the_exit(nodes, rival, name, imports, monkeypatch):
+    monkeypatch.setenv("PYTHON_LAZY_IMPORTS", imports)
     code = f"""
         class Owner:
             def __del__(self):
                 self.held.release()
+                print("released")
         owner = Owner()
         owner.held = locks.lock({name!r}, lease=300).hold()
     """
-    output(nodes, code)
+    assert output(nodes, code) == ["released"]
     rival.lock(name, wait=PATIENCE).hold().release()
+
+
+@pytest.mark.parametrize("module", ["everlock", "everlock.redis_py"])
+def test_the_package_leaves_only_the_import_of_asyncio_for_later(module):
+    code = f"""if True:
+        import importlib, sys, types
+        importlib.import_module({module!r})
+        own = [vars(module) for name, module in sys.modules.copy().items() if name.startswith("everlock")]
+        print(*{{name for names in own for name, value in names.items() if type(value) is types.LazyImportType}})
+    """
+    command = [sys.executable, "-X", "lazy_imports=all", "-c", code]
+    assert subprocess.check_output(command, text=True, timeout=PATIENCE) == "asyncio\n"
 
 
 def test_new_clients_of_a_daemon_thread_do_not_stop_the_finalizers_of_the_application():

@@ -4,6 +4,7 @@ from ._client import Client
 from ._errors import ConfigurationError, Contended, EverlockError, LockLost, Unavailable
 from ._events import LockEvent
 from ._held import Held
+from ._imports import finish_imports as _finish_imports
 from ._lock import Lock, RwLock
 from ._manual import ManualGrant, ManualLocks
 from ._reports import Holder, ListedLock, Status
@@ -25,3 +26,5 @@ __all__ = [
     "Status",
     "Unavailable",
 ]
+
+_finish_imports()

@@ -26,6 +26,7 @@ from ._client import Client
 from ._ending import AsyncMethod, ending, exiting
 from ._errors import Contended, EverlockError, LockLost, Unavailable
 from ._held import Held
+from ._imports import finish_imports
 from ._origins import Choices, Origin
 from ._ownership import Ownership
 from ._plain_keys import check_plain_keys
@@ -496,3 +497,6 @@ def _begin_move(held: Held, action: str, value: object, adds: bool) -> _native.C
     if not held.valid:
         raise LockLost("the lock is lost or released")
     return None
+
+
+finish_imports()
