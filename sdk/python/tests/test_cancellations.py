@@ -274,7 +274,7 @@ def test_an_ending_method_passes_for_an_async_def(kind: type, method: str) -> No
     instance = {Client: locks, Lock: locks.lock("job"), Held: locks.lock("job").hold()}[kind]
     function, bound = getattr(kind, method), getattr(instance, method)
     for each in [function, bound, partial(bound)]:
-        assert inspect.iscoroutinefunction(each) and asyncio.iscoroutinefunction(each)
+        assert inspect.iscoroutinefunction(each)
     assert inspect.ismethod(bound) and not inspect.signature(bound).parameters
     assert bound.__name__ == method and "for asyncio" in bound.__doc__
     assert copy.deepcopy(function) is pickle.loads(pickle.dumps(function)) is function

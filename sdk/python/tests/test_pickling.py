@@ -30,12 +30,13 @@ def try_lock_async(locks, name):
     return asyncio.run(job())
 
 
+@pytest.mark.parametrize("start", ["forkserver", "spawn"])
 @pytest.mark.parametrize("work", [try_lock, try_lock_async])
-def test_a_spawned_process_shares_the_locks_of_its_client(nodes, name, work):
+def test_a_spawned_process_shares_the_locks_of_its_client(nodes, name, work, start):
     locks = everlock.Client(
         (node.url for node in nodes), global_prefix="app", identity="shop", prefix="staging", node_timeout=10
     )
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+    with ProcessPoolExecutor(1, multiprocessing.get_context(start)) as pool:
         with locks.lock(name) as held:
             assert pool.submit(work, locks, name).result(PATIENCE) is None
             assert held.valid
