@@ -129,7 +129,9 @@ async fn waiting_writers_and_a_repeated_release_do_not_read_all_others() {
     assert_eq!(calls(server, "hgetall"), 0);
 
     let _readers = readers(&client, "r", 20).await;
-    let writers = join_all((0..100).map(|_| client.acquire("r", patient().exclusive())));
+    // A writer without its own owner id may join the client's queue without an attempt, and so without a reservation.
+    let writer = |_| client.acquire("r", patient().exclusive().owner(OwnerId::fresh()));
+    let writers = join_all((0..100).map(writer));
     let watch = async {
         let waiting = async || client.status("r").await.unwrap().writers_waiting;
         assert!(eventually(SLOW_STEP, async || waiting().await == 100).await);
