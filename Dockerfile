@@ -4,7 +4,7 @@
 #
 # scripts/image builds the same image with the local cargo, without a registry.
 
-FROM rust:1-slim-bookworm AS builder
+FROM rust:1.100-slim-bookworm AS builder
 # musl-tools has the C compiler for static builds, which some dependencies need. The Debian release above
 # determines its version.
 # hadolint ignore=DL3008

@@ -137,7 +137,7 @@ check_advisories() {
 
 check_sdk() {
     if ! have_node; then
-        skip "node 20.16 with npm"
+        skip "node 26 with npm"
         return
     fi
     cp -R sdk/typescript/dist "${work:?}/dist"
@@ -149,7 +149,7 @@ check_sdk() {
 
 check_addon() {
     if ! have_node; then
-        skip "node 20.16 with npm"
+        skip "node 26 with npm"
         return
     fi
     logged timeout 600 sdk/node/scripts/check

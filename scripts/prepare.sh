@@ -19,7 +19,7 @@ prepare() {
         usable "$tool" && continue
         case $tool in
             cc) packages+=(gcc libc6-dev) ;;
-            javac) packages+=(default-jdk-headless) ;;
+            javac) prepare_java ;;
             mvn) packages+=(maven) ;;
             luacheck) packages+=(lua-check) ;;
             node) packages+=(nodejs) ;;
@@ -74,25 +74,33 @@ prepare_nextest() {
     export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(cores) * 2))}
     cargo nextest show-config version >/dev/null 2>&1 ||
         prepare_from_conda cargo-nextest cargo-nextest ||
-        prepare_from_crates cargo-nextest@0.9.143
+        prepare_from_crates cargo-nextest@0.9.155
 }
 
-# Installs node and npm where that is possible. The node of Debian 12 is too old for the SDK's tests.
+# Installs node and npm where that is possible. The node of Debian is too old.
 prepare_node() {
-    have_node || prepare_from_conda nodejs=22 node npm npx || prepare_optional node npm
+    have_node || prepare_from_conda nodejs=26 node npm npx || true
 }
 
-# Installs Go 1.24 or later. That of Debian 12 is too old.
+# With Go 1.21 or later, the go command itself gets the version that go.mod names. That of Debian 12 is older.
 prepare_go() {
-    have_go || prepare_from_conda go-nocgo go gofmt || install golang-go
+    have_go || prepare_from_conda go-nocgo go gofmt || true
     if ! have_go; then
-        echo "Go 1.24 or later is missing. Install it, or micromamba, and run ${0##*/} again." >&2
+        echo "Go is missing or too old. Install Go 1.27, or micromamba, and run ${0##*/} again." >&2
         exit 1
     fi
 }
 
 have_go() {
-    have go && [[ $(go env GOVERSION) =~ ^go1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= 24))
+    have go && [[ $(go env GOVERSION) =~ ^go1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= 21))
+}
+
+# Installs Java 25. That of Debian 12 is too old.
+prepare_java() {
+    if ! prepare_from_conda openjdk=25 java javac jar; then
+        echo "Java 25 is missing. Install it, or micromamba, and run ${0##*/} again." >&2
+        return 1
+    fi
 }
 
 # maven ARGUMENT…: runs Maven on the Java client.
@@ -116,16 +124,16 @@ prepare_program() {
     export EVERLOCK
 }
 
-# Whether npm and at least node 20.16 are installed.
+# Whether npm and at least node 26 are installed.
 have_node() {
-    have node && have npm &&
-        node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || (a == 20 && b >= 16) ? 0 : 1)'
+    have node && have npm && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'
 }
 
 usable() {
     case $1 in
         # A compiler can't link without the development files of the C library.
         cc) have cc && echo 'int main(void) { return 0; }' | cc -x c -o /dev/null - 2>/dev/null ;;
+        javac) have javac && [[ $(javac --version) =~ ^javac\ ([0-9]+) ]] && ((BASH_REMATCH[1] >= 25)) ;;
         postgresql) have psql && { have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; } ;;
         python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
         *) have "$1" ;;

@@ -86,7 +86,6 @@ jobs:
       fail-fast: false
       matrix:
         cpu: [x86_64, aarch64]
-        python: ["3.10", "3.13"]
     runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
     steps:
       - uses: actions/checkout@v7
@@ -95,7 +94,7 @@ jobs:
       - uses: ./.github/actions/rust
       - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       - uses: actions/download-artifact@v8
         with:
           name: ${{ matrix.cpu }}-unknown-linux-gnu
@@ -103,8 +102,6 @@ jobs:
       - run: |
           tar -xzf dist/*.tar.gz
           EVERLOCK=$(realpath everlock-*/everlock) sdk/python/scripts/check-wheel dist
-        env:
-          EVERLOCK_PYTHONS: ${{ matrix.python }}
 
   linux:
     needs: packages
@@ -128,7 +125,7 @@ jobs:
           path: dist
       - run: |
           docker run --network "$NETWORK" --volume "$PWD:/src" --workdir /src "$IMAGE" sh -ec '
-            python3.12 -m venv /venv
+            python3.15 -m venv /venv
             /venv/bin/pip install dist/*.whl
             /venv/bin/python testing/platforms/probe/probe.py "redis://redis?init=test" /venv/bin/everlock
             /venv/bin/python testing/platforms/probe/exits.py "redis://redis?init=test" 50'
@@ -142,7 +139,6 @@ jobs:
       fail-fast: false
       matrix:
         cpu: [x86_64, aarch64]
-        node: [20, 24]
         system: [{ libc: gnu, image: slim }, { libc: musl, image: alpine }]
     runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
     services:
@@ -159,7 +155,7 @@ jobs:
       - run: docker run --network "$NETWORK" --volume "$PWD:/src" "$IMAGE" sh /src/testing/platforms/probe/node.sh /src/dist "$URL"
         env:
           NETWORK: ${{ job.services.redis.network }}
-          IMAGE: node:${{ matrix.node }}-${{ matrix.system.image }}
+          IMAGE: node:26-${{ matrix.system.image }}
           URL: redis://redis?init=test
 
   macos:
@@ -197,7 +193,7 @@ jobs:
       - uses: ./.github/actions/rust
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       - uses: actions/download-artifact@v8
         with:
           name: x86_64-pc-windows-gnu

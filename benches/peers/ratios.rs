@@ -136,7 +136,7 @@ pub(crate) fn of(tables: &[Table]) -> Option<Table> {
         };
         let rounds = |(load, client): Of| {
             let row = table.rows.iter().find(|row| row.load == load && row.locker == client);
-            let values = row.map(|row| row.values(source.column)).unwrap_or_default();
+            let values = row.map_or_default(|row| row.values(source.column));
             assert!(
                 !values.is_empty() || ["etcd", "redis-py"].contains(&client),
                 "no figure for {load}, {client}"

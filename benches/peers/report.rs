@@ -27,7 +27,7 @@ pub(crate) fn write(file: &Path, plan: Plan, ratios: Option<&Table>, tables: &[T
             plan.rounds,
             plan.time.as_secs_f64()
         ),
-        ratios: ratios.map(text).unwrap_or_default(),
+        ratios: ratios.map_or_default(text),
         charts: charts.into_iter().flatten().collect(),
         tables: tables.iter().map(|table| (table.title, text(table))).collect(),
     };

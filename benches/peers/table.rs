@@ -76,7 +76,7 @@ pub(crate) struct Table {
 
 impl Table {
     fn cells(&self) -> Vec<Vec<String>> {
-        let columns = self.rows.first().map(Row::columns).unwrap_or_default();
+        let columns = self.rows.first().map_or_default(Row::columns);
         let mut lines = vec![vec![String::new(), String::new()]];
         lines[0].extend(columns.iter().map(ToString::to_string));
         for row in &self.rows {

@@ -37,8 +37,7 @@ impl Connection {
     /// Sends an API key with every request.
     #[must_use]
     pub fn with_key(mut self, key: Option<&str>) -> Self {
-        self.authorization =
-            key.map(|key| format!("Authorization: Bearer {key}\r\n")).unwrap_or_default();
+        self.authorization = key.map_or_default(|key| format!("Authorization: Bearer {key}\r\n"));
         self
     }
 

@@ -152,7 +152,7 @@ async fn run(
 
 fn take(left: &AtomicU64) -> bool {
     let one = |left: u64| left.checked_sub(1);
-    left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one).is_ok()
+    left.try_update(Ordering::Relaxed, Ordering::Relaxed, one).is_ok()
 }
 
 /// Waits until no lock is left on any node. Other keys may stay.

@@ -25,12 +25,9 @@ impl Drop for Server {
 impl Server {
     /// The command of the proxy that was built with the same profile as this program.
     pub fn everlock_command() -> Command {
-        let mut program = std::env::current_exe().expect("this program has a path");
-        program.pop();
-        program.pop();
-        program.push("everlock");
-        assert!(program.exists(), "run cargo build --release -p everlock-proxy first");
-        Command::new(program)
+        let this = std::env::current_exe().expect("this program has a path");
+        let program = this.ancestors().map(|it| it.join("everlock")).find(|it| it.is_file());
+        Command::new(program.expect("run cargo build --release -p everlock-proxy first"))
     }
 
     /// Starts a proxy for these nodes, with more options and environment variables.

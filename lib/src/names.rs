@@ -82,8 +82,8 @@ impl Resource {
 
     /// This `name` behind a prefix. A short one is put together on the stack, which saves each request an allocation.
     pub(crate) fn joined(prefix: &str, name: &Self) -> Result<Self, InvalidName> {
-        let mut bytes = SmallVec::<[u8; 128]>::from_slice(prefix.as_bytes());
-        bytes.extend_from_slice(name.0.as_bytes());
+        let mut bytes = SmallVec::<u8, 128>::from(prefix.as_bytes());
+        bytes.extend(name.0.as_bytes());
         Self::new(std::str::from_utf8(&bytes).expect("both parts are text"))
     }
 

@@ -364,8 +364,5 @@ fn man(dir: Option<PathBuf>) -> Exit {
         None => clap_mangen::Man::new(command()).render(&mut page),
     };
     done.map_err(|error| Failure::internal(format!("the manual can't be written: {error}")))?;
-    if !page.is_empty() {
-        show_text(String::from_utf8_lossy(&page));
-    }
-    Ok(ExitCode::SUCCESS)
+    Ok(if page.is_empty() { ExitCode::SUCCESS } else { show_text(String::from_utf8_lossy(&page)) })
 }

@@ -42,6 +42,10 @@ pub(crate) fn client_tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
             }
         }
     }
+    #[allow(
+        deprecated,
+        reason = "`ring` lacks post-quantum algorithms, but builds for each target"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -182,7 +186,7 @@ impl HttpClient {
     fn failure(&self, error: &reqwest::Error) -> HttpError {
         let causes = std::iter::successors(Some(error as &dyn StdError), |&error| error.source());
         // The first cause is clear, such as "connection refused".
-        let first = causes.last().map(ToString::to_string).unwrap_or_default();
+        let first = causes.last().map_or_default(ToString::to_string);
         let message = match certificate_remedy(&first) {
             Some(remedy) => format!("{} does not answer: {first}; {remedy}", self.url),
             None => self.error("unavailable", &first).message,

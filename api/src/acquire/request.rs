@@ -211,7 +211,7 @@ impl AcquireRequest {
             wait,
             retry_attempts: retries.or(wait.is_none().then_some(default_retries)),
             retry_delay,
-            uuid: owner.map(|owner| owner.as_str().to_owned()).unwrap_or_default(),
+            uuid: owner.map_or_default(|owner| owner.as_str().to_owned()),
             retry_jitter,
             fifo,
             soft_fail: self.soft_fail.unwrap_or(false),

@@ -176,7 +176,7 @@ impl Cluster {
         let (max_lease, recovery_wait) = limits.unwrap_or((first.max_lease(), first.max_lease()));
         let now = markers.iter().flatten().map(|marked| marked.time).max();
         let protected = all.settings().zip(now);
-        let discovery_time = protected.map(|(it, now)| it.discovery_left(now)).unwrap_or_default();
+        let discovery_time = protected.map_or_default(|(it, now)| it.discovery_left(now));
         let protected = protected.map(|(it, now)| it.protected_until.saturating_since(now));
         let node = |(index, marked): (usize, &Option<Marked>)| {
             let id = self.nodes()[index].id().clone();

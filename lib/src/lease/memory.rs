@@ -101,6 +101,7 @@ impl MemoryBackend {
     }
 }
 
+#[allow(clippy::unused_async_trait_impl, reason = "a call must have no effect until it is polled")]
 impl Backend for MemoryBackend {
     type Hold = u64;
 

@@ -33,7 +33,7 @@ struct Shared<Late: ?Sized = dyn Fn(Arrived) + Send + Sync> {
 #[derive(Default)]
 struct State {
     /// Those before `read` were taken.
-    arrived: SmallVec<[Option<Arrived>; 3]>,
+    arrived: SmallVec<Option<Arrived>, 3>,
     read: usize,
     closed: bool,
     waker: Option<Waker>,

@@ -24,7 +24,7 @@ pub(crate) const RELEASED: u64 = 1;
 
 /// The sequence number of a step for each of its locks, in the order of their names. Only the proxy uses steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step(SmallVec<[u64; 2]>);
+pub struct Step(SmallVec<u64, 2>);
 
 impl Step {
     /// A step that names nothing. A release with it returns the present one.
@@ -63,7 +63,7 @@ impl Step {
     }
 
     pub(crate) fn one(number: u64) -> Self {
-        Self(SmallVec::from_slice(&[number]))
+        Self(SmallVec::from([number]))
     }
 
     /// The step of several locks, from the name and the sequence number of each.

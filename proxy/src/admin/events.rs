@@ -128,7 +128,7 @@ async fn quorum(app: &App) -> Value {
             "latencyMicros": answer.and(app.insights.latency(node.id)).map(|took| took.as_micros()),
             "version": answer.map(|(facts, _)| format!("{} {}", facts.product, facts.version)),
             "clockOffsetMicros": status.and_then(|status| status.clock_offset_us),
-            "warnings": answer.map(|(facts, _)| facts.warnings()).unwrap_or_default(),
+            "warnings": answer.map_or_default(|(facts, _)| facts.warnings()),
         })
     });
     let clocks_disagree = seen.iter().any(|group| group.clocks_disagree);

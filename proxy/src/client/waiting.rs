@@ -44,7 +44,7 @@ async fn show_wait(client: &LockClient) -> Infallible {
              same lock, it waits for itself: remove one of the two, or set --wait"
         ));
     } else if stderr().is_terminal() {
-        return show_holders(client).await;
+        show_holders(client).await;
     }
     std::future::pending().await
 }

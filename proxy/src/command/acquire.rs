@@ -98,7 +98,7 @@ impl AcquireArgs {
             Err(signal) => {
                 if is_json() {
                     let failure = Failure::new("interrupted", "a signal ended the wait");
-                    failure.with("acquired", false).report();
+                    _ = failure.with("acquired", false).report();
                 }
                 Ok(end_by(signal.as_raw()))
             }

@@ -53,7 +53,7 @@ fn add_below(parents: &str, command: Command) -> Command {
     if lines.is_empty() {
         return command;
     }
-    let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let notes = command.get_after_help().map_or_default(ToString::to_string);
     command.after_help(format!("Examples:\n{lines}\n{notes}").trim_end().to_owned())
 }
 

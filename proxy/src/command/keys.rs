@@ -234,7 +234,7 @@ impl CreateArgs {
         let licence = settings::text::trim(&licence);
         if licence.is_empty() {
             if is_json() {
-                Failure::from(NO_LICENCE.to_owned()).report();
+                _ = Failure::from(NO_LICENCE.to_owned()).report();
             } else {
                 let _ = writeln!(std::io::stderr(), "{NO_LICENCE}");
             }

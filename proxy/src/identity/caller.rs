@@ -44,7 +44,7 @@ impl Caller {
     }
 
     pub(super) fn limits(&self) -> LicenceLimits {
-        self.licence.as_ref().map(|licence| licence.limits).unwrap_or_default()
+        self.licence.as_ref().map_or_default(|licence| licence.limits)
     }
 
     /// The identity for which the client's requests are counted.

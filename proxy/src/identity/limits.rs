@@ -120,7 +120,7 @@ impl IdentityLimits {
         let count = Arc::clone(self.acquires.lock().entry(caller.account().clone()).or_default());
         let added = added(most);
         let more = |count: usize| count.checked_add(added).filter(|count| *count <= most);
-        if count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
+        if count.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
             let is_own = self.max_acquires == Some(most);
             let setting =
                 if is_own { "--identity-max-waiters" } else { "max-waiters of its licence" };

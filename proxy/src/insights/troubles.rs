@@ -91,7 +91,7 @@ impl Insights {
             Event::NodeUp { node, .. } => (node, TroubleKind::NodeUp, "is up again".to_owned()),
             Event::NodeDown { node, fault, .. } => (node, TroubleKind::NodeDown, fault.to_string()),
             Event::NodeGuarded { node, cause, .. } => {
-                let why = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+                let why = cause.map_or_default(|cause| format!(": {cause}"));
                 (node, TroubleKind::NodeGuarded, format!("waits before it votes{why}"))
             }
             Event::Rebuilt { node, locks, .. } => (

@@ -149,7 +149,7 @@ impl Auth {
             );
             reader.problem("auth", &problem);
         }
-        self.warnings = text.as_deref().map(secrets::warnings).unwrap_or_default();
+        self.warnings = text.as_deref().map_or_default(secrets::warnings);
         let secrets = text.and_then(|text| reader.accept(flag, secrets::secrets(&text)));
         self.secrets = secrets.unwrap_or_default();
         self.load_licences(reader);

@@ -110,6 +110,10 @@ impl Pem {
         let key = PrivateKeyDer::from_pem_slice(&strict_pem(&self.key))
             .map_err(|_| "it contains no private key in PEM without a password")
             .map_err(wrong(KEY))?;
+        #[allow(
+            deprecated,
+            reason = "`ring` lacks post-quantum algorithms, but builds for each target"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()

@@ -15,7 +15,7 @@ fn read(flags: &[(&str, &str)], env: &[(&str, &str)]) -> Result<Settings, Vec<St
 #[test]
 fn every_default_is_valid() {
     let settings = read(&[("dev", "true")], &[]).unwrap_or_else(|problems| panic!("{problems:?}"));
-    assert!(settings.warnings.is_empty());
+    assert_eq!(settings.warnings, [""; 0]);
     assert_eq!(settings.limits.max_body, 16 * 1024);
     assert_eq!(settings.client.node_timeout, everlock::internal::DEFAULT_NODE_TIMEOUT);
     assert!(settings.limits.drain_timeout < Duration::from_secs(10), "supervisors kill after ten");

@@ -62,7 +62,7 @@ impl SpanProcessor for Queue {
     fn on_end(&self, span: SpanData) {
         static WARNING: Once = Once::new();
         let one_more = |queued| (queued < self.size).then_some(queued + 1);
-        if self.counter.queued.fetch_update(Ordering::AcqRel, Ordering::Acquire, one_more).is_ok() {
+        if self.counter.queued.try_update(Ordering::AcqRel, Ordering::Acquire, one_more).is_ok() {
             return self.batches.on_end(span);
         }
         self.counts.queue_full.fetch_add(1, Ordering::Relaxed);

@@ -74,7 +74,7 @@ impl Failure {
     fn about_holder(&self) -> Option<String> {
         let ends =
             |left| format!(": its lease ends in {left} ms at the latest, unless it is renewed");
-        let lease = self.0["retryAfter"].as_u64().map(ends).unwrap_or_default();
+        let lease = self.0["retryAfter"].as_u64().map_or_default(ends);
         Some(format!("the holder is {:?}{lease}", self.holder()?))
     }
 

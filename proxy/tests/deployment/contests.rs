@@ -365,7 +365,7 @@ fn play_seeds(draw: fn(u64) -> Contest) {
         println!("EVERLOCK_SEED={}: {text}", first + index);
     }
     println!("{} of {seeds} contests are unfair", unfair.len());
-    assert!(unfair.is_empty());
+    assert_eq!(unfair, [] as [(u64, String); 0]);
 }
 
 #[test]

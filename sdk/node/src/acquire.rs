@@ -100,7 +100,7 @@ pub(crate) async fn lock(
     let Request { redlock, locks, spec, config, extras } = Request::read(connection, body).await?;
     // A guard chooses its default lease, and covers a minimum hold by itself.
     let mut spec = spec.with_lease(extras.lease.map(duration));
-    spec.minimum = Minimum::of(extras.min_hold.map(duration).unwrap_or_default());
+    spec.minimum = Minimum::of(extras.min_hold.map_or_default(duration));
     (spec.max_hold, spec.time_limit) =
         (extras.max_hold.map(duration), extras.time_limit.map(duration));
     spec.is_renewed = extras.renew != Some(false);

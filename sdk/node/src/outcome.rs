@@ -103,7 +103,7 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Invalid> {
         // Only invalid options pay for the search.
         let found =
             serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json));
-        let option = found.err().map(|it| it.path().to_string()).unwrap_or_default();
+        let option = found.err().map_or_default(|it| it.path().to_string());
         let error = error.to_string();
         // The parser quotes a value of the wrong type, which may be a secret.
         let message = match error

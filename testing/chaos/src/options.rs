@@ -147,7 +147,7 @@ impl RunOptions {
 
     /// The parameters in the URL of one primary.
     pub(crate) fn parameters(&self) -> String {
-        let pause = self.pause.map(|seconds| format!("&pause={seconds}s")).unwrap_or_default();
+        let pause = self.pause.map_or_default(|seconds| format!("&pause={seconds}s"));
         format!("?init={}s{pause}", INIT.as_secs())
     }
 

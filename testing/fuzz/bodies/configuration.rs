@@ -33,7 +33,7 @@ pub(crate) fn configuration(data: &[u8]) {
     };
     match read() {
         Err(Problems(problems)) => {
-            assert!(!problems.is_empty());
+            assert_ne!(problems, [""; 0]);
             for problem in &problems {
                 let named = SOURCES.iter().any(|source| problem.starts_with(source));
                 assert!(named, "no source is named: {problem}");
@@ -105,7 +105,7 @@ fn within_bounds(settings: &Settings) {
     assert_eq!(settings.dev, urls.is_empty());
     assert!(loopback || !settings.dev);
     let builder = everlock::Redlock::builder().node_urls(urls);
-    assert!(builder.node_problems().is_empty());
+    assert_eq!(builder.node_problems(), []);
     let prefix = &settings.global_prefix;
     assert!((1..=64).contains(&prefix.len()) && !prefix.contains([':', '~']));
     let client = &settings.client;

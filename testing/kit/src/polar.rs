@@ -217,6 +217,10 @@ fn server_config(files: &TlsFiles) -> Arc<ServerConfig> {
     let read = |path: &Path| std::fs::read(path).expect("the files are there");
     let certificate = CertificateDer::from_pem_slice(&read(&files.certificate()));
     let key = PrivateKeyDer::from_pem_slice(&read(&files.key()));
+    #[allow(
+        deprecated,
+        reason = "`ring` lacks post-quantum algorithms, but builds for each target"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

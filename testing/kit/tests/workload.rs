@@ -27,6 +27,10 @@ impl Proxies for Granting {
         self.origin.elapsed().as_micros().try_into().unwrap_or(u64::MAX)
     }
 
+    #[allow(
+        clippy::unused_async_trait_impl,
+        reason = "a call must have no effect until it is polled"
+    )]
     async fn send(&self, _: usize, path: &'static str, body: &Value) -> Option<Response> {
         let body = json!({"fencingToken": 1, "validity": body["lease"]});
         (path != "/lock/release").then_some(Response { status: 200, body, dur: 0 })

@@ -36,19 +36,21 @@ def rust(t: Terminal) -> None:
     build(app, f"cargo init --quiet --vcs none; export CARGO_NET_OFFLINE=true; {block('leader-election/7')}")
     # rustc gets the libraries of the workspace's build, so it compiles only the examples, into one program.
     cargo = "cargo build --quiet --workspace --all-features --lib --bins --examples --message-format json"
-    libraries = {
-        message["target"]["name"]: file
+    files = [
+        (message["target"]["name"], Path(file))
         for message in map(json.loads, build(ROOT, cargo).splitlines())
         for file in message.get("filenames", [])
-        if file.endswith(".rlib")
-    }
+    ]
+    libraries = {name: file for name, file in files if file.suffix == ".rlib"}
+    # cargo gives each crate a folder of its own.
+    folders = " ".join(f"-L dependency={folder}" for folder in {file.parent for _, file in files})
     crates = " ".join(f"--extern {name}={libraries[name]}" for name in ("everlock", "tokio", "tokio_util", "rustls"))
     code = surrounded("examples.rs")
     # The features `internal` and `test-util` add only these two modules, so no example needs them.
     assert not re.search(r"\b(internal|testing)::", code)
     assert "(7101..=7105)" in code
     source = t.write("app/examples.rs", code.replace("(7101..=7105)", f"({t.port(7101)}..={t.port(7105)})"))
-    options = f"--edition 2024 --cap-lints allow -C strip=debuginfo -L dependency={Path(libraries['tokio']).parent}"
+    options = f"--edition 2024 --cap-lints allow -C strip=debuginfo {folders}"
     build(ROOT, f"rustc {options} {crates} {source} --out-dir {app}")
 
     ports = range(7101, 7106)

@@ -106,7 +106,7 @@ fn serve(locks: &Redlock, held: Option<&Held>) {
         }
         let words: Vec<_> = line.split_whitespace().collect();
         let [name, kind, wait, lease, min_hold, ref limit @ ..] = words[..] else { return };
-        let name = std::env::var("NAME_PREFIX").map(|it| it + ":").unwrap_or_default() + name;
+        let name = std::env::var("NAME_PREFIX").map_or_default(|it| it + ":") + name;
         let name = name.as_str();
         // The handles have the same setters, but no common trait.
         macro_rules! with_options {

@@ -56,7 +56,7 @@ impl RedlockBuilder {
 
     /// The stale time of a single URL.
     pub(crate) fn stale_time(&self) -> std::time::Duration {
-        self.only_target().map(|target| target.statements).unwrap_or_default().stale_time
+        self.only_target().map_or_default(|target| target.statements).stale_time
     }
 
     /// Whether a single URL has an IP address, `localhost` or a socket.

@@ -48,8 +48,7 @@ impl AttemptHost {
         ticket: Option<&Arc<Ticket>>,
         is_wanted: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     ) -> Self {
-        let (request, ticket) =
-            (Arc::clone(request), ticket.map(Arc::downgrade).unwrap_or_default());
+        let (request, ticket) = (Arc::clone(request), ticket.map_or_default(Arc::downgrade));
         Self { request, ticket, is_wanted, pass: Mutex::default(), validity: OnceLock::new() }
     }
 

@@ -219,9 +219,9 @@ impl LockRef {
     }
 
     /// Ends the validity of several locks, and returns each lock to release.
-    pub(crate) fn take_apart(self) -> SmallVec<[Self; 1]> {
+    pub(crate) fn take_apart(self) -> SmallVec<Self, 1> {
         if self.is_one() {
-            return SmallVec::from_buf([self]);
+            return SmallVec::from([self]);
         }
         self.end(0);
         self.parts().iter().map(|part| part.held.clone()).collect()

@@ -92,7 +92,7 @@ impl Validity {
         let until = nanos(until).min(self.shared.limit.load(Ordering::Acquire));
         let longer = |present| (present > nanos(now)).then_some(until.max(present));
         // A validity that has ended is not extended.
-        let _ = self.shared.until.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer);
+        let _ = self.shared.until.try_update(Ordering::AcqRel, Ordering::Acquire, longer);
     }
 
     /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock was

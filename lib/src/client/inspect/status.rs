@@ -35,7 +35,8 @@ pub struct LockStatus {
     pub permits_held: u32,
     /// These owners, the one that has held the lock longest first.
     pub holders: Vec<Holder>,
-    /// The number of writers that wait for them, and keep new readers and permits out.
+    /// The number of writers that wait for them, and keep new readers and permits out. A writer that waits
+    /// behind another one of its client may be missing.
     pub writers_waiting: u32,
     /// What nodes have of the lock besides the values of its holders.
     pub leftovers: Vec<Leftover>,

@@ -22,6 +22,10 @@ pub(crate) fn crypto_provider() -> Result<Arc<CryptoProvider>, &'static str> {
 pub(super) fn current() -> Result<Arc<CryptoProvider>, &'static str> {
     let provider = CryptoProvider::get_default().cloned();
     #[cfg(not(everlock_own_tls))]
+    #[allow(
+        deprecated,
+        reason = "`ring` lacks post-quantum algorithms, but builds for each target"
+    )]
     let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
     provider.ok_or(MISSING)
 }

@@ -53,7 +53,7 @@ pub(crate) struct CachedMarker {
 
 impl CachedMarker {
     pub(crate) fn new(state: Option<Marked>, now: Moment) -> Self {
-        let (marker, time) = state.map(|it| (it.stored, it.time)).unwrap_or_default();
+        let (marker, time) = state.map_or_default(|it| (it.stored, it.time));
         Self { text: None, marker, read_at: now, time, has_news: false }
     }
 

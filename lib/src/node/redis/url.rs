@@ -180,7 +180,7 @@ impl Target {
 
     /// An address that all URLs of one server share. It does not depend on the order of their hosts, or on a failover.
     pub(crate) fn address(&self) -> String {
-        let first = |first: Option<&Address>| first.map(ToString::to_string).unwrap_or_default();
+        let first = |first: Option<&Address>| first.map_or_default(ToString::to_string);
         match &self.servers {
             NamedServers::One(address) => address.to_string(),
             NamedServers::Sentinel { sentinels, name } => {

@@ -101,7 +101,7 @@ impl ClusterMonitor {
                     return false;
                 };
                 let changed = |before| Some(next(before, event)).filter(|after| *after != before);
-                state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed).is_ok()
+                state.try_update(Ordering::Relaxed, Ordering::Relaxed, changed).is_ok()
             }
         }
     }

@@ -78,7 +78,7 @@ fn describe_round(work: &Work) -> String {
         other => panic!("{other:?} is no acquire"),
     };
     assert!(round_id.number() >= token.as_u64(), "the sequence number is below the token: {op:?}");
-    let ticket = turn.map(|turn| format!(" and ticket {}", turn.ticket)).unwrap_or_default();
+    let ticket = turn.map_or_default(|turn| format!(" and ticket {}", turn.ticket));
     let deferred =
         (0..3).filter(|node| route.defers(*node)).map(|node| format!(" (N{} later)", node + 1));
     format!("{verb} {token}{ticket}{}", deferred.collect::<Vec<_>>().concat())

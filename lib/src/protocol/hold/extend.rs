@@ -93,7 +93,7 @@ pub(crate) struct Extend {
     number: u64,
     started: Moment,
     /// Late replies to that round, until its outcome is known.
-    unread: SmallVec<[(usize, Vote, Details); 2]>,
+    unread: SmallVec<(usize, Vote, Details), 2>,
     /// The caller's step, until an inspection has shown that later values belong to its acquisition.
     step: Option<u64>,
     /// The repetitions of step 2.

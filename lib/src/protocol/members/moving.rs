@@ -95,7 +95,7 @@ impl Stage {
 
     /// The text with this marker inside.
     pub(crate) fn around(&self, marker: Option<&StoredMarker>) -> String {
-        let inner = marker.map(ToString::to_string).unwrap_or_default();
+        let inner = marker.map_or_default(ToString::to_string);
         match self {
             Self::Plain => inner,
             Self::Retired(id) => format!("retired {id} {inner}"),

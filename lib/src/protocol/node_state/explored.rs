@@ -309,7 +309,7 @@ impl Node {
     }
 
     fn highest(&self) -> FencingToken {
-        let base = self.0.marker().map(|marker| marker.floor_base).unwrap_or_default();
+        let base = self.0.marker().map_or_default(|marker| marker.floor_base);
         self.0.highest_token(FencingToken::MAX).max(base)
     }
 

@@ -136,7 +136,7 @@ impl NodeState {
                 vote.unwrap_or_else(|refusal| reading.guarded(false).unwrap_or(refusal))
             }
             Op::ExtendShare { owner, is_upgrade, number, began_by, lease, .. } => {
-                let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
+                let max_lease = reading.marker.map_or_default(StoredMarker::max_lease);
                 let extend = |remaining| lease.apply_to(remaining, max_lease);
                 let vote = self.extend_entry(
                     now,

@@ -138,7 +138,7 @@ impl NodeState {
         }
         let holders = self.shares.get_mut(lock);
         let (mut has_changed, has_writer) =
-            holders.map(|all| all.trim_stale(owner.as_str(), permits, cutoff)).unwrap_or_default();
+            holders.map_or_default(|all| all.trim_stale(owner.as_str(), permits, cutoff));
         let has_entries = self.shares.get(lock).is_some_and(|all| !all.entries.is_empty());
         let holder = HolderId::of_lock(owner.as_str());
         let is_released =

@@ -41,7 +41,7 @@ impl Tombstones {
         if up_to > reading.time.plus(TOKEN_LEAD).as_micros() {
             return Vote::Absent;
         }
-        let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
+        let max_lease = reading.marker.map_or_default(StoredMarker::max_lease);
         self.store(reading.time, key, Tombstone::entry(up_to), max_lease);
         Vote::Granted
     }

@@ -45,7 +45,7 @@ pub struct Replies {
     all: Vec<Option<(Reply, Span)>>,
     pending: usize,
     /// The generations of the replies that have them, with their nodes.
-    generations: SmallVec<[(usize, Arc<Generations>); 3]>,
+    generations: SmallVec<(usize, Arc<Generations>), 3>,
     /// The permits of the replies that have them, with their nodes.
     permits: Vec<(usize, Arc<PermitNumbers>)>,
     /// The permits of entries that another request of the owner has stored, with their nodes. No vote counts for these.
@@ -267,6 +267,6 @@ impl Replies {
         let agreeing = self.all.iter().flatten();
         let agreeing = agreeing.filter(|(_, shift)| agreed.includes(*shift));
         let times = agreeing.filter_map(|(reply, _)| Some(reply.clock?.common_time()));
-        median_of(&mut times.collect::<SmallVec<[_; 7]>>())
+        median_of(&mut times.collect::<SmallVec<_, 7>>())
     }
 }

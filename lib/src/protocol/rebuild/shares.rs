@@ -70,7 +70,7 @@ pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<EndedSha
     let held = by_owner([copies]);
     let ended = |own: &StoredShare| match held.get(&own.id()).and_then(|all| all.first()) {
         Some(copy) if copy.permits.contains(&own.permits) => None,
-        copy => Some((own.id(), copy.map(|it| it.permits.numbers.clone()).unwrap_or_default())),
+        copy => Some((own.id(), copy.map_or_default(|it| it.permits.numbers.clone()))),
     };
     own.iter().filter_map(ended).collect()
 }

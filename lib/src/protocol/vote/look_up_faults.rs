@@ -52,7 +52,7 @@ pub(crate) fn is_warning(text: &str) -> bool {
 pub(crate) fn refusal(fault: Option<&Fault>, longest_lease: Duration) -> Fault {
     let kind =
         if longest_lease.is_zero() { FaultKind::Unreachable } else { FaultKind::Unconfirmed };
-    Fault::unsent(kind, fault.map(warning).unwrap_or_default())
+    Fault::unsent(kind, fault.map_or_default(warning))
 }
 
 impl Fault {

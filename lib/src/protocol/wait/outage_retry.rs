@@ -131,7 +131,7 @@ pub(crate) enum OutageRetry {
 impl OutageRetry {
     /// For a single try. It waits for a new connection from `reconnects_from` on, if that is given.
     pub(crate) fn of_single_try(patient_until: Moment, reconnects_from: Option<Moment>) -> Self {
-        let reconnects_until = reconnects_from.map(|at| at + RECONNECT_WITHIN).unwrap_or_default();
+        let reconnects_until = reconnects_from.map_or_default(|at| at + RECONNECT_WITHIN);
         Self::SingleTry { patient_until, reconnects_until }
     }
 

@@ -80,7 +80,7 @@ mod tests {
 
     /// Whether each of these releases wakes waiters. Zero stands for a new subscription.
     fn wakes(quorum: &mut ReleaseQuorum, releases: &[(usize, u64)]) -> Vec<bool> {
-        let number = |number: u64| Some(number).filter(|_| number > 0);
+        let number = |number: u64| (number > 0).then_some(number);
         let record = |(node, release): &(usize, u64)| quorum.record(*node, number(*release));
         releases.iter().map(record).collect()
     }

@@ -23,8 +23,8 @@ async fn only_names_that_look_like_keys_cause_the_warning() {
     let own = || Redlock::builder().global_prefix("Shop").identity("web");
     assert_eq!(warnings(own(), &["Shop:web:x"]).await.len(), 1);
     assert_eq!(warnings(Redlock::builder(), &["Evermind:tenant:x"]).await.len(), 1);
-    assert!(warnings(own(), &["Shop:orders:x", "Evermind:x", "x:Shop:web:y"]).await.is_empty());
-    assert!(warnings(bare(), &["Evermind:anonymous:x"]).await.is_empty());
+    assert_eq!(warnings(own(), &["Shop:orders:x", "Evermind:x", "x:Shop:web:y"]).await, [""; 0]);
+    assert_eq!(warnings(bare(), &["Evermind:anonymous:x"]).await, [""; 0]);
 }
 
 #[test]

@@ -188,7 +188,7 @@ async fn the_observer_gets_one_event_for_the_end_of_each_guard() {
 
     let guard = client.lock("released", options()).await.unwrap();
     sleep(held).await;
-    assert!(ended().concat().is_empty());
+    assert_eq!(ended().concat(), [Duration::ZERO; 0]);
     guard.release().await.unwrap();
     drop(client.lock("dropped", options()).await.unwrap());
     let [lost, released] = ended();

@@ -121,7 +121,7 @@ async fn any_client_can_continue_a_list_for_ten_minutes() {
     let all = hold(&one, "k", MANY).await;
     assert_eq!(names(&other, "").await, all);
     let cursor = one.list("", None).await.unwrap().cursor.unwrap();
-    assert!(!other.list("", Some(&cursor)).await.unwrap().locks.is_empty());
+    assert_ne!(other.list("", Some(&cursor)).await.unwrap().locks, []);
     sleep(11 * MINUTE).await;
     is_bad_cursor(other.list("", Some(&cursor)).await, "older than ten minutes");
 }

@@ -70,7 +70,7 @@ fn a_seed_gives_the_same_schedule_every_time() {
             let differing = lines.find(|(one, other)| one != other);
             assert_eq!(differing, None, "{kept:?}, seed {seed}");
             assert_eq!(one, other, "{kept:?}, seed {seed}");
-            assert!(!one.trace.is_empty());
+            assert_ne!(one.trace, [""; 0]);
         }
     }
 }

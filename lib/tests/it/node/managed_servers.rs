@@ -35,7 +35,7 @@ async fn a_server_without_a_needed_command_is_refused_with_the_remedy() {
     {
         let cluster = renamed(1, &[command]);
         is_refused(&cluster.urls(), &format!("lacks {lacks}: use Redis 6.2 or later")).await;
-        assert!(cluster[0].keys().is_empty());
+        assert_eq!(cluster[0].keys(), [""; 0]);
     }
 }
 
@@ -62,7 +62,7 @@ async fn a_server_with_a_fixed_run_id_is_refused_even_if_eviction_is_allowed() {
         let allowing = bare().node_urls([hosted.url()]).allow_eviction(true).initialise_new(None);
         let error = allowing.connect().await.unwrap_err().to_string();
         assert!(error.contains("a restart or a failover could not be noticed"), "{error}");
-        assert!(server.keys().is_empty());
+        assert_eq!(server.keys(), [""; 0]);
     }
 }
 

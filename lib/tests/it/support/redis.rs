@@ -122,7 +122,7 @@ pub(crate) async fn held_everywhere(cluster: &RedisCluster, grant: &Grant) {
 /// The keys of locks and of their queues on one server, without tokens and the marker. A server that is down
 /// has none.
 pub(crate) fn locks_on(server: &RedisServer) -> Vec<String> {
-    let mut keys = server.pid().map(|_| server.keys()).unwrap_or_default();
+    let mut keys = server.pid().map_or_default(|_| server.keys());
     keys.retain(|key| !key.contains('~') || key.contains("~queue") || key.contains("~beats"));
     keys
 }

@@ -37,7 +37,7 @@ impl Clients {
         let hosts: Vec<_> =
             self.hosts.iter().take(MOST_HOSTS).map(|it| printable::line(it)).collect();
         let more = Some(self.hosts.len() - hosts.len()).filter(|more| *more > 0);
-        let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();
+        let more = more.map_or_default(|more| format!(" and {more} more"));
         format!("  {name}: {}, from {}{more}", self.connections, hosts.join(", "))
     }
 }

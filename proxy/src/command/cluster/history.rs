@@ -45,9 +45,9 @@ impl Period {
 
     /// Such as `from 2027-01-01T04:00:00Z until 2027-01-01T04:00:32Z (32s): the server was restarted or replaced`.
     pub(super) fn text(&self) -> String {
-        let from = self.from.as_ref().map(|from| format!("from {from} ")).unwrap_or_default();
+        let from = self.from.as_ref().map_or_default(|from| format!("from {from} "));
         let rounded = |time: Duration| Duration::from_secs(time.as_secs().max(1));
-        let length = self.length.map(|it| format!(" ({})", shown(rounded(it)))).unwrap_or_default();
+        let length = self.length.map_or_default(|it| format!(" ({})", shown(rounded(it))));
         format!("{from}until {}{length}: {}", self.until, self.why)
     }
 }

@@ -203,7 +203,7 @@ fn show_moved(moved: &Moved, took: Duration) -> ExitCode {
     let is_ready = moved.overview.has_quorum();
     let wait = if is_ready { Some(Duration::ZERO) } else { waits.max() };
     if !is_ready {
-        let until = wait.map(|wait| format!(" for {} s", wait.as_secs() + 1)).unwrap_or_default();
+        let until = wait.map_or_default(|wait| format!(" for {} s", wait.as_secs() + 1));
         lines.push(format!(
             "note: old or new nodes have lost data, so no locks are granted{until}; `everlock cluster \
              status` with the new nodes says more"

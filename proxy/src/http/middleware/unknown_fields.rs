@@ -203,6 +203,6 @@ mod tests {
 
     #[test]
     fn escaped_names_are_known() {
-        assert!(warnings(Operation::Status, br#"{"\u006bey":"k"}"#).is_empty());
+        assert_eq!(warnings(Operation::Status, br#"{"\u006bey":"k"}"#), [""; 0]);
     }
 }

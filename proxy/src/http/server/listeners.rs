@@ -48,7 +48,11 @@ impl Listeners {
     /// # Errors
     ///
     /// The first address that can't be used, with the reason.
-    #[allow(clippy::unused_async, reason = "it needs a runtime, and callers await it")]
+    #[allow(
+        clippy::unused_async,
+        clippy::unused_async_trait_impl,
+        reason = "it needs a runtime, and callers await it"
+    )]
     pub async fn bind(
         listen: &[Listen],
         socket_mode: u32,

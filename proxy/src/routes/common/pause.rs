@@ -28,7 +28,7 @@ pub(crate) struct PauseNotice {
 
 impl PauseNotice {
     pub(crate) fn of(pause: &Pause) -> Self {
-        let cause = pause.cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+        let cause = pause.cause.map_or_default(|cause| format!(" ({cause})"));
         let holders = match (pause.has_reclaims, pause.forbids_reclaims) {
             (true, false) => "keep their locks by renewing them, and can release them",
             (true, true) => {

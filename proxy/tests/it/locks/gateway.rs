@@ -52,7 +52,7 @@ impl Gateway {
                 let sent = request.into_body().collect().await.unwrap().to_bytes();
                 let answer = client.post(&path, sent).await;
                 let spoil = left
-                    .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+                    .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
                     .is_ok();
                 let (status, body) = if spoil {
                     (status, Bytes::from_static(body.as_bytes()))

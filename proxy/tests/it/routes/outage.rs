@@ -147,7 +147,7 @@ async fn attempts_that_time_out_leave_no_key() {
     let traffic = tokio::spawn({
         let client = client.clone();
         async move {
-            for round in 0.. {
+            for round in 0..u32::MAX {
                 let key = format!("other{}", round % 10);
                 client.acquire(json!({"key": key, "uuid": "u", "lease": 1_000})).await;
                 client.release(&key, "u").await;

@@ -58,6 +58,10 @@ impl TlsClient {
         for path in authorities {
             roots.add(CertificateDer::from_pem_file(path).unwrap()).unwrap();
         }
+        #[allow(
+            deprecated,
+            reason = "`ring` lacks post-quantum algorithms, but builds for each target"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)

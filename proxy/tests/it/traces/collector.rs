@@ -93,6 +93,10 @@ impl Collector {
         let chain = CertificateDer::pem_file_iter(files.certificate()).unwrap();
         let chain = chain.map(Result::unwrap).collect();
         let key = PrivateKeyDer::from_pem_file(files.key()).unwrap();
+        #[allow(
+            deprecated,
+            reason = "`ring` lacks post-quantum algorithms, but builds for each target"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

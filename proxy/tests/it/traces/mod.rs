@@ -149,7 +149,7 @@ async fn spans_contain_the_outcome() {
     assert_eq!(nowhere.get("http.response.status_code"), "404");
     assert_eq!(nowhere.get("http.route"), "");
     assert_eq!(nowhere.get("url.path"), "");
-    assert!(nowhere.parent.is_empty());
+    assert_eq!(nowhere.parent, "");
 }
 
 #[tokio::test]

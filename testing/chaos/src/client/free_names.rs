@@ -14,7 +14,7 @@ const KINDS: [Kind; 4] = [Kind::Plain, Kind::Plain, Kind::Reader, Kind::Permit];
 
 pub(super) async fn take(config: &Config, notes: &Notes, locks: &impl Locks) {
     let dice = Dice::stream(config.seed, STREAM);
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         let name = format!("free-{}-{number}", config.id);
         let from = now();
         match locks.acquire_free(&name, KINDS[dice.index(KINDS.len())]).await {

@@ -42,7 +42,7 @@ impl<L: Locks> Holder<'_, L> {
         let (kind, longest) = HOLDS[self.number];
         // With a longer lease, the holds must span a longer pause.
         let longest = longest * self.config.long_lease.as_secs() / LONG_LEASE.as_secs();
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             let owner = format!("{}-holder{}-{round}", self.config.id, self.number);
             let request = AcquireRequest {
                 worker: 0,
@@ -104,7 +104,7 @@ impl<L: Locks> Holder<'_, L> {
         let kind = HOLDS[self.number].0.into();
         self.notes.add(&Note::Held { hold: hold.clone(), kind, permit, fresh: true });
         // Other holders of a shared lock may get higher tokens meanwhile.
-        let first_asked = Some(hold.asked).filter(|_| HOLDS[self.number].0 != Kind::Plain);
+        let first_asked = (HOLDS[self.number].0 != Kind::Plain).then_some(hold.asked);
         while hold.acquired < until {
             hold = self.renew(grant, hold).await?;
             self.notes.add(&Note::Renewed { from: hold.asked, until: hold.acquired });

@@ -55,7 +55,7 @@ pub(super) async fn serve(addr: SocketAddr, switches: Arc<Switches>) {
             }
         }
         if door == Door::Open {
-            for client in listener.map(queued).unwrap_or_default() {
+            for client in listener.map_or_default(queued) {
                 switches.accepted.fetch_add(1, Ordering::Relaxed);
                 connections.spawn(connect(client, Arc::clone(&switches)));
             }

@@ -30,7 +30,7 @@ impl Default for Scripts {
         lua.load(API).exec().unwrap();
         {
             let sha1hex = lua.create_function(|_, text: String| Ok(sha1(&text))).unwrap();
-            let redis: mlua::Table<'_> = lua.globals().get("redis").unwrap();
+            let redis: mlua::Table = lua.globals().get("redis").unwrap();
             redis.set("sha1hex", sha1hex).unwrap();
         }
         Self { lua, loaded: BTreeMap::new() }
@@ -64,15 +64,15 @@ impl Scripts {
         let (lua, globals) = (&self.lua, self.lua.globals());
         let answer = lua.scope(|scope| {
             // Numbers become texts as in Redis: Lua itself would keep only 14 digits.
-            let call = scope.create_function_mut(|lua, words: Variadic<Value<'_>>| {
+            let call = scope.create_function_mut(|lua, words: Variadic<Value>| {
                 let words: Vec<_> = words.iter().map(word).collect();
                 let words: Vec<_> = words.iter().map(String::as_str).collect();
                 to_lua(lua, execute(&words))
             })?;
-            globals.get::<_, mlua::Table<'_>>("redis")?.set("pcall", call)?;
+            globals.get::<mlua::Table>("redis")?.set("pcall", call)?;
             globals.set("KEYS", keys.to_vec())?;
             globals.set("ARGV", args.to_vec())?;
-            let script: Function<'_> = lua.registry_value(&self.loaded[hash].1)?;
+            let script: Function = lua.registry_value(&self.loaded[hash].1)?;
             from_lua(script.call(())?)
         });
         answer.unwrap_or_else(|error| panic!("{keys:?} {args:?}: {error}"))
@@ -83,7 +83,7 @@ pub(super) fn sha1(text: &str) -> String {
     sha1_smol::Sha1::from(text).digest().to_string()
 }
 
-fn word(value: &Value<'_>) -> String {
+fn word(value: &Value) -> String {
     match value {
         Value::String(text) => text.to_str().unwrap().to_owned(),
         Value::Integer(number) => number.to_string(),
@@ -92,7 +92,7 @@ fn word(value: &Value<'_>) -> String {
     }
 }
 
-fn to_lua(lua: &Lua, answer: Answer) -> mlua::Result<Value<'_>> {
+fn to_lua(lua: &Lua, answer: Answer) -> mlua::Result<Value> {
     Ok(match answer {
         Answer::Nil => Value::Boolean(false),
         Answer::Int(number) => Value::Integer(number),
@@ -110,14 +110,14 @@ fn to_lua(lua: &Lua, answer: Answer) -> mlua::Result<Value<'_>> {
     })
 }
 
-fn from_lua(value: Value<'_>) -> mlua::Result<Answer> {
+fn from_lua(value: Value) -> mlua::Result<Answer> {
     Ok(match value {
         Value::Nil | Value::Boolean(false) => Answer::Nil,
         Value::Boolean(true) => Answer::Int(1),
         Value::Integer(number) => Answer::Int(number),
         #[expect(clippy::cast_possible_truncation, reason = "Redis drops the fraction, too")]
         Value::Number(number) => Answer::Int(number as i64),
-        Value::String(text) => Answer::text(text.to_str()?),
+        Value::String(text) => Answer::text(&*text.to_str()?),
         Value::Table(table) => match (table.get("err")?, table.get("ok")?) {
             (Some(error), _) => Answer::Error(error),
             (_, Some(status)) => Answer::Status(status),

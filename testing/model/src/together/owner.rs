@@ -194,7 +194,7 @@ impl Config {
 
     fn plan_copies(&self, state: &mut State, proxy: usize, copy: Order, confirmed: Set) {
         let copying = Copying { proxy, copy, confirmed, is_sent: false };
-        state.copying = Some(copying).filter(|_| self.copies && confirmed != ALL);
+        state.copying = (self.copies && confirmed != ALL).then_some(copying);
     }
 
     fn extend(&self, state: &mut State, (kind, step): (Kind, Option<u8>), clock: Clock, on: Set) {

@@ -259,7 +259,7 @@ impl CopyTable {
     pub(super) fn lacking(&mut self, lock: &HeldLock) -> BTreeSet<usize> {
         let entry = self.entry(lock.hold());
         let entry = entry.filter(|entry| entry.lock.valid_until == lock.valid_until);
-        entry.map(|entry| entry.lacking.clone()).unwrap_or_default()
+        entry.map_or_default(|entry| entry.lacking.clone())
     }
 
     /// Notes a copy that is about to be sent.

@@ -146,6 +146,7 @@ impl<'a> Pair<'a> {
     }
 
     /// Takes all steps, up to the first difference.
+    #[allow(clippy::result_large_err, reason = "a run has one result")]
     pub(super) async fn run(&mut self) -> Result<(), Difference> {
         while let Some(now) = self.steps.tick(&self.contents) {
             *self.clock.0.lock() = now;
@@ -310,7 +311,7 @@ impl<'a> Pair<'a> {
         is_current: bool,
         latest: WallTime,
     ) -> Result<(), String> {
-        let present = self.contents.marker.as_ref().map(ToString::to_string).unwrap_or_default();
+        let present = self.contents.marker.as_ref().map_or_default(ToString::to_string);
         let (before, after) = (if is_current { &present } else { "another" }, marker.to_string());
         let call = commands::mark(&self.server.connection.keys, before, &after, latest);
         let is_written = is_current && self.now() <= latest;

@@ -71,7 +71,7 @@ pub(super) struct TestServer {
 
 fn known(marker: Option<&StoredMarker>) -> KnownState {
     KnownState {
-        max_lease: marker.map(StoredMarker::max_lease).unwrap_or_default(),
+        max_lease: marker.map_or_default(StoredMarker::max_lease),
         may_be_paused: marker.is_none_or(StoredMarker::has_reclaims),
     }
 }
@@ -201,8 +201,7 @@ impl TestServer {
     ) -> (Reply, Details) {
         let run = &ServerRun::new(&self.connection.run_id);
         let highest_time = marker.map_or(time, |stored| stored.marker.highest_time);
-        let reading =
-            Some(Reading { time, marker, run, highest_time }).filter(|_| op.needs_marker());
+        let reading = op.needs_marker().then_some(Reading { time, marker, run, highest_time });
         let reply = replies::reply(op, answers, reading.as_ref());
         let permits = shares::permits(op, answers, &reply.vote).map(Arc::new);
         let number = replies::number_of(op, answers, reading.as_ref());

@@ -194,7 +194,7 @@ fn failure(views: &Views, faults: &[(Address, Fault)], needs_majority: bool) -> 
         Some(answers) if needs_majority && heard >= majority(all) => format!(
             "only {answers} of {all} Sentinels answer, and a client needs a majority: list each \
              Sentinel in the URL, and let this client reach them{}",
-            fault.map(|fault| format!(" ({})", fault.detail)).unwrap_or_default()
+            fault.map_or_default(|fault| format!(" ({})", fault.detail))
         ),
         _ => format!(
             "a Sentinel answers, but it hears only {heard} of {all} Sentinels, so it may have missed \

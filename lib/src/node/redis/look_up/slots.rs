@@ -208,7 +208,7 @@ impl SharedRoute for HashSlot {
                 primary.look_up().await?;
             }
             // No server has an empty run id, so a session without a connection to that primary ends.
-            Ok(primary.present().map(|connection| connection.run_id).unwrap_or_default())
+            Ok(primary.present().map_or_default(|connection| connection.run_id))
         };
         found.boxed()
     }

@@ -220,7 +220,7 @@ fn acquire(
     mode: AcquireMode,
     turn: Option<&Turn>,
 ) {
-    let [queue, expiry] = turn.map(|_| queue_keys(keys, resource)).unwrap_or_default();
+    let [queue, expiry] = turn.map_or_default(|_| queue_keys(keys, resource));
     let key = keys.of(resource.as_str());
     let sign = [keys.prefix(), &resource.companion(unconverted::SUFFIX)].concat();
     let all = [&key, keys.tokens(), keys.marker(), &sign, &queue, &expiry];

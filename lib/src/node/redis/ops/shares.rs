@@ -183,9 +183,8 @@ fn is_usual(take: &Take, round_id: Call, token: FencingToken) -> bool {
 
 fn terms(take: &Take) -> String {
     let (count, (lowest, highest)) = (take.access.count(), take.access.range().into_inner());
-    let taken =
-        take.taken.as_ref().map(|it| format!("={}", PermitNumbers::text(it))).unwrap_or_default();
-    let follows = take.follows.map(|step| format!("@{step:016}")).unwrap_or_default();
+    let taken = take.taken.as_ref().map_or_default(|it| format!("={}", PermitNumbers::text(it)));
+    let follows = take.follows.map_or_default(|step| format!("@{step:016}"));
     let adopts = if take.adopts { "!" } else { "" };
     format!("{count} {lowest} {highest} {}{adopts}{follows}{taken}", u8::from(take.is_downgrade))
 }

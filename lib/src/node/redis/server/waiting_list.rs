@@ -24,7 +24,7 @@ impl Server {
 
 /// The call of `waiting_list.lua`, which has this `code`.
 pub(crate) fn call(code: &Script, keys: &Keys, lock: &Resource, change: PlaceChange) -> Pipeline {
-    let text = |place: Option<Place>| place.map(|it| it.to_string()).unwrap_or_default();
+    let text = |place: Option<Place>| place.map_or_default(|it| it.to_string());
     let key = |suffix| [keys.prefix(), &lock.companion(suffix)].concat();
     let mut write = Pipeline::new();
     script(&mut write, code, &["", "~holders", "~slots", "~waiting"].map(key))

@@ -64,7 +64,7 @@ fn section(request: &QueuedOp, sharing: Sharing) -> Section {
 }
 
 /// The section of each request. It comes after those of earlier requests for its lock, or is the last one.
-fn sections(requests: &[QueuedOp], sharing: Sharing) -> SmallVec<[Section; 16]> {
+fn sections(requests: &[QueuedOp], sharing: Sharing) -> SmallVec<Section, 16> {
     // A write has so few requests that chosen collisions do no harm.
     let mut last = HashMap::with_capacity_and_hasher(requests.len(), FixedState::default());
     let of = |request: &'_ QueuedOp, earlier: &mut Option<Section>| {

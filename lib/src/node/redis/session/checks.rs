@@ -68,7 +68,7 @@ impl Session<'_> {
     pub(super) fn checked(&mut self, check: Check) {
         let Check { facts: Facts { server: facts, changes, .. }, admission, state } = check;
         self.task.hints.lock().checked.clone_from(&state);
-        let took = state.as_ref().map(Checked::round_trip).unwrap_or_default();
+        let took = state.as_ref().map_or_default(Checked::round_trip);
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
         if state.is_some() {

@@ -94,7 +94,7 @@ impl Target {
         let named = targets.iter().flatten().filter_map(|target| target.identity.as_ref());
         let scope = crate::config::scope::GivenScope::default().with_identities(named);
         let identity = scope.map_err(|problem| problem.to_string())?.identity;
-        let statements = targets[0].as_ref().map(|first| first.statements).unwrap_or_default();
+        let statements = targets[0].as_ref().map_or_default(|first| first.statements);
         let one = |target: Result<Self, String>| match target? {
             Self { servers: NamedServers::One(address), access, prefix, .. } => {
                 Ok((address, access, prefix))

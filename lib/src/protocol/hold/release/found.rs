@@ -1,6 +1,6 @@
 //! What the rounds of a release and their late replies have found on each node.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::denial::Deletion;
 use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
@@ -18,11 +18,11 @@ struct OnNode {
 }
 
 #[derive(Clone)]
-pub(super) struct Found(SmallVec<[OnNode; 5]>);
+pub(super) struct Found(SmallVec<OnNode, 5>);
 
 impl Found {
     pub(super) fn nothing(nodes: usize) -> Self {
-        Self(smallvec![OnNode::default(); nodes])
+        Self(std::iter::repeat_n(OnNode::default(), nodes).collect())
     }
 
     pub(super) fn note_deleted(&mut self, node: usize) {

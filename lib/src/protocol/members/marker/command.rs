@@ -180,7 +180,7 @@ fn guard(marker: &mut Option<Marker>, run_id: &str, now: WallTime, loss: DataLos
     // No guard is longer than the maximum lease: a later `voting_from` comes from a clock that was wrong. A
     // client that notices the loss later never prolongs a guard.
     let longest = now.plus(cluster.max_lease);
-    let standing = marker.as_ref().map(|present| present.voting_from).unwrap_or_default();
+    let standing = marker.as_ref().map_or_default(|present| present.voting_from);
     let voting_from = lost_at.min(now).plus(cluster.max_lease);
     // The node's clock may be behind after a restart, and tokens follow the other nodes' clocks.
     let since = now.saturating_since(lost_at);

@@ -112,4 +112,4 @@ pub(crate) enum Exit<L> {
 }
 
 /// Most events have two actions at most, which need no allocation.
-pub(crate) type Actions<W, L> = SmallVec<[Action<W, L>; 2]>;
+pub(crate) type Actions<W, L> = SmallVec<Action<W, L>, 2>;

@@ -75,7 +75,7 @@ async fn a_client_restores_its_layout_and_stops_if_another_one_is_stored() {
 async fn an_emptied_group_beside_others_is_not_taken_for_a_new_one() {
     let redis = ClusterMode::start(2, 0);
     let options = new_servers();
-    assert!(operator([redis.url()]).init_with(options).await.unwrap().guarded.is_empty());
+    assert_eq!(operator([redis.url()]).init_with(options).await.unwrap().guarded, []);
     redis.server(1).command(&["FLUSHALL"]);
     let again = operator([redis.url()]).init_with(options).await.unwrap();
     assert_eq!(again.guarded.len(), 1, "{again:?}");

@@ -102,7 +102,7 @@ impl Steps {
         // Under a placeholder, a server would forget the recent tokens at some time after the last entry.
         let has_recent =
             data.records.iter().any(|(_, it, _)| matches!(it, Record::Base | Record::Recent));
-        let shares = Some(shares).filter(|_| has_recent || !self.dice.one_in(3));
+        let shares = (has_recent || !self.dice.one_in(3)).then_some(shares);
         let head =
             Entry::Held { number: entry.number(), since: Blocker::Placeholder.acquired_at() }
                 .head();
