@@ -13,7 +13,6 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use crate::bell::{Bell, Channel};
-use crate::gate::Pass;
 use crate::hold::Hold;
 use crate::local::Local;
 use crate::locked;
@@ -25,7 +24,7 @@ pub(crate) mod errors {
     pyo3::import_exception!(everlock._errors, LockLost);
     pyo3::import_exception!(everlock._errors, Unavailable);
 
-    /// An import at the first `raise` would give up the GIL after the function has returned its pass.
+    /// A fork during an import at the first `raise` would leave a child that hangs.
     pub(crate) fn import(py: pyo3::Python<'_>) {
         py.get_type::<ConfigurationError>();
         py.get_type::<Contended>();
@@ -117,7 +116,7 @@ impl Call {
     /// Waits without the GIL, and returns whether the call is done.
     fn wait(&self, py: Python<'_>, seconds: f64) -> PyResult<bool> {
         let (slot, _) = self.0.require()?;
-        Ok(Pass::new(py).detach(|| {
+        Ok(py.detach(|| {
             let (state, time) = (locked(&slot.state), duration(seconds));
             let waited = slot.done.wait_timeout_while(state, time, |state| !state.is_done);
             waited.unwrap_or_else(PoisonError::into_inner).0.is_done
@@ -136,7 +135,6 @@ impl Call {
     }
 
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let _pass = Pass::new(py);
         let outcome = locked(&self.0.require()?.0.state).outcome.take();
         let result = outcome
             .ok_or_else(|| PyRuntimeError::new_err("everlock has panicked: see stderr"))?(

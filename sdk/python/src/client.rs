@@ -13,7 +13,6 @@ use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
 use crate::call::{Call, duration};
-use crate::gate::Pass;
 use crate::hold::{Enclosing, Hold, Request};
 use crate::local::Local;
 use crate::manual::{Uncollected, held_by};
@@ -65,7 +64,6 @@ pub(crate) struct Settings {
 impl Settings {
     #[new]
     fn new(fields: &Bound<'_, PyAny>) -> PyResult<Self> {
-        let _pass = Pass::new(fields.py());
         let settings = ClientSettings::from(fields.extract::<Fields>()?);
         match settings.check() {
             Err(problem @ (ConfigError::BadUrl { .. } | ConfigError::NoNodes)) => {

@@ -7,8 +7,6 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple};
 
-use crate::gate::Pass;
-
 /// The attributes that the exits use.
 pub(crate) struct Names<'py> {
     present_frame: &'py Bound<'py, PyString>,
@@ -47,7 +45,6 @@ impl LockBase {
         _rest: &Bound<'_, PyTuple>,
     ) -> PyResult<()> {
         let py = this.py();
-        let _pass = Pass::new(py);
         let names = Names::get(py);
         let frame = this.call_method0(names.present_frame)?;
         let open = this.getattr(names.open)?.cast_into::<PyDict>()?;
@@ -89,7 +86,6 @@ impl HeldBase {
         kind: &Bound<'_, PyAny>,
         _rest: &Bound<'_, PyTuple>,
     ) -> PyResult<()> {
-        let _pass = Pass::new(this.py());
         let exited = this.call_method1(Names::get(this.py()).exit, (kind,));
         exited.map(drop).or_else(|error| abandon(this).and(Err(error)))
     }

@@ -16,7 +16,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::call::errors::LockLost;
 use crate::call::{Call, duration};
-use crate::gate::Pass;
 use crate::local::Local;
 use crate::locked;
 
@@ -101,7 +100,6 @@ impl Request {
         sharing: &Bound<'_, PyAny>,
         fields: &Bound<'_, PyAny>,
     ) -> PyResult<Self> {
-        let _pass = Pass::new(names.py());
         let (names, sharing, fields): (Vec<String>, Option<Sharing>, Fields) =
             (names.extract()?, sharing.extract()?, fields.extract()?);
         let names = names.into_iter().map(Resource::new).collect::<Result<Vec<_>, _>>();

@@ -4,7 +4,6 @@
 //! - That thread never calls Python, so renewals need no GIL. Python collects results and warnings.
 //! - A grant that nobody collects is released.
 //! - The child of a fork neither uses nor drops what it has inherited.
-//! - Code that may give up the GIL has a pass of `gate.rs`.
 //! - No Python object is made lazily for a static value: `statics.rs` makes them all during the import.
 
 // The tests are in Python. A test program of cargo could not be linked without an interpreter.
@@ -14,7 +13,6 @@ mod bell;
 mod call;
 mod client;
 mod exits;
-mod gate;
 mod hold;
 mod local;
 mod log;
@@ -26,7 +24,7 @@ mod statics;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-#[pyo3::pymodule(name = "_native")]
+#[pyo3::pymodule(name = "_native", gil_used = true)]
 mod native {
     use pyo3::prelude::*;
 
@@ -36,7 +34,6 @@ mod native {
         call::Call,
         client::{Client, Settings},
         exits::{HeldBase, LockBase},
-        gate::{close_gate, reset_gate},
         hold::{Hold, Request},
         log::Line,
         runtime::Runtime,

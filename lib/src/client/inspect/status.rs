@@ -28,7 +28,8 @@ pub struct LockStatus {
     pub holder: Option<Holder>,
     /// The number of requests that wait with [`fifo`](crate::AcquireOptions::fifo). Other waiters are not counted.
     pub queue_length: u32,
-    /// At least this many requests wait, counted [as in a list](crate::operator::ListedLock::waiters).
+    /// At least this many requests wait, counted [as in a list](crate::operator::ListedLock::waiters). For a free lock, only
+    /// [`Self::queue_length`] counts them.
     pub waiters: u32,
     /// The number of owners that hold the lock with [`permits`](crate::AcquireOptions::permits) or
     /// [`shared`](crate::AcquireOptions::shared).
@@ -113,13 +114,15 @@ impl Inspector {
         let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
         let leftovers = lasting_leftovers(group, &nodes, &keys, &answers).await.concat();
         let is_held = !possible.is_empty() || !holders.is_empty();
+        // A client listens for a moment after its last waiter has left, and would count as waiting for a free lock.
+        let waiters = seen.iter().map(|node| node.waiters).max().filter(|_| is_held);
         Ok(LockStatus {
             is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
             leftovers,
             paused_for,
             holder,
             queue_length: queue_length?,
-            waiters: seen.iter().map(|node| node.waiters).max().unwrap_or_default(),
+            waiters: waiters.unwrap_or_default(),
             permits_held,
             holders,
             writers_waiting,
