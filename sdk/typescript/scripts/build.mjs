@@ -1,4 +1,5 @@
 // Builds the package twice: dist/esm for `import`, and dist/cjs for `require`.
+// Node.js could require the first one, but loaders such as that of Jest can't by default.
 // Commit the result. npm 12 and pnpm run no script when they install from a clone or from git.
 
 import { execFileSync, execSync } from "node:child_process";
@@ -12,7 +13,7 @@ if (!existsSync(tsc)) {
 }
 // Deletes the files of older builds.
 rmSync("dist", { recursive: true, force: true });
-const commonjs = ["--noCheck", "--module", "commonjs", "--moduleResolution", "node10", "--verbatimModuleSyntax", "false"];
+const commonjs = ["--noCheck", "--module", "commonjs", "--verbatimModuleSyntax", "false"];
 for (const [folder, type, flags] of [["esm", "module", []], ["cjs", "commonjs", commonjs]]) {
   execFileSync(process.execPath, [tsc, "--outDir", `dist/${folder}`, ...flags], { stdio: "inherit" });
   writeFileSync(`dist/${folder}/package.json`, JSON.stringify({ type, sideEffects: false }));

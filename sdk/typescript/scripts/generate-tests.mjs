@@ -27,9 +27,8 @@ async function generateForHttp() {
   mkdirSync(folder);
   writeExamples(folder, "@everlock/client");
 
-  const { default: openapiTS, astToString } = await import("openapi-typescript");
-  const schema = await openapiTS(at("../../../docs/openapi.json"), { defaultNonNullable: false, immutable: true });
-  writeFileSync(new URL("schema.ts", folder), astToString(schema));
+  const { typesOf } = await import("./openapi/index.js");
+  writeFileSync(new URL("schema.ts", folder), await typesOf(at("../../../docs/openapi.json")));
 }
 
 function generateForAddon() {
@@ -54,6 +53,7 @@ function generateForAddon() {
   }
   symlinkSync(fileURLToPath(at("../node_modules/@opentelemetry")), new URL("node_modules/@opentelemetry", folder), "junction");
   const compilerOptions = {
+    target: "esnext",
     types: ["node"],
     typeRoots: ["../../../typescript/node_modules/@types"],
     rootDir: ".",

@@ -54,7 +54,7 @@ const pools: { http?: Pool; https?: Pool } = {};
 export function nodeTransport(given: Headers): Transport {
   const load = (globalThis as { process?: { getBuiltinModule?: Load } }).process?.getBuiltinModule;
   if (load === undefined) {
-    throw new ConfigurationError("nodeHttp needs Node.js 20.16, 22.3 or later: remove the option to use fetch");
+    throw new ConfigurationError("nodeHttp needs the modules of Node.js, which this runtime lacks: remove the option to use fetch");
   }
   // `fetch` ignores a `Host`, too. It would change the name that the server's certificate must have.
   const headers = { ...Object.fromEntries([...given].filter(([name]) => name !== "host")), "accept-encoding": "identity" };

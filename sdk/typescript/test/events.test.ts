@@ -9,7 +9,7 @@ import { type ClientOptions, ConfigurationError, ContendedError, FakeEverlock, I
 import { LockLostError, RateLimitedError, TimeoutError, UnavailableError } from "@everlock/client";
 import { SpanStatusCode, context as contexts, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
-import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-base";
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import { Everlock, anyServer, endpointOf, httpTest, isAboutNodes, linkTo } from "./client.js";
 import { refuse } from "./faults.js";
 import { type Server, eventually } from "./servers.js";
@@ -122,8 +122,7 @@ for (const Client of [Everlock, FakeEverlock]) {
     }
 
     for (const way of ["at once", "after an await"]) {
-      // Before Node.js 20.16 and 22.3, nothing can follow the hook.
-      test(`a lock that the hook takes ${way} has no events`, { skip: way !== "at once" && !("getBuiltinModule" in process) }, async () => {
+      test(`a lock that the hook takes ${way} has no events`, async () => {
         const [seen, done] = [[] as string[], [] as string[]];
         const take = ({ kind }: LockEvent): void => {
           if (seen.push(kind) < 10) {
@@ -175,7 +174,7 @@ httpTest("the reason is the proxy's code, and `unavailable` without an answer", 
 test("the recipe of the README makes spans below that of the caller", async (context) => {
   const [link, exporter] = [await linkTo(server), new InMemorySpanExporter()];
   context.after(() => link.stop());
-  trace.setGlobalTracerProvider(new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }));
+  trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }));
   contexts.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
   const folder = new URL("./generated/", import.meta.url);
   const files = readdirSync(folder).filter((name) => name.endsWith(".js")).map((name) => new URL(name, folder));

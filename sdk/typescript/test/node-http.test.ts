@@ -179,5 +179,5 @@ test("the option is refused beside fetch, and in a runtime without the modules",
   const { getBuiltinModule } = process;
   t.after(() => Object.assign(process, { getBuiltinModule }));
   Object.assign(process, { getBuiltinModule: undefined });
-  assert.throws(() => new Everlock(options), { code: "configuration", message: /20\.16/ });
+  assert.throws(() => new Everlock(options), { code: "configuration", message: /this runtime lacks/ });
 });

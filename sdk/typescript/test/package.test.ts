@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -36,10 +35,10 @@ test("the package can be imported and required", () => {
   }
 });
 
-test("the types are valid in a CommonJS program with old settings", () => {
+test("the types are valid in a CommonJS program", () => {
   writeFileSync(join(project, "program.ts"), `import { Everlock } from "@everlock/client"; ${USE}`);
-  const tsc = createRequire(import.meta.url).resolve("typescript/bin/tsc");
-  const settings = "--strict --target es2022 --lib es2022,dom --module commonjs --moduleResolution node10";
+  const tsc = join(root, "node_modules/typescript/bin/tsc");
+  const settings = "--strict --target es2022 --lib es2022,dom --module commonjs";
   run(process.execPath, tsc, ...settings.split(" "), "--skipDefaultLibCheck", "program.ts");
   assert.equal(run(process.execPath, "program.js"), "true\n");
 });

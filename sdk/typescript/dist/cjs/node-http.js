@@ -21,7 +21,7 @@ const pools = {};
 function nodeTransport(given) {
     const load = globalThis.process?.getBuiltinModule;
     if (load === undefined) {
-        throw new errors_js_1.ConfigurationError("nodeHttp needs Node.js 20.16, 22.3 or later: remove the option to use fetch");
+        throw new errors_js_1.ConfigurationError("nodeHttp needs the modules of Node.js, which this runtime lacks: remove the option to use fetch");
     }
     // `fetch` ignores a `Host`, too. It would change the name that the server's certificate must have.
     const headers = { ...Object.fromEntries([...given].filter(([name]) => name !== "host")), "accept-encoding": "identity" };

@@ -13,7 +13,7 @@ export declare const CLIENT: Synonyms<ClientOptions>;
 /** The options of each call. `lock` also stands for `withLock`. */
 declare const CALLS: {
     readonly acquire: Readonly<Record<keyof AcquireOptions, string>>;
-    readonly extend: Readonly<Record<"lease" | keyof ReleaseOptions | "validFor" | "receipt" | "extendBy", string>>;
+    readonly extend: Readonly<Record<"extendBy" | "lease" | "receipt" | "validFor" | keyof ReleaseOptions, string>>;
     readonly release: Readonly<Record<keyof ReleaseOptions, string>>;
     readonly status: Readonly<Record<keyof StatusOptions, string>>;
     readonly list: Readonly<Record<keyof ListOptions, string>>;

@@ -25,8 +25,8 @@ export interface ClientOptions {
     /** Used instead of the global `fetch`. */
     readonly fetch?: Fetch | undefined;
     /**
-     * Whether to send requests with `node:http` and `node:https`, which need less CPU than `fetch`. It needs Node.js
-     * 20.16, 22.3 or later. A replaced global `fetch` and its dispatcher then have no effect. Default `false`.
+     * Whether to send requests with `node:http` and `node:https`, which need less CPU than `fetch`. It is only for
+     * Node.js. A replaced global `fetch` and its dispatcher then have no effect. Default `false`.
      */
     readonly nodeHttp?: boolean | undefined;
     /** Additional headers for each request. */
