@@ -5,6 +5,7 @@ import { brand } from "./brand.js";
 import { Endpoints, refuseRedisUrl } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { withEvents } from "./events.js";
+import { globalFetch } from "./global-fetch.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText, ownerOf } from "./names.js";
@@ -366,8 +367,7 @@ function fetcher(given: ClientOptions["fetch"]): NonNullable<ClientOptions["fetc
   if (given === undefined && typeof globalThis.fetch !== "function") {
     throw new ConfigurationError("there is no global fetch: set the option fetch");
   }
-  // The global function is looked up for each call, since frameworks and tests replace it.
-  return withoutCache(given ?? ((input, init) => globalThis.fetch(input, init)));
+  return withoutCache(given ?? globalFetch);
 }
 
 function headers(options: ClientOptions): Headers {

@@ -27,7 +27,7 @@ interface Runtime {
 
 // A hook that takes a lock would otherwise call itself without end.
 let isInHook = false;
-/** Follows a hook beyond its first `await`. It slows down all promises of the process, so other hooks don't use it. */
+/** Follows a hook beyond its first `await`. Other hooks don't use it, so locks in what they start keep their events. */
 let asyncHooks: Scope | undefined;
 
 /** The same operations, with events if there is a hook. */

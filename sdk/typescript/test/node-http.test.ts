@@ -2,9 +2,8 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { type AddressInfo, type Server as Listener, type Socket, connect, createServer, isIPv6 } from "node:net";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { type Socket, connect, createServer } from "node:net";
 import { networkInterfaces, tmpdir } from "node:os";
 import { join } from "node:path";
 import { pipeline } from "node:stream";
@@ -14,6 +13,7 @@ import { createServer as createTlsServer } from "node:tls";
 import { promisify } from "node:util";
 import { type ClientOptions, ContendedError, Everlock } from "@everlock/client";
 import { type FaultProxy, faultProxy, respond } from "./faults.js";
+import { certificate, listen } from "./listeners.js";
 import { SOON, type Server, built, devProxy, eventually, isFree, proxyOver } from "./servers.js";
 
 const LONG = 120_000;
@@ -32,18 +32,6 @@ function withBoth(name: string, check: (create: Create, key: string, t: TestCont
     const create: Create = (endpoint, options) => new Everlock({ endpoint, nodeHttp, ...options });
     test(`${name}, with ${nodeHttp ? "nodeHttp" : "fetch"}`, (t) => check(create, t.name, t));
   }
-}
-
-// Returns the address, and all connections so far.
-async function listen(t: TestContext, listener: Listener, host: string = "127.0.0.1"): Promise<[string, Socket[]]> {
-  const sockets: Socket[] = [];
-  listener.on("connection", (socket) => sockets.push(socket.on("error", () => {})));
-  t.after(() => {
-    listener.close();
-    sockets.forEach((socket) => socket.destroy());
-  });
-  await once(listener.listen(0, host), "listening");
-  return [`${isIPv6(host) ? `[${host}]` : host}:${(listener.address() as AddressInfo).port}`, sockets];
 }
 
 function relay(socket: Socket): void {
@@ -121,12 +109,10 @@ withBoth("headers and long texts arrive, and a redirect is not followed", async 
 });
 
 test("programs with import and require check the certificate, and keep no connection that delays their exit", async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), "everlock-tls-"));
-  t.after(() => rmSync(folder, { recursive: true }));
-  const [key, cert] = [join(folder, "key"), join(folder, "cert")];
-  const request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
-  await run("openssl", [...request.split(" "), "-keyout", key, "-out", cert]);
-  const [address] = await listen(t, createTlsServer({ key: readFileSync(key), cert: readFileSync(cert) }, relay));
+  using folder = mkdtempDisposableSync(join(tmpdir(), "everlock-tls-"));
+  const [identity, cert] = [await certificate(), join(folder.path, "cert")];
+  writeFileSync(cert, identity.cert);
+  const [address] = await listen(t, createTlsServer(identity, relay));
   const output = async (load: string, host: string, NODE_EXTRA_CA_CERTS?: string): Promise<string> => {
     const program = `delete globalThis.fetch;
       Promise.resolve(${load}("@everlock/client"))

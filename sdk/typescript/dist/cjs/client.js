@@ -8,6 +8,7 @@ const brand_js_1 = require("./brand.js");
 const endpoints_js_1 = require("./endpoints.js");
 const errors_js_1 = require("./errors.js");
 const events_js_1 = require("./events.js");
+const global_fetch_js_1 = require("./global-fetch.js");
 const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
 const node_http_js_1 = require("./node-http.js");
@@ -300,8 +301,7 @@ function fetcher(given) {
     if (given === undefined && typeof globalThis.fetch !== "function") {
         throw new errors_js_1.ConfigurationError("there is no global fetch: set the option fetch");
     }
-    // The global function is looked up for each call, since frameworks and tests replace it.
-    return (0, transport_js_1.withoutCache)(given ?? ((input, init) => globalThis.fetch(input, init)));
+    return (0, transport_js_1.withoutCache)(given ?? global_fetch_js_1.globalFetch);
 }
 function headers(options) {
     const headers = new Headers(options.headers);

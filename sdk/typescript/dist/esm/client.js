@@ -4,6 +4,7 @@ import { brand } from "./brand.js";
 import { Endpoints, refuseRedisUrl } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { withEvents } from "./events.js";
+import { globalFetch } from "./global-fetch.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText, ownerOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
@@ -294,8 +295,7 @@ function fetcher(given) {
     if (given === undefined && typeof globalThis.fetch !== "function") {
         throw new ConfigurationError("there is no global fetch: set the option fetch");
     }
-    // The global function is looked up for each call, since frameworks and tests replace it.
-    return withoutCache(given ?? ((input, init) => globalThis.fetch(input, init)));
+    return withoutCache(given ?? globalFetch);
 }
 function headers(options) {
     const headers = new Headers(options.headers);
