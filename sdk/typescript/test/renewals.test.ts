@@ -3,6 +3,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Renewals } from "../src/renewals.js";
 import { type Limited, type Outcome, type Pace, cutLease, isTooNear, nextRenewal, releaseAfter } from "../src/schedule.js";
 
 interface Table {
@@ -29,4 +31,25 @@ test("a lost lock is released as in the table", () => {
   for (const row of table.releases) {
     assert.equal(releaseAfter(row) ?? null, row.after, JSON.stringify(row));
   }
+});
+
+test("of the late responses that were under way together, one is followed by a renewal without a timer", async (context) => {
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  const answers: ((tookMs: number) => void)[] = [];
+  const renewals = new Renewals({
+    lease: () => 10_000,
+    isAwaited: () => false,
+    isAtLimit: () => false,
+    remainingMs: () => 5_000,
+    withinMs: () => Infinity,
+    renew: () => new Promise((resolve) => answers.push(resolve)),
+  });
+  const countAfter = async (index: number, tookMs: number): Promise<number> => {
+    answers[index]!(tookMs);
+    await nextTurn();
+    return answers.length;
+  };
+  renewals.hurry();
+  renewals.hurry();
+  assert.deepEqual([await countAfter(0, 4_400), await countAfter(1, 4_400), await countAfter(2, 4_400), await countAfter(3, 10)], [3, 3, 4, 4]);
 });

@@ -30,6 +30,8 @@ class Renewals {
     #isStopped = false;
     /** The start of the last renewal on the monotonic clock. */
     #beganAt = 0;
+    /** When a renewal has last followed a late response at once, on the same clock. */
+    #caughtUpAt = 0;
     constructor(lock) {
         this.#lock = lock;
     }
@@ -78,16 +80,17 @@ class Renewals {
     #renew() {
         if (this.#lock.remainingMs() > 0) {
             const slowMs = this.#next(this.#lock.isAwaited() ? "awaited silence" : "silence", 0);
+            const beganAt = performance.now();
             const renewal = this.#lock.renew(this.#cancelled.signal, slowMs).then((tookMs) => {
                 this.#inProgress.delete(renewal);
-                return this.#ended(tookMs);
+                return this.#ended(beganAt, tookMs);
             });
             this.#inProgress.add(renewal);
-            this.#beganAt = performance.now();
+            this.#beganAt = beganAt;
             this.#schedule(slowMs);
         }
     }
-    #ended(tookMs) {
+    #ended(beganAt, tookMs) {
         if (this.#lock.isAwaited()) {
             this.#schedule(AWAITED_PAUSE);
         }
@@ -95,7 +98,14 @@ class Renewals {
             this.#schedule(this.#next("failure", performance.now() - this.#beganAt));
         }
         else {
-            this.#schedule(this.#next(this.#lock.isAtLimit() ? "success at the limit" : "success", tookMs));
+            const delayMs = this.#next(this.#lock.isAtLimit() ? "success at the limit" : "success", tookMs);
+            // If the program blocks the event loop, even the shortest pause costs a turn, and a new connection needs two more.
+            // Of the responses that were under way together, only one skips the pause, so that the requests don't multiply.
+            const catchesUp = delayMs === schedule_js_1.MIN_PAUSE && tookMs >= schedule_js_1.MIN_PAUSE && beganAt >= this.#caughtUpAt;
+            if (catchesUp) {
+                this.#caughtUpAt = performance.now();
+            }
+            this.#schedule(catchesUp ? 0 : delayMs);
         }
     }
 }

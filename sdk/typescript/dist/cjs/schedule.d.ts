@@ -6,6 +6,8 @@
  */
 /** The server's minimum for `lease`. */
 export declare const MIN_LEASE = 10;
+/** The shortest time between two renewals. */
+export declare const MIN_PAUSE = 5;
 /** What has become of the last request. Silence is planned for when the request is sent. */
 export type Outcome = "success" | "success at the limit" | "failure" | "silence" | "awaited silence";
 /** What the next renewal depends on. */

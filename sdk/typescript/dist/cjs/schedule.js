@@ -6,7 +6,7 @@
  * The functions read no clock. Times are in milliseconds.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.MIN_LEASE = void 0;
+exports.MIN_PAUSE = exports.MIN_LEASE = void 0;
 exports.nextRenewal = nextRenewal;
 exports.cutLease = cutLease;
 exports.isTooNear = isTooNear;
@@ -14,7 +14,7 @@ exports.releaseAfter = releaseAfter;
 /** The server's minimum for `lease`. */
 exports.MIN_LEASE = 10;
 /** The shortest time between two renewals. */
-const MIN_PAUSE = 5;
+exports.MIN_PAUSE = 5;
 /** The longest pause after a failure. With it, one failure leaves enough validity for an outage. */
 const MAX_RETRY = 1_500;
 /** The shortest time after which a renewal is slow. */
@@ -25,13 +25,13 @@ const AWAITED_SLOW = 3_000;
 function nextRenewal(after, { lease, left, took, within }) {
     switch (after) {
         case "success":
-            return Math.max(Math.min((left + took) / 3 - took, lease / 3 - took, within - took), MIN_PAUSE);
+            return Math.max(Math.min((left + took) / 3 - took, lease / 3 - took, within - took), exports.MIN_PAUSE);
         case "success at the limit":
             // Further renewals gain no time. They notice a revocation, and store the lock again after a restart.
-            return Math.max(Math.min(lease / 3, within) - took, MIN_PAUSE);
+            return Math.max(Math.min(lease / 3, within) - took, exports.MIN_PAUSE);
         case "failure":
             // Several attempts must fit into a short pause.
-            return Math.max(Math.min(left / 4, MAX_RETRY, within / 2 - took), MIN_PAUSE);
+            return Math.max(Math.min(left / 4, MAX_RETRY, within / 2 - took), exports.MIN_PAUSE);
         case "silence":
             return Math.min(Math.max(left / 3, MIN_SLOW), within);
         case "awaited silence":

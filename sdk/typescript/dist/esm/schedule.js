@@ -7,7 +7,7 @@
 /** The server's minimum for `lease`. */
 export const MIN_LEASE = 10;
 /** The shortest time between two renewals. */
-const MIN_PAUSE = 5;
+export const MIN_PAUSE = 5;
 /** The longest pause after a failure. With it, one failure leaves enough validity for an outage. */
 const MAX_RETRY = 1_500;
 /** The shortest time after which a renewal is slow. */
