@@ -108,21 +108,23 @@ withBoth("headers and long texts arrive, and a redirect is not followed", async 
   assert.deepEqual(seen, [["/base/lock/status", `${key} 🔒`, "Bearer secret", "a", new URL(proxy.url).host]]);
 });
 
+// Takes a lock in a new process. Returns what keeps that process alive, or the error.
+async function output(load: string, host: string, NODE_EXTRA_CA_CERTS?: string): Promise<string> {
+  const program = `delete globalThis.fetch;
+    Promise.resolve(${load}("@everlock/client"))
+      .then(({ Everlock }) => new Everlock({ endpoint: "https://${host}", nodeHttp: true, retry: false }))
+      .then((client) => client.withLock({ key: "${load}", uuid: "own" }, () => {}))
+      .then(() => process.getActiveResourcesInfo().filter((name) => /TCP|Timeout/.test(name)), (error) => error.message)
+      .then(console.log);`;
+  const options = { cwd: new URL(".", import.meta.url), env: { NODE_EXTRA_CA_CERTS }, timeout: LONG };
+  return (await run(process.execPath, ["--eval", program], options)).stdout;
+}
+
 test("programs with import and require check the certificate, and keep no connection that delays their exit", async (t) => {
   using folder = mkdtempDisposableSync(join(tmpdir(), "everlock-tls-"));
   const [identity, cert] = [await certificate(), join(folder.path, "cert")];
   writeFileSync(cert, identity.cert);
   const [address] = await listen(t, createTlsServer(identity, relay));
-  const output = async (load: string, host: string, NODE_EXTRA_CA_CERTS?: string): Promise<string> => {
-    const program = `delete globalThis.fetch;
-      Promise.resolve(${load}("@everlock/client"))
-        .then(({ Everlock }) => new Everlock({ endpoint: "https://${host}", nodeHttp: true, retry: false }))
-        .then((client) => client.withLock({ key: "${load}", uuid: "own" }, () => {}))
-        .then(() => process.getActiveResourcesInfo().filter((name) => /TCP|Timeout/.test(name)), (error) => error.message)
-        .then(console.log);`;
-    const options = { cwd: new URL(".", import.meta.url), env: { NODE_EXTRA_CA_CERTS }, timeout: LONG };
-    return (await run(process.execPath, ["--eval", program], options)).stdout;
-  };
   assert.equal(await output("import", address, cert), "[]\n");
   assert.equal(await output("require", address, cert), "[]\n");
   assert.match(await output("import", address), /failed with DEPTH_ZERO_SELF_SIGNED_CERT/);
