@@ -241,7 +241,7 @@ func (f *Fake) hasTurn(w *wish, isHeld bool) bool {
 }
 
 func (f *Fake) grant(ctx context.Context, c *Client, w *wish, permits []int) *Lock {
-	grant := &reply{body: body{FencingToken: f.nextToken(), FencingTokens: map[string]uint64{}}}
+	grant := &reply{FencingToken: f.nextToken(), FencingTokens: map[string]uint64{}}
 	for _, name := range w.Also {
 		grant.FencingTokens[name] = f.nextToken()
 	}

@@ -83,7 +83,7 @@ func (c *Client) newWish(name string, options []Option) (*wish, error) {
 	if len(c.urls) == 0 && c.fake == nil {
 		return nil, invalid("the Client is a zero value: create it with New, or in a test with Fake.Client")
 	}
-	w := &wish{request: request{Key: name, UUID: rand.Text(), Take: 1}, lease: defaultLease, wait: forever, maxHold: forever}
+	w := &wish{Key: name, UUID: rand.Text(), Take: 1, lease: defaultLease, wait: forever, maxHold: forever}
 	w.note = c.note
 	for _, option := range options {
 		option(w)

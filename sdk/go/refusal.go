@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A HeldError is an [ErrHeld] that tells who has the lock. Get it with [errors.As].
+// A HeldError is an [ErrHeld] that tells who has the lock. Get it with [errors.AsType].
 type HeldError struct {
 	// Holder is the [Note] of the holder, or of one owner of a full semaphore. It is empty if none is known. Another
 	// program may have put any text there, so quote it in a log. The message of the error does so.

@@ -70,11 +70,7 @@ func TestScenarios(t *testing.T) {
 			s.Options, s.Stays = slices.DeleteFunc(s.Options, func(it string) bool { return it == "minHold" }), false
 		}
 		p := play{scenario: s, cluster: nodes, proxy: proxy, keys: []string{name, name + "+"}[:table.Kinds[s.Kind].Keys]}
-		all.Add(1)
-		go func() {
-			defer all.Done()
-			t.Run(name, p.run)
-		}()
+		all.Go(func() { t.Run(name, p.run) })
 	}
 	all.Wait()
 }
