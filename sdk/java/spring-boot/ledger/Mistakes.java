@@ -36,9 +36,9 @@ class Mistakes implements Ledger.Scenarios {
 
         ledger.count("key without a text", 8, id -> deposits.byValue(new OrderId("" + id), id));
         ledger.count("key of a property", 8, id -> deposits.byProperty(new OrderId("" + id), id));
-        ledger.count("key of a list", 8, id -> deposits.byValue(List.of(id, Thread.currentThread().getId()), id));
+        ledger.count("key of a list", 8, id -> deposits.byValue(List.of(id, Thread.currentThread().threadId()), id));
         ledger.count("mutex of several names", 8, id -> {
-            ThreadLock lock = locks.mutex("account:" + id, "till:" + Thread.currentThread().getId()).asThreadLock();
+            ThreadLock lock = locks.mutex("account:" + id, "till:" + Thread.currentThread().threadId()).asThreadLock();
             lock.lock();
             deposits.unlocked(id);
             lock.unlock();

@@ -44,7 +44,7 @@ final class Backlog {
     }
 
     private synchronized void sent(Release release, Reply reply) {
-        // In Java 17, the generated equals of a record keeps the class loader from being collected.
+        // The generated equals of a record would leave the class loader in a cache of the JDK.
         if (releases.peek() == release) {
             releases.remove();
             if (reply.isTransient() && release.end.left() > 0) {

@@ -23,7 +23,7 @@ final class Entry {
         READER
     }
 
-    /** In Java 17, the generated methods of a record leave its class in a cache of the JDK, with its class loader. */
+    /** The generated methods of a record leave its class loader in a cache of the JDK, behind a soft reference. */
     record Owner(Thread thread, Set<String> keys, Role role) {
         @Override
         public boolean equals(Object other) {

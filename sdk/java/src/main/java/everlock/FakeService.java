@@ -266,7 +266,7 @@ final class FakeService implements Service {
         @Override
         public void close() {
             synchronized (FakeService.this) {
-                // In Java 17, the generated equals of a record keeps the class loader from being collected.
+                // The generated equals of a record would leave the class loader in a cache of the JDK.
                 waiters.removeIf(other -> other == request);
                 FakeService.this.notifyAll();
             }

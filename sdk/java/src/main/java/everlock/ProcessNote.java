@@ -37,7 +37,7 @@ enum ProcessNote {
     private static String ofThisProcess() {
         try {
             return text(Objects.toString(host(), ""), ProcessHandle.current().pid());
-        } catch (SecurityException | UnsupportedOperationException e) {
+        } catch (UnsupportedOperationException e) {
             return "";
         }
     }

@@ -2,7 +2,6 @@ package everlock;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
-import java.security.PrivilegedAction;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -50,9 +49,7 @@ final class Threads {
      * action. It has the context class loader and the inheritable thread locals of the caller.
      */
     static Thread forAction(Runnable action) {
-        var thread = new Thread(action, "everlock-action");
-        thread.setDaemon(true);
-        return thread;
+        return Thread.ofPlatform().name("everlock-action").daemon().unstarted(action);
     }
 
     static synchronized void addPools(int count) {
@@ -62,24 +59,12 @@ final class Threads {
         TIMER.setKeepAliveTime(idle, MILLISECONDS);
     }
 
-    /** Before Java 24, a new thread keeps the class loaders of all code on the stack, up to a privileged call. */
-    @SuppressWarnings("removal")
     private static ThreadFactory named(String name) {
-        if (Runtime.version().feature() >= 24) {
-            return task -> shared(task, name);
-        }
-        return task -> java.security.AccessController.doPrivileged((PrivilegedAction<Thread>) () -> shared(task, name));
-    }
-
-    private static Thread shared(Runnable task, String name) {
-        var thread = new Thread(null, task, "everlock-" + name, 0, false);
-        thread.setDaemon(true);
-        try {
+        return task -> {
+            Thread thread = Thread.ofPlatform().name("everlock-" + name).daemon().inheritInheritableThreadLocals(false)
+                    .unstarted(task);
             thread.setContextClassLoader(Threads.class.getClassLoader());
-        } catch (SecurityException e) {
-            // The thread also works with the class loader that it has inherited.
             return thread;
-        }
-        return thread;
+        };
     }
 }

@@ -97,7 +97,7 @@ final class Transport {
             if (cancelled != null) {
                 sending.cancel(true);
             } else {
-                // With up to two cores, the JDK would start a thread only to complete this future.
+                // The JDK would wake a thread of the common pool only to complete this future.
                 sending.complete(null);
             }
             connections.giveBack(pool);

@@ -29,8 +29,6 @@ final class Warnings {
             return false;
         } catch (IllegalStateException e) {
             return true;
-        } catch (SecurityException e) {
-            return false;
         }
     }
 }

@@ -75,7 +75,6 @@ final class DeployedApplication {
         assertFalse(locks.status(NAME).isLocked());
     }
 
-    /** Java 17 never sees the end of some interrupted requests. */
     static void interrupted() throws Exception {
         Lock lock = connect().fifo();
         held = lock.acquire();

@@ -52,7 +52,8 @@ class RedissonDifferencesTest {
     @Test
     void someMethodsAreMissing() {
         var ours = Arrays.stream(ThreadLock.class.getMethods()).map(Method::getName).collect(Collectors.toSet());
-        assertEquals(List.of("addListener", "forceUnlock", "isHeldByThread", "remainTimeToLive", "removeListener"),
+        assertEquals(List.of("addListener", "forceUnlock", "isHeldByThread", "remainTimeToLive", "removeListener",
+                "setLeaseTimeIfNotSet", "updateLeaseTime"),
                 Arrays.stream(RLock.class.getMethods()).map(Method::getName)
                         .filter(name -> !ours.contains(name) && !name.endsWith("Async")).distinct().sorted().toList());
     }
@@ -70,17 +71,14 @@ class RedissonDifferencesTest {
 
     @Test
     void aNestedLeaseDoesNotShortenTheLock() throws Exception {
-        // Redisson renews all locks of a client at once, so the renewal for another test could meet the short lease.
-        try (var theirs = Contender.redisson(servers.nodes.get(0))) {
-            differ(theirs, everlock, "[false, false]", "[true, true]", (library, name) -> {
-                List<Calls> locks = List.of(library.lock(name), library.lock(name + 1));
-                locks.get(0).lock(1, HOURS);
-                locks.get(1).lock();
-                locks.forEach(lock -> lock.lock(20, MILLISECONDS));
-                Thread.sleep(500);
-                return locks.stream().map(Calls::isHeldByCurrentThread).toList();
-            });
-        }
+        differ("[false, true]", "[true, true]", (library, name) -> {
+            List<Calls> locks = List.of(library.lock(name), library.lock(name + 1));
+            locks.get(0).lock(1, HOURS);
+            locks.get(1).lock();
+            locks.forEach(lock -> lock.lock(20, MILLISECONDS));
+            Thread.sleep(500);
+            return locks.stream().map(Calls::isHeldByCurrentThread).toList();
+        });
     }
 
     @Test

@@ -30,6 +30,7 @@ final class Servers implements AutoCloseable {
     /** Only a failing test waits this long. */
     static final Duration PATIENCE = Duration.ofMinutes(1);
     static final String PROGRAM = System.getenv().getOrDefault("EVERLOCK", "../../target/debug/everlock");
+    static final String JAVA = System.getProperty("java.home") + "/bin/java";
     static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
 
     final List<Server> nodes = new ArrayList<>();
@@ -99,8 +100,7 @@ final class Servers implements AutoCloseable {
     }
 
     static List<String> java() {
-        String program = System.getProperty("java.home") + "/bin/java";
-        return List.of(program, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"));
+        return List.of(JAVA, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"));
     }
 
     static String run(Object... words) throws Exception {

@@ -52,7 +52,7 @@ class SpringBootCheck {
         classPath = classes + ":" + BootLibraries.without("spring-integration");
         Path recipes = Files.writeString(classes.resolve("Recipes.java"), source);
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-cp", classPath, "-proc:none",
-                "--release", "17", "-d", classes.toString(), recipes.toString(), "spring-boot/Shop.java"));
+                "-d", classes.toString(), recipes.toString(), "spring-boot/Shop.java"));
     }
 
     @Test
@@ -94,7 +94,7 @@ class SpringBootCheck {
 
     private Process start(Servers servers, Servers.Server proxy, String profile, String settings) throws IOException {
         Files.writeString(folder.resolve("application.properties"), settings);
-        var command = Servers.command(System.getProperty("boot.java"), "-XX:TieredStopAtLevel=1", "-cp",
+        var command = Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1", "-cp",
                 folder + ":" + classPath, "-Durl=" + proxy.url(), "shop.Shop", "--spring.profiles.active=" + profile);
         return servers.spawn(command.redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()));
     }

@@ -31,7 +31,7 @@ class SpringLedgerCheck {
         try (var servers = new Servers(1)) {
             var database = servers.postgres(data);
             Path output = classes.resolve("log");
-            Process ledger = servers.spawn(Servers.command(System.getProperty("boot.java"), "-XX:TieredStopAtLevel=1",
+            Process ledger = servers.spawn(Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1",
                     "-XX:+UseSerialGC", "-cp", classes + ":" + BootLibraries.ofLedger(), "ledger.Ledger",
                     "--everlock.urls=" + servers.proxy().url(), "--everlock.lease=1m",
                     "--server.address=127.0.0.1", "--server.port=0", "--spring.jpa.hibernate.ddl-auto=create",
@@ -122,7 +122,7 @@ class SpringLedgerCheck {
         try (Stream<Path> files = Files.list(Path.of("spring-boot/ledger"))) {
             List<Path> sources = files.filter(file -> hasSpring7 || !file.endsWith("Resilience.java")).toList();
             List<String> arguments = Servers.command("-cp", BootLibraries.ofLedger(), "-proc:none", "-parameters",
-                    "--release", "17", "-d", classes, recipes, sources).command();
+                    "-d", classes, recipes, sources).command();
             assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null,
                     arguments.toArray(String[]::new)));
         }

@@ -59,7 +59,7 @@ class SpringLocksCheck {
                     }
                 }""");
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-cp", BootLibraries.without(),
-                "-proc:none", "-parameters", "--release", "17", "-d", classes.toString(), recipes.toString(),
+                "-proc:none", "-parameters", "-d", classes.toString(), recipes.toString(),
                 addition.toString(), "spring-boot/Bank.java", "spring-boot/Kiosk.java"));
     }
 
@@ -191,7 +191,7 @@ class SpringLocksCheck {
         private final Process process;
 
         Instance(Servers servers, String libraries, Object... words) throws IOException {
-            var command = Servers.command(System.getProperty("boot.java"), "-XX:TieredStopAtLevel=1", "-cp",
+            var command = Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1", "-cp",
                     classes + ":" + libraries, Servers.command(words).command());
             process = servers.spawn(command.redirectErrorStream(true).redirectOutput(log.toFile()));
         }

@@ -42,7 +42,7 @@ class SpringMetersCheck {
     @BeforeAll
     static void compile() throws Exception {
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-cp", BootLibraries.ofDepot(),
-                "-proc:none", "--release", "17", "-d", classes.toString(), "spring-boot/Depot.java"));
+                "-proc:none", "-d", classes.toString(), "spring-boot/Depot.java"));
     }
 
     @ParameterizedTest
@@ -76,7 +76,7 @@ class SpringMetersCheck {
     }
 
     private Process start(Servers servers, String libraries, String... options) throws Exception {
-        var command = Servers.command(System.getProperty("boot.java"), "-XX:TieredStopAtLevel=1", "-cp",
+        var command = Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1", "-cp",
                 classes + ":" + libraries, "depot.Depot", "--everlock.urls=" + servers.proxy().url(), List.of(options));
         Process depot = servers.spawn(command.redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()));
         eventually("it has taken its locks", () -> !depot.isAlive() || log().contains("depot port "));
