@@ -9,6 +9,8 @@
 //! | a permit or a read lock | the owner's entry | |
 //! | a read lock, to extend it | the reader's entry | the entry of an upgrade, if the owner has one |
 
+use std::time::Duration;
+
 use super::Holds;
 use crate::client::grant::lock_ref::{LockRef, Stated};
 use crate::client::group::Group;
@@ -130,22 +132,38 @@ impl Holds {
         let is_semaphore = matches!(named.permits, Some(Want::Permits { .. }));
         let held = named.with_key(&self.first().namespace).ok().filter(|_| is_semaphore);
         let (Some(held), Error::NotHeld { report }) = (held, &error) else { return error };
-        let (group, op) = (self.group(&held.resource), Op::Inspect { lock: held.resource.clone() });
-        let leases = |replies: &Replies| -> Vec<_> {
-            let of_node = |vote| match vote {
-                &Vote::Holder { ref owner, remaining, .. } if StoredOwner::is_shares(owner) => {
-                    remaining
-                }
-                _ => None,
-            };
-            replies.votes().flatten().filter_map(of_node).collect()
-        };
-        let leases = leases(&group.ask_for(&op, |it| leases(it).len() >= group.quorum()).await);
-        if leases.len() < group.quorum() {
-            return error;
+        let (group, lock) = (self.group(&held.resource), held.resource.clone());
+        let (shared, own) = tokio::join!(
+            lease_on_quorum(group, Op::Inspect { lock: lock.clone() }, StoredOwner::is_shares),
+            // The owner may have a later acquisition than the one that it has named.
+            lease_on_quorum(
+                group,
+                Op::InspectShare { lock, owner: held.owner.clone(), is_upgrade: false },
+                |_| true
+            ),
+        );
+        match shared.filter(|_| own.is_none()) {
+            None => error,
+            retry_after => Error::HeldByAnother { retry_after, report: report.clone() },
         }
-        Error::HeldByAnother { retry_after: leases.into_iter().min(), report: report.clone() }
     }
+}
+
+/// The shortest lease that an inspection shows for a holder that `counts`, if a quorum of nodes has one.
+async fn lease_on_quorum(group: &Group, op: Op, counts: fn(&str) -> bool) -> Option<Duration> {
+    let leases = |replies: &Replies| -> Vec<_> {
+        let of_node = |vote: &Vote| match vote {
+            Vote::Holder { owner, remaining, .. } if counts(owner) => *remaining,
+            _ => None,
+        };
+        replies.votes().flatten().filter_map(of_node).collect()
+    };
+    let is_decided = |replies: &Replies| {
+        let found = leases(replies).len();
+        found >= group.quorum() || found + replies.pending() < group.quorum()
+    };
+    let leases = leases(&group.ask_for(&op, is_decided).await);
+    leases.iter().copied().min().filter(|_| leases.len() >= group.quorum())
 }
 
 /// Whether the extension of a reader has failed with this error because its owner has the entry of a `writer`.

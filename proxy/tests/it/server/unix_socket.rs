@@ -62,7 +62,7 @@ async fn limits_and_timeouts_apply_to_sockets_and_addresses() {
     let unix = at(&socket);
     let flags = [("listen", unix.as_str()), ("max-connections", "2"), ("idle-timeout", "300ms")];
     let proxy = Local::start(&flags).await;
-    for start in ["", "P", "PRI * HTTP/2.0\r\n", "GET /healthz HTTP/1.1\r\nA: "] {
+    for start in ["", "P", "PRI * HTTP/", "GET /healthz HTTP/1.1\r\nA: "] {
         let mut wires = [open(&socket).await, Wire::open(proxy.addr).await];
         for wire in &mut wires {
             wire.send(start).await;
@@ -71,6 +71,11 @@ async fn limits_and_timeouts_apply_to_sockets_and_addresses() {
             wire.closed().await;
         }
     }
+    // hyper refuses the version of HTTP/2 at once, unless the rest of its preface comes with it.
+    let mut wire = open(&socket).await;
+    wire.send("PRI * HTTP/2.0\r\n").await;
+    assert!(wire.read_until("\r\n\r\n").await.starts_with("HTTP/1.1 400 "));
+    wire.closed().await;
     let mut kept = Vec::new();
     let ask = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n";
     for _ in 0..2 {

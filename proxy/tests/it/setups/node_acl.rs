@@ -53,7 +53,7 @@ fn the_user_has_exactly_the_needed_permissions() {
         }
     }
     for text in &texts {
-        for call in text.split("call('").skip(1) {
+        for call in text.replace("try('", "call('").split("call('").skip(1) {
             let name = call.split('\'').next().unwrap();
             needed.insert(name.to_lowercase());
         }

@@ -195,10 +195,10 @@ impl Wire {
 
     /// Waits until the other end closes or resets the connection, and asserts that it sends no data.
     pub(crate) async fn closed(&mut self) {
-        let mut byte = [0];
-        let read = tokio::time::timeout(SOON, self.0.read(&mut byte)).await;
-        let read = read.expect("the connection is closed in time");
-        assert!(!matches!(read, Ok(1..)), "received {byte:?}");
+        let mut bytes = [0; 200];
+        let read = tokio::time::timeout(SOON, self.0.read(&mut bytes)).await;
+        let length = read.expect("the connection is closed in time").unwrap_or_default();
+        assert_eq!(String::from_utf8_lossy(&bytes[..length]), "");
     }
 
     /// Reads the next data.
