@@ -20,7 +20,7 @@ prepare() {
         case $tool in
             cc) packages+=(gcc libc6-dev) ;;
             javac) prepare_java ;;
-            mvn) packages+=(maven) ;;
+            mvn) prepare_maven ;;
             luacheck) packages+=(lua-check) ;;
             node) packages+=(nodejs) ;;
             promtool) packages+=(prometheus) ;;
@@ -103,6 +103,17 @@ prepare_java() {
     fi
 }
 
+# Lets an older Maven, such as that of Debian 12, install Maven 3.10.
+prepare_maven() {
+    local version=3.10.3
+    have mvn || install maven
+    mkdir -p "$tools/bin"
+    (cd "$tools" && mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.11.0:unpack \
+        -Dartifact="org.apache.maven:apache-maven:$version:tar.gz:bin" -DoutputDirectory="$tools" -Dproject.basedir="$tools") || return
+    ln -sf "$tools/apache-maven-$version/bin/mvn" "$tools/bin/mvn"
+    hash -r
+}
+
 # maven ARGUMENT…: runs Maven on the Java client.
 maven() {
     MAVEN_OPTS="${MAVEN_OPTS:-} $quick_java" mvn --batch-mode --no-transfer-progress --file sdk/java "$@"
@@ -134,6 +145,7 @@ usable() {
         # A compiler can't link without the development files of the C library.
         cc) have cc && echo 'int main(void) { return 0; }' | cc -x c -o /dev/null - 2>/dev/null ;;
         javac) have javac && [[ $(javac --version) =~ ^javac\ ([0-9]+) ]] && ((BASH_REMATCH[1] >= 25)) ;;
+        mvn) have mvn && [[ $(mvn --version 2>/dev/null) =~ Maven\ (3\.[1-9][0-9]|[4-9]) ]] ;;
         postgresql) have psql && { have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; } ;;
         python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
         *) have "$1" ;;
