@@ -29,7 +29,7 @@ has_library() {
 # zig compiles C for each target, and links against any version of glibc.
 prepare_zig() {
     prepare_from_pypi cargo-zigbuild==0.25.1 cargo-zigbuild ziglang==0.17.1
-    export CARGO_ZIGBUILD_PYTHON_PATH=$tools/cargo-zigbuild-0.25.1/bin/python
+    export CARGO_ZIGBUILD_PYTHON_PATH=${tools:?}/cargo-zigbuild-0.25.1/bin/python
 }
 
 # prepare_addon TARGET: lets cargo link the addon for Node.js.
