@@ -8,7 +8,7 @@ use everlock_testkit::leases::contract::{Subject, Waiting, Weather};
 use everlock_testkit::leases::faulty::{Faults, FaultyBackend, Mishap as CallMishap};
 
 use super::prelude::*;
-use super::{SILENCE, over};
+use super::{LONGEST_LEASE, SILENCE, over};
 
 /// The fault for this weather.
 fn mishap(weather: Weather) -> Option<CallMishap> {
@@ -111,14 +111,17 @@ impl Subject for MemorySubject {
 /// Leases over in-memory nodes, on tokio's time. Each owner has a client and links of its own.
 pub(crate) struct QuorumSubject {
     world: World,
+    node_clocks: Vec<Arc<TokioClock>>,
     operator: Redlock,
     processes: ByOwner<(Process, Redlock, Vec<FaultyNode>)>,
 }
 
 impl QuorumSubject {
     pub(crate) async fn new() -> Self {
-        let (world, operator) = simulated(5).await;
-        Self { world, operator, processes: ByOwner::default() }
+        let (world, node_clocks) = World::with_node_clocks(5);
+        world.initialise(LONGEST_LEASE).await;
+        let operator = world.client(1).await;
+        Self { world, node_clocks, operator, processes: ByOwner::default() }
     }
 
     fn process(&self, owner: &str) -> Arc<(Process, Redlock, Vec<FaultyNode>)> {
@@ -170,12 +173,11 @@ impl Subject for QuorumSubject {
     }
 
     fn suspend(&self, owner: &str, time: Duration) -> bool {
-        let (process, _, links) = &*self.process(owner);
-        // The nodes' clocks don't leap, so the next token is too high. The one after it fits once their time has moved.
-        for link in links {
-            link.always(Mishap::RequestDelayed(Duration::from_millis(1)));
+        // The time passes for the nodes, too. Otherwise the owner's tokens would be ahead of their clocks.
+        for clock in &self.node_clocks {
+            clock.miss(time);
         }
-        process.suspend(time)
+        self.process(owner).0.suspend(time)
     }
 
     fn revoke<'a>(&'a self, name: &'a str) -> Waiting<'a, bool> {

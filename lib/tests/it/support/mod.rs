@@ -72,10 +72,13 @@ impl World {
 
     pub(crate) async fn with_max_lease(count: usize, max_lease: Duration) -> Self {
         let world = Self::uninitialised(count);
-        let clock = Arc::new(world.clock());
-        let cluster = Cluster::of(world.nodes(), clock, Arc::new(SystemEntropy));
-        cluster.init_new(Some(max_lease)).await.unwrap();
+        world.initialise(max_lease).await;
         world
+    }
+
+    async fn initialise(&self, max_lease: Duration) {
+        let cluster = Cluster::of(self.nodes(), Arc::new(self.clock()), Arc::new(SystemEntropy));
+        cluster.init_new(Some(max_lease)).await.unwrap();
     }
 
     pub(crate) fn uninitialised(count: usize) -> Self {
