@@ -1,4 +1,4 @@
-"""Takes each set-up of docs/concepts/failures.md through its typical fault, with the times of the page.
+"""Takes each set-up of docs/concepts/guarantees.md through its typical fault, with the times of the page.
 
 Each client holds a lock with its default lease. A rival on another proxy asks for these locks, and for a new one,
 about every second.
@@ -182,9 +182,9 @@ async def removal_leaves_only_other_keys(stage):
     assert sorted((await run("redis-cli", "-u", server.url, "--scan")).split()) == ["Everminds", "everlock:cache"]
 
 
-ROWS = table("concepts/failures.md", "What each set-up survives")
+ROWS = table("concepts/guarantees.md", "What each set-up survives")
 SETUPS = [three_servers, one_server, sentinel, fenced_failover, stale_address]
-# The section on Sentinel also has these settings.
+# The section on Sentinel in start/choosing-a-setup.md also has these settings.
 QUICK = {name: cell.replace("60", "30").replace("62", "32") for name, cell in ROWS[2].items()}
 SITUATIONS = [
     *((it.__name__.replace("_", " "), ALL, partial(meet_fault, row, it)) for row, it in zip(ROWS, SETUPS, strict=True)),

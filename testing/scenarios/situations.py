@@ -1,4 +1,4 @@
-"""The contract of docs/reference/clients-in-an-outage.md. Times are in seconds. The longest situations come first."""
+"""The contract in README.md. Times are in seconds. The longest situations come first."""
 
 import asyncio
 import json

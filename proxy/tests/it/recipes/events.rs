@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Holder, JOB, evict, fail_over, finished, lock, replica_of, succeeds};
 
-const PAGE: &str = include_str!("../../../../docs/concepts/failures.md");
+const PAGE: &str = include_str!("../../../../docs/concepts/guarantees.md");
 const LEASE: Duration = Duration::from_secs(12);
 const OPT_OUTS: [&str; 2] =
     ["`redis://HOST?init=30s&pause=5s`", "`redis://HOST?init=test&prefix=test:`"];
@@ -74,8 +74,8 @@ impl Recipe {
         let outlives_failover = self.query.contains("fenced") || self.query.contains("pause");
         let column = if self.nodes > 1 { 3 } else { 1 + usize::from(outlives_failover) };
         let row =
-            table("## What holders outlive").into_iter().find(|it| it[0].starts_with(row)).unwrap();
-        (!self.query.contains("init=test")).then(|| row[column] == "keep their locks")
+            table("# What holders outlive").into_iter().find(|it| it[0].starts_with(row)).unwrap();
+        (!self.query.contains("init=test")).then(|| row[column] == "kept")
     }
 }
 
