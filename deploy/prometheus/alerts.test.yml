@@ -18,7 +18,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknoquorum
+              runbook_url: docs/guides/troubleshooting.md#everlocknoquorum
               summary: a reaches no quorum of nodes
               description: >-
                 This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
@@ -43,7 +43,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, job: everlock}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknoquorum
+              runbook_url: docs/guides/troubleshooting.md#everlocknoquorum
               summary: a reaches no quorum of nodes
               description: >-
                 This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
@@ -54,7 +54,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, job: everlock}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknoquorum
+              runbook_url: docs/guides/troubleshooting.md#everlocknoquorum
               summary: "a: new locks are paused"
               description: >-
                 Nodes may have forgotten held locks, so they grant no new ones until their wait ends.
@@ -101,7 +101,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockonefailurefromnoquorum
+              runbook_url: docs/guides/troubleshooting.md#everlockonefailurefromnoquorum
               summary: "a: if one more node fails, locks stop working"
               description: No more nodes vote than a quorum needs.
       - eval_time: 12m
@@ -112,7 +112,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n5}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknodedown
+              runbook_url: docs/guides/troubleshooting.md#everlocknodedown
               summary: a can't use node n5
               description: The log of the proxy shows the reason.
       - eval_time: 20m
@@ -123,7 +123,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n4}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknodeguarded
+              runbook_url: docs/guides/troubleshooting.md#everlocknodeguarded
               summary: node n4 does not vote
               description: >-
                 The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
@@ -142,7 +142,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n1}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocklookupsfail
+              runbook_url: docs/guides/troubleshooting.md#everlocklookupsfail
               summary: a can't look up the address of node n1
               description: >-
                 DNS, the Sentinels or new connections fail. The node counts only for a limited time, so
@@ -165,7 +165,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n1, outcome: failed}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockrebuildfails
+              runbook_url: docs/guides/troubleshooting.md#everlockrebuildfails
               summary: a can't rebuild node n1
               description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
@@ -185,7 +185,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n2}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknodeclockmoves
+              runbook_url: docs/guides/troubleshooting.md#everlocknodeclockmoves
               summary: the clock of node n2 moved relative to the others
               description: The clock jumped, or runs too fast or too slow. A constant offset is harmless.
 
@@ -208,7 +208,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockacquiresfail
+              runbook_url: docs/guides/troubleshooting.md#everlockacquiresfail
               summary: 10% of acquires at b fail without a quorum
               description: Acquires that fail because of contention are not counted.
 
@@ -238,7 +238,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockoverloaded
+              runbook_url: docs/guides/troubleshooting.md#everlockoverloaded
               summary: a is overloaded
               description: Acquires fail with status 429. Extensions and releases are served.
       - eval_time: 20m
@@ -246,7 +246,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockidentitynearlyfull
+              runbook_url: docs/guides/troubleshooting.md#everlockidentitynearlyfull
               summary: an identity uses 90% of --identity-max-stored at a
               description: When the limit is reached, its acquires of new keys fail with status 429 for up to an hour.
 
@@ -270,7 +270,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknearlyfull
+              runbook_url: docs/guides/troubleshooting.md#everlocknearlyfull
               summary: a uses 90% of --max-waiters
               description: When the limit is reached, further acquires fail with status 429.
       - eval_time: 28m
@@ -278,7 +278,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocklocksexpirebeforerelease
+              runbook_url: docs/guides/troubleshooting.md#everlocklocksexpirebeforerelease
               summary: clients of a release expired locks
               description: Leases are shorter than the work, or clients release locks twice.
       - eval_time: 9m
@@ -289,7 +289,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: a, result: given_up}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockundosgivenup
+              runbook_url: docs/guides/troubleshooting.md#everlockundosgivenup
               summary: a gave up an undo or a release
               description: A node did not respond. The lock may stay on it until its lease ends.
 
@@ -312,7 +312,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n1}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocknodeslow
+              runbook_url: docs/guides/troubleshooting.md#everlocknodeslow
               summary: node n1 responds slowly
               description: Commands that exceed --node-timeout fail.
       - eval_time: 25m
@@ -320,7 +320,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, job: everlock}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockdown
+              runbook_url: docs/guides/troubleshooting.md#everlockdown
               summary: a does not respond
               description: The process has stopped, or its admin listener can't be reached.
 
@@ -346,7 +346,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: b}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlocktracesincomplete
+              runbook_url: docs/guides/troubleshooting.md#everlocktracesincomplete
               summary: traces of b are incomplete
               description: Spans are lost on their way to the collector. Locks are not affected.
       - eval_time: 13m
@@ -375,7 +375,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, request: validate, outcome: token_refused}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockpolarrefusestoken
+              runbook_url: docs/guides/troubleshooting.md#everlockpolarrefusestoken
               summary: Polar refuses the token of a
               description: The token has expired, or lacks the scope license_keys:write or events:write.
       - eval_time: 30m
@@ -383,7 +383,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockpolarfails
+              runbook_url: docs/guides/troubleshooting.md#everlockpolarfails
               summary: b gets no answers from Polar
               description: Clients can't create API keys. Licences stay valid for --licence-grace.
 
@@ -423,6 +423,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/reference/alerts.md#everlockonefailurefromnoquorum
+              runbook_url: docs/guides/troubleshooting.md#everlockonefailurefromnoquorum
               summary: "a: if one more node fails, locks stop working"
               description: No more nodes vote than a quorum needs.

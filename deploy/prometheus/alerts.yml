@@ -1,6 +1,6 @@
 # Alerts for the metrics of the proxies' admin listeners. docs/reference/metrics.md describes the metrics, and
-# docs/reference/alerts.md what to do about each alert. Each runbook_url is a path in the repository. For links in
-# notifications, put the address of your copy before it: sed 's|runbook_url: |&https://HOST/PATH/|' alerts.yml
+# docs/guides/troubleshooting.md what to do about each alert. Each runbook_url is a path in the repository. For
+# links in notifications, put the address of your copy before it: sed 's|runbook_url: |&https://HOST/PATH/|' alerts.yml
 #
 # To check this file: `promtool check rules alerts.yml` and `promtool test rules alerts.test.yml`.
 groups:
@@ -12,7 +12,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockdown
+          runbook_url: docs/guides/troubleshooting.md#everlockdown
           summary: "{{ $labels.instance }} does not respond"
           description: The process has stopped, or its admin listener can't be reached.
 
@@ -27,7 +27,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocknoquorum
+          runbook_url: docs/guides/troubleshooting.md#everlocknoquorum
           summary: "{{ $labels.instance }}{{ if $value }}: new locks are paused{{ else }} reaches no quorum of nodes{{ end }}"
           description: >-
             {{ if $value -}}
@@ -50,7 +50,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockonefailurefromnoquorum
+          runbook_url: docs/guides/troubleshooting.md#everlockonefailurefromnoquorum
           summary: "{{ $labels.instance }}: if one more node fails, locks stop working"
           description: No more nodes vote than a quorum needs.
 
@@ -60,7 +60,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocknodedown
+          runbook_url: docs/guides/troubleshooting.md#everlocknodedown
           summary: "{{ $labels.instance }} can't use node {{ $labels.node }}"
           description: The log of the proxy shows the reason.
 
@@ -70,7 +70,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocklookupsfail
+          runbook_url: docs/guides/troubleshooting.md#everlocklookupsfail
           summary: "{{ $labels.instance }} can't look up the address of node {{ $labels.node }}"
           description: >-
             DNS, the Sentinels or new connections fail. The node counts only for a limited time, so
@@ -82,7 +82,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocknodeguarded
+          runbook_url: docs/guides/troubleshooting.md#everlocknodeguarded
           summary: "node {{ $labels.node }} does not vote"
           description: >-
             The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
@@ -96,7 +96,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockrebuildfails
+          runbook_url: docs/guides/troubleshooting.md#everlockrebuildfails
           summary: "{{ $labels.instance }} can't rebuild node {{ $labels.node }}"
           description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
@@ -105,7 +105,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockclocksdisagree
+          runbook_url: docs/guides/troubleshooting.md#everlockclocksdisagree
           summary: "{{ $labels.instance }}: the clocks of too many nodes jumped"
           description: No lock can be acquired until ten seconds and the recovery wait have passed.
 
@@ -117,7 +117,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocknodeclockmoves
+          runbook_url: docs/guides/troubleshooting.md#everlocknodeclockmoves
           summary: "the clock of node {{ $labels.node }} moved relative to the others"
           description: The clock jumped, or runs too fast or too slow. A constant offset is harmless.
 
@@ -130,7 +130,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockacquiresfail
+          runbook_url: docs/guides/troubleshooting.md#everlockacquiresfail
           summary: "{{ $value | humanizePercentage }} of acquires at {{ $labels.instance }} fail without a quorum"
           description: Acquires that fail because of contention are not counted.
 
@@ -140,7 +140,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocklocksexpirebeforerelease
+          runbook_url: docs/guides/troubleshooting.md#everlocklocksexpirebeforerelease
           summary: "clients of {{ $labels.instance }} release expired locks"
           description: Leases are shorter than the work, or clients release locks twice.
 
@@ -149,7 +149,7 @@ groups:
         labels:
           severity: info
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockundosgivenup
+          runbook_url: docs/guides/troubleshooting.md#everlockundosgivenup
           summary: "{{ $labels.instance }} gave up an undo or a release"
           description: A node did not respond. The lock may stay on it until its lease ends.
 
@@ -159,7 +159,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocknearlyfull
+          runbook_url: docs/guides/troubleshooting.md#everlocknearlyfull
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of --max-waiters"
           description: When the limit is reached, further acquires fail with status 429.
 
@@ -169,7 +169,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockoverloaded
+          runbook_url: docs/guides/troubleshooting.md#everlockoverloaded
           summary: "{{ $labels.instance }} is overloaded"
           description: Acquires fail with status 429. Extensions and releases are served.
 
@@ -178,7 +178,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockidentitynearlyfull
+          runbook_url: docs/guides/troubleshooting.md#everlockidentitynearlyfull
           summary: "an identity uses {{ $value | humanizePercentage }} of --identity-max-stored at {{ $labels.instance }}"
           description: When the limit is reached, its acquires of new keys fail with status 429 for up to an hour.
 
@@ -190,7 +190,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocknodeslow
+          runbook_url: docs/guides/troubleshooting.md#everlocknodeslow
           summary: "node {{ $labels.node }} responds slowly"
           description: Commands that exceed --node-timeout fail.
 
@@ -202,7 +202,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockerrors
+          runbook_url: docs/guides/troubleshooting.md#everlockerrors
           summary: "{{ $labels.instance }} returns status 500"
           description: This is a bug. The log has the details.
 
@@ -212,7 +212,7 @@ groups:
         labels:
           severity: info
         annotations:
-          runbook_url: docs/reference/alerts.md#everlocktracesincomplete
+          runbook_url: docs/guides/troubleshooting.md#everlocktracesincomplete
           summary: "traces of {{ $labels.instance }} are incomplete"
           description: Spans are lost on their way to the collector. Locks are not affected.
 
@@ -221,7 +221,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockpolarrefusestoken
+          runbook_url: docs/guides/troubleshooting.md#everlockpolarrefusestoken
           summary: "Polar refuses the token of {{ $labels.instance }}"
           description: The token has expired, or lacks the scope license_keys:write or events:write.
 
@@ -233,6 +233,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/reference/alerts.md#everlockpolarfails
+          runbook_url: docs/guides/troubleshooting.md#everlockpolarfails
           summary: "{{ $labels.instance }} gets no answers from Polar"
           description: Clients can't create API keys. Licences stay valid for --licence-grace.

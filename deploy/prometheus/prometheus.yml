@@ -1,4 +1,4 @@
-# Prometheus for two proxies on this machine (docs/guides/deploying-proxies.md). For other proxies, change the
+# Prometheus for two proxies on this machine (docs/guides/deploy.md). For other proxies, change the
 # targets. If the admin listener requires a token, add `authorization: { credentials_file: … }` to the job.
 global:
   scrape_interval: 15s

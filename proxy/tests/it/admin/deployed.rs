@@ -15,7 +15,7 @@ use crate::identity::setup::{Holder, SECRET, issue};
 use crate::support::{Client, SOON, init};
 
 const METRICS_PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
-const ALERTS_PAGE: &str = include_str!("../../../../docs/reference/alerts.md");
+const ALERTS_PAGE: &str = include_str!("../../../../docs/guides/troubleshooting.md");
 /// The prefixes of the proxy's metrics.
 const PREFIXES: [&str; 3] = ["everlock_", "http_server_", "process_"];
 /// The suffixes of the series of a histogram.
@@ -188,12 +188,13 @@ fn every_alert_is_documented() {
     assert!(names.len() > 10, "{names:?}");
     for name in &names {
         assert!(
-            ALERTS_PAGE.contains(&format!("\n## {name}\n")),
-            "{name} is not in docs/reference/alerts.md"
+            ALERTS_PAGE.contains(&format!("\n### {name}\n")),
+            "{name} is not in docs/guides/troubleshooting.md"
         );
-        let link = format!("docs/reference/alerts.md#{}\n", name.to_lowercase());
+        let link = format!("docs/guides/troubleshooting.md#{}\n", name.to_lowercase());
         assert_eq!(alerts.matches(&link).count(), 1, "{name} has no link");
     }
-    let sections = ALERTS_PAGE.lines().filter_map(|line| line.strip_prefix("## "));
+    let chapter = ALERTS_PAGE.split("\n## ").find(|it| it.starts_with("Alerts\n")).unwrap();
+    let sections = chapter.lines().filter_map(|line| line.strip_prefix("### "));
     assert_eq!(sections.collect::<Vec<_>>(), names, "in the order of the rules");
 }

@@ -20,7 +20,7 @@ async fn a_missing_scope_is_named_and_counted() {
     let names_it = |line: &str| line.contains("it needs the scope license_keys:write");
     proxy.process.wait_for_line(names_it, SOON).await;
     assert!(admin.get("/metrics").await.text.contains(&format!("{REFUSED} 1\n")));
-    let manual = include_str!("../../../../docs/reference/licences.md");
+    let manual = include_str!("../../../../docs/guides/api-keys.md");
     assert!(manual.contains("the scopes `license_keys:write` and `events:write`"));
 }
 

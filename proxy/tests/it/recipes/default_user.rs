@@ -34,7 +34,7 @@ async fn a_restart_that_skips_writes_of_the_append_only_file_gives_no_second_hol
 async fn with_the_default_user_of_the_manual_a_restart_causes_no_pause() {
     const USER: &str = "default off resetpass ~* &* +@all";
     let reference = include_str!("../../../../docs/reference/redis.md");
-    let example = include_str!("../../../../docs/guides/production.md");
+    let example = include_str!("../../../../docs/guides/deploy.md");
     assert!(reference.contains(USER) && example.contains(USER));
     let rules = reference.split_once(">PASSWORD").unwrap().1.lines().next().unwrap();
     assert_says(example, rules);

@@ -1,4 +1,5 @@
-//! Hazard: the commands of docs/guides/moving-and-backups.md don't work as written, or give a lock a second holder.
+//! Hazard: the commands for moves and backups in docs/guides/maintenance.md don't work as written, or give a lock a
+//! second holder.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,7 +14,7 @@ use super::{PATIENT, operate};
 use crate::identity::setup::{Holder, SECRET, guarded, issue, revoke};
 use crate::support::{BINARY, SOON, cluster};
 
-const PAGE: &str = include_str!("../../../../docs/guides/moving-and-backups.md");
+const PAGE: &str = include_str!("../../../../docs/guides/maintenance.md");
 const SERVERS: &str = include_str!("../../../../docs/reference/redis.md");
 
 /// The blocks of commands in a section.
