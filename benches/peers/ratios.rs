@@ -157,8 +157,8 @@ pub(crate) fn of(tables: &[Table]) -> Option<Table> {
     }
     (!rows.is_empty()).then_some(Table {
         title: "Ratios",
-        about: "Each ratio is computed for each round of the [tables](benchmark-tables.md). More \
-                is better for locks per second, and less for everything else.",
+        about: "Each ratio is computed for each round of the [tables](tables.md). More is better \
+                for locks per second, and less for everything else.",
         rows,
     })
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 const BEGIN: &str = "<!-- figures: begin -->\n";
 const END: &str = "<!-- figures: end -->\n";
-const TABLES: &str = "benchmark-tables.md";
+const TABLES: &str = "tables.md";
 
 /// A picture of a report.
 #[derive(Debug)]
@@ -68,11 +68,11 @@ mod tests {
     #[test]
     fn a_run_replaces_the_figures_of_the_last_one_and_keeps_the_other_text() {
         let dir = TempDir::new("report");
-        let page = dir.path().join("benchmarks.md");
-        fs::write(&page, include_str!("../../docs/internals/benchmarks.md")).unwrap();
+        let page = dir.path().join("results.md");
+        fs::write(&page, include_str!("../results.md")).unwrap();
         fs::write(dir.path().join(TABLES), "## Old table\n").unwrap();
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
-        let old = read("benchmarks.md");
+        let old = read("results.md");
         let report = Report {
             machine: "2 cores\n".to_owned(),
             ratios: "| ratio |\n".to_owned(),
@@ -83,9 +83,9 @@ mod tests {
 
         let (before, after) = (old.split_once(BEGIN).unwrap().0, old.split_once(END).unwrap().1);
         let figures = "| ratio |\n\n![Bars](bars.svg)\n\n2 cores\n";
-        assert_eq!(read("benchmarks.md"), format!("{before}{BEGIN}{figures}{END}{after}"));
+        assert_eq!(read("results.md"), format!("{before}{BEGIN}{figures}{END}{after}"));
         assert_eq!(read("bars.svg"), "<svg/>");
-        let committed = include_str!("../../docs/internals/benchmark-tables.md");
+        let committed = include_str!("../tables.md");
         let head: String = committed.split_inclusive('\n').take(4).collect();
         let tables = "2 cores\n\n## First\n\n| 1 |\n\n## Second\n\n| 2 |\n";
         assert_eq!(read(TABLES), format!("{head}{tables}"));

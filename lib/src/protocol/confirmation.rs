@@ -8,6 +8,16 @@
 //! ├─ each vote ─────┼─ votes for leases that end here ─▶│                     ├─▶ the successor votes
 //! ```
 //!
+//! These short cuts are not safe:
+//!
+//! - To look up less often if the recovery wait is long. On a single node, a reclaim counts on the
+//!   successor after 2 s.
+//! - To let an idle client ask the other nodes in place of a look-up. It would use old servers
+//!   although its DNS knows the new ones.
+//! - To keep the connections to Sentinels. They miss a Sentinel that is replaced under its name.
+//! - To count only the Sentinels that the URL lists. Two clients would have different majorities
+//!   while the list grows.
+//!
 //! Invariant: a vote counts only within the discovery time, or if its lease ends before a successor could vote. The
 //! other nodes can't replace a look-up: one cut between two zones may have replaced all of them, unknown to each.
 

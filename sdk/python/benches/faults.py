@@ -1,6 +1,6 @@
 """Takes everlock and a plain SET NX PX lock through restarts, a flush and failovers, and prints a Markdown table.
 
-sdk/python/scripts/check --faults runs it. docs/internals/plain-lock.md has the method.
+sdk/python/scripts/check --faults runs it. benches/plain-lock.md has the method.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Takes one lock through one fault, and counts. docs/internals/plain-lock.md defines the numbers."""
+"""Takes one lock through one fault, and counts. benches/plain-lock.md defines the numbers."""
 
 import math
 import threading

@@ -4,6 +4,10 @@
 //! use the same ones. If a quorum of clocks agrees, a clock that can't be part of any quorum has *jumped*. The
 //! others get new baselines, so that slow drift is not a jump. If no quorum agrees for some time, any of the
 //! clocks may have jumped, so all count as jumped.
+//!
+//! A node that has lost its baseline gets a new one before its rebuild or its wait begins, since
+//! the clock may jump in between. A baseline that is five minutes old counts only with others like
+//! it, since it would also agree with a clock that has jumped.
 
 use std::time::Duration;
 

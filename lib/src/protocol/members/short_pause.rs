@@ -11,6 +11,15 @@
 //! A holder that renews after a third of its lease would come up to 10 s later, when a rival already has the lock. So
 //! holders renew three times in each pause, here every 1.7 s. A holder that is cut off for the whole pause still gets a
 //! second holder: `docs/concepts/guarantees.md` lists what this choice gives up.
+//!
+//! A guard's first renewal counts from the last confirmation by the node. Otherwise each section of
+//! `with_lock` that passes a grant on would postpone it. A client learns the wait from the check of
+//! its connection, since it may get grants before its first round of maintenance. In a proxy,
+//! extensions with a receipt go first, since a reclaim that waits in a queue misses the pause.
+//!
+//! The marker does not record `pause`, so three things depend on the URL: the client reclaims locks
+//! after a promotion, it refuses a server with another maximum lease, and its first wait does not
+//! allow for clients that know the node without reclaims.
 
 use std::time::Duration;
 

@@ -4,6 +4,14 @@
 //! marker can't tell: a flush deletes it, and an old server keeps its own. So the client compares the server with its
 //! *predecessor*, the last one that it has seen voting. `docs/internals/nodes.md` has the table and the reasons.
 //!
+//! A marker of the present run is proof only if that run has voted, since a new client may have
+//! written it during the wait, after a move. The stale time begins again for each run and
+//! promotion that the client finds without a vote, since a second successor needs all of it, too.
+//!
+//! Three other events look like a failover: an address returns to its server; a primary with a
+//! replica restarts from a snapshot, after which Redis 7 reports a former replication id; or a
+//! client starts during the wait of a server that was promoted at any earlier time.
+//!
 //! Invariant: a doubt about the old server lasts until this client knows that the node has voted again.
 
 #[cfg(test)]

@@ -8,6 +8,9 @@
 //! ├─ look-ups may find the old server ─┼──────┼─ its leases end ─┼─▶ the successor votes
 //! ```
 //!
+//! That end is stored as `protected_until`, which delays each wait of any node. A new field would
+//! avoid that, but 0.9.0 would ignore it, whereas it obeys, keeps and restores this one.
+//!
 //! Invariant: the end of those leases is stored in the settings. Clients of each release compute all waits from these,
 //! and restore them after a flush. So a further loss of data does not shorten the wait.
 
