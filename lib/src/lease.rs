@@ -2,7 +2,7 @@
 //!
 //! The trait [`Lease`] has three backends: [`memory`] (in this process), [`redlock`] (a quorum of
 //! Redis nodes) and, with the feature `kubernetes`, `kubernetes` (a `coordination.k8s.io` Lease).
-//! `docs/guides/leader-election.md` compares them. For another one, implement [`Backend`] and pass it to
+//! `docs/guides/recipes.md#leader-election` has examples. For another backend, implement [`Backend`] and pass it to
 //! [`ManagedLease`]; the repository's `testkit` has tests for it.
 //!
 //! ```
@@ -162,5 +162,5 @@ where
 
 /// Compiles the examples of the manual.
 #[cfg(all(doctest, feature = "kubernetes"))]
-#[doc = include_str!("../../docs/guides/leader-election.md")]
+#[doc = include_str!("../../docs/guides/recipes.md")]
 struct Manual;

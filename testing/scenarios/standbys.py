@@ -1,4 +1,4 @@
-"""Takes each loop of docs/guides/leader-election.md through an outage of Redis and the proxy."""
+"""Takes each loop of docs/guides/recipes.md#leader-election through an outage of Redis and the proxy."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ from stage import EVERLOCK, run, until
 DRIVERS = Path(sys.argv[1])
 # Longer than the lease, and than the time after which any client gives up a wait.
 OUTAGE = 50
-recipe = partial(block, "guides/leader-election.md")
+recipe = partial(block, "guides/recipes.md")
 
 # Each of these returns the command of a program that prints its token each second while it leads.
 

@@ -60,6 +60,5 @@ pub use self::semaphore::Semaphore;
 /// The examples of the pages about the library run as tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/rust.md")]
-#[doc = include_str!("../../../docs/reference/rust-library.md")]
-#[doc = include_str!("../../../docs/guides/switching-from-other-libraries.md")]
+#[doc = include_str!("../../../docs/guides/switching.md")]
 struct Manual;

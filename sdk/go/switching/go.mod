@@ -1,4 +1,4 @@
-// This module tests docs/guides/switching-from-other-libraries.md. It is separate, so that the client does not depend on
+// This module tests docs/guides/switching.md. It is separate, so that the client does not depend on
 // the libraries of that page.
 module switching
 

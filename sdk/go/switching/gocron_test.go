@@ -137,7 +137,7 @@ func TestTheTableForGocron(t *testing.T) {
 		equal(t, status.Finished, true)
 		return minutes(status.Remaining)
 	}
-	eachRow(t, "gocron", map[string]func(*testing.T){
+	eachRow(t, "With gocron", map[string]func(*testing.T){
 		"WithDistributedLocker(locker) | All jobs of the scheduler have the locker's minimum hold.": func(t *testing.T) {
 			for _, name := range []string{"one", "other"} {
 				is(t, newMachine(t, hourly, nothing, gocron.WithName(name)).run(t), nil)

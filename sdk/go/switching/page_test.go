@@ -18,7 +18,7 @@ func read(t *testing.T, path string) string {
 }
 
 func page(t *testing.T) string {
-	return read(t, "../../../docs/guides/switching-from-other-libraries.md")
+	return read(t, "../../../docs/guides/switching.md")
 }
 
 func TestThePagePrintsTheseRecipes(t *testing.T) {

@@ -55,7 +55,7 @@ func TestTheTableForRedsync(t *testing.T) {
 		is(t, d.mutex(name).TryLock(), nil)
 		is(t, errorOf(d.locks.TryLock(t.Context(), name)), nil)
 	}
-	eachRow(t, "redsync", map[string]func(*testing.T){
+	eachRow(t, "From redsync", map[string]func(*testing.T){
 		"redsync.New(pools...) | everlock.New(config), and a --node of the proxy for each pool": func(t *testing.T) {
 			d := deploy(t, 3)
 			d.nodes[0].kill()

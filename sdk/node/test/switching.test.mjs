@@ -1,4 +1,4 @@
-// The sections for Node.js in docs/guides/switching-from-other-libraries.md. Their tests mostly wait, so all run at once.
+// The sections for Node.js in docs/guides/switching.md. Their tests mostly wait, so all run at once.
 
 import { after, describe } from "node:test";
 import { disconnect } from "./recipes/deployments.mjs";

@@ -23,7 +23,7 @@ from everlock.redis_py import AsyncLocks, Locks
 from leftovers import without_leftovers
 from servers import PATIENCE, ROOT, Server, cluster, until
 
-GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
+GUIDE = (ROOT / "docs/guides/switching.md").read_text()
 FORMS = ["redis", "redis.asyncio", "everlock", "everlock.asyncio"]
 
 

@@ -15,7 +15,7 @@ import readme
 from servers import ROOT, Server, until
 
 PERIODS = {"a day": 86_400, "an hour": 3_600, "5 minutes": 300}
-GUIDE = (ROOT / "docs/guides/scheduled-jobs.md").read_text()
+GUIDE = (ROOT / "docs/guides/recipes.md").read_text().split("\n## Scheduled jobs\n")[1].split("\n## ")[0]
 ROWS = re.findall(r"\| (.+) \| `--min-hold (\w+) .*--patience (\w+)`", GUIDE)
 UNITS = {"m": 60, "h": 3_600}
 TIMES = {PERIODS[period]: tuple(int(it[:-1]) * UNITS[it[-1]] for it in times) for period, *times in ROWS}

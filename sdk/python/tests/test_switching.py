@@ -18,7 +18,7 @@ from everlock.redis_py import AsyncLocks, Locks
 from leftovers import without_leftovers
 from servers import EVERLOCK, PATIENCE, ROOT, Server, running, until
 
-GUIDE = (ROOT / "docs/guides/switching-to-everlock.md").read_text()
+GUIDE = (ROOT / "docs/guides/switching.md").read_text()
 (EXAMPLE,) = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 
 

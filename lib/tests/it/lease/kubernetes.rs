@@ -339,5 +339,5 @@ async fn one_of_many_jobs_gets_an_abandoned_lease() {
 #[test]
 fn the_manual_shows_the_example_that_is_run() {
     let (_, code) = include_str!("../../../examples/kubernetes_job.rs").split_once("\n\n").unwrap();
-    assert!(include_str!("../../../../docs/guides/leader-election.md").contains(code));
+    assert!(include_str!("../../../../docs/guides/recipes.md").contains(code));
 }

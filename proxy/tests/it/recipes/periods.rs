@@ -10,11 +10,16 @@ use tokio::time::Instant;
 use super::{initialised, succeeds};
 use crate::support::words;
 
-const PAGE: &str = include_str!("../../../../docs/guides/scheduled-jobs.md");
+const PAGE: &str = include_str!("../../../../docs/guides/recipes.md");
 const UNIT: &str = include_str!("../../../../deploy/systemd/everlock-lock.service");
 const DAY: Duration = Duration::from_hours(24);
 /// A command starts within this time, also on a busy machine.
 const MOMENT: Duration = Duration::from_secs(30);
+
+/// The page's section on scheduled jobs.
+fn section() -> &'static str {
+    PAGE.split_once("\n## Scheduled jobs\n").unwrap().1.split("\n## ").next().unwrap()
+}
 
 /// The flags of the first job in the text that has this flag.
 fn flags_in<'a>(text: &'a str, flag: &str) -> &'a str {
@@ -71,7 +76,7 @@ async fn check(flags: &str, period: Duration) {
     job.runs_once_at(period * 3 + period / 3, "when its line is repeated").await;
     job.runs_once_at(period * 4, "after its line was repeated").await;
 
-    let by_hand = flags_in(PAGE, "--if-held fail");
+    let by_hand = flags_in(section(), "--if-held fail");
     succeeds(&revoke).await;
     assert!(job.runs(by_hand).await, "{flags}");
     job.advance_to((period * 5).saturating_sub(MOMENT));
@@ -87,7 +92,7 @@ async fn check(flags: &str, period: Duration) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nightly_jobs_of_cron_systemd_and_the_help_run_once_a_day() {
-    for text in [PAGE, UNIT, succeeds("help lock").await.as_str()] {
+    for text in [section(), UNIT, succeeds("help lock").await.as_str()] {
         check(flags_in(text, "--if-held skip"), DAY).await;
     }
 }
@@ -95,7 +100,7 @@ async fn the_nightly_jobs_of_cron_systemd_and_the_help_run_once_a_day() {
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_with_shorter_periods_run_once_in_each() {
     for (row, period) in [("| an hour | `", DAY / 24), ("| 5 minutes | `", DAY / 288)] {
-        let (flags, _) = PAGE.split_once(row).unwrap().1.split_once('`').unwrap();
+        let (flags, _) = section().split_once(row).unwrap().1.split_once('`').unwrap();
         check(&format!("--if-held skip {flags}"), period).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Hazard: the example of `docs/guides/fencing.md` lets a paused holder overwrite a row.
+//! Hazard: the example of `docs/guides/recipes.md` lets a paused holder overwrite a row.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,7 +7,7 @@ use everlock_testkit::{PostgresServer, ProcessUnderTest, RedisCluster, TempDir};
 
 use crate::support::{BINARY, SOON, init, run, words};
 
-const PAGE: &str = include_str!("../../../../docs/guides/fencing.md");
+const PAGE: &str = include_str!("../../../../docs/guides/recipes.md");
 
 /// Adds 10. It pauses until the file in `GATE` exists.
 const CALCULATE: &str = r#"#!/bin/sh
@@ -16,9 +16,11 @@ for _ in $(seq 1200); do [ -e "$GATE" ] && break; sleep 0.05; done
 echo $(($1 + 10))
 "#;
 
-/// The first block of the page in this language.
+/// The first block of the section on fencing in this language.
 fn block(language: &str) -> &'static str {
-    PAGE.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0
+    let (_, rest) = PAGE.split_once("\n## Fencing a database write\n").unwrap();
+    let section = rest.split("\n## ").next().unwrap();
+    section.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0
 }
 
 #[tokio::test]

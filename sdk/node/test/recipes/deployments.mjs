@@ -1,4 +1,4 @@
-// What the tests of docs/guides/switching-from-other-libraries.md share: servers for both libraries, and the page's code.
+// What the tests of docs/guides/switching.md share: servers for both libraries, and the page's code.
 
 import { execFile } from "node:child_process";
 import { once } from "node:events";
@@ -16,7 +16,7 @@ export const MINUTE = 60_000;
 /** The time of a lock that is meant to expire, and that of a lock that is not, which is the default maximum lease. */
 export const [SHORT, LONG] = [2_000, 5 * MINUTE];
 
-export const page = guide("switching-from-other-libraries");
+export const page = guide("switching");
 
 const connections = [];
 

@@ -1,4 +1,4 @@
-// Runs the code of docs/guides/express-and-bullmq.md. Each test has its own server, and its own copy of that code.
+// Runs the code of docs/guides/recipes.md#express-and-bullmq. Each test has its own server, and its own copy of that code.
 // The pauses have their real length, so scripts/check-recipes runs this file, and scripts/check does not.
 
 import assert from "node:assert/strict";
@@ -9,7 +9,7 @@ import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { EVERLOCK, SOON, eventually, folder, redis, run } from "../servers.mjs";
-import { addon, compile, guide, load } from "./pages.mjs";
+import { addon, compile, guide, load, sectionOf } from "./pages.mjs";
 
 const { ContendedError, Everlock, LockLostError, UnavailableError } = addon;
 const express = load("express");
@@ -18,7 +18,7 @@ const express = load("express");
 const PAUSE = 30_000;
 
 // The parts that the page leaves to the reader. Each test gives them their behaviour.
-const copy = await compile(guide("express-and-bullmq"), {
+const copy = await compile(sectionOf(guide("recipes"), "Express and BullMQ"), {
   "db.ts": `
     interface Transaction { deposit(id: string, amount: number): Promise<number> }
     export const db = {} as { transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> };`,

@@ -1,4 +1,4 @@
-// What docs/guides/switching-from-other-libraries.md says about node-redlock. Each row of its table runs on both
+// What docs/guides/switching.md says about node-redlock. Each row of its table runs on both
 // libraries, which use the same servers, and with both of our clients.
 
 import assert from "node:assert/strict";
@@ -187,7 +187,7 @@ function testClient(client) {
   const { on, redlock, everlock, areBusy, areFree } = steps;
   const rows = rowTests(steps);
 
-  test("has a test for each row of its table", () => assert.deepEqual(rowsOf(page, "node-redlock"), Object.keys(rows)));
+  test("has a test for each row of its table", () => assert.deepEqual(rowsOf(page, "From node-redlock"), Object.keys(rows)));
 
   Object.entries(rows).forEach(([row, play]) => test(row, play));
 

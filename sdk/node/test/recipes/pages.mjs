@@ -27,6 +27,11 @@ export function guide(name) {
   return readFileSync(path(`../../../../docs/guides/${name}.md`), "utf8");
 }
 
+/** The text under a heading of the second level. */
+export function sectionOf(page, heading) {
+  return page.split(`\n## ${heading}\n`)[1].split("\n## ")[0];
+}
+
 /** The rows of the first table in a section, without backticks. */
 export function rowsOf(page, heading) {
   const table = new RegExp(`^#+ ${heading}$.*?^\\|[-|]+\\n(.*?)\\n$`, "ms").exec(page)?.[1] ?? "";

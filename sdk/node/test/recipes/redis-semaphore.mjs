@@ -1,4 +1,4 @@
-// What docs/guides/switching-from-other-libraries.md says about redis-semaphore. Each row of its table runs on both
+// What docs/guides/switching.md says about redis-semaphore. Each row of its table runs on both
 // libraries, which use the same servers.
 
 import assert from "node:assert/strict";
@@ -208,7 +208,7 @@ function program(code) {
 }
 
 export function testRedisSemaphore() {
-  test("has a test for each row of its table", () => assert.deepEqual(rowsOf(page, "redis-semaphore"), Object.keys(ROWS)));
+  test("has a test for each row of its table", () => assert.deepEqual(rowsOf(page, "From redis-semaphore"), Object.keys(ROWS)));
 
   Object.entries(ROWS).forEach(([row, play]) => test(row, play));
 

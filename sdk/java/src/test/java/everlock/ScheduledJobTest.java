@@ -58,7 +58,7 @@ class ScheduledJobTest {
             recipes.add(new Recipe(DAY, millis(it.group(1) + "h"), millis(it.group(2) + "m"), 0));
         }
         var periods = Map.of("a day", "24h", "an hour", "1h", "5 minutes", "5m");
-        Path guide = Path.of("../../docs/guides/scheduled-jobs.md");
+        Path guide = Path.of("../../docs/guides/recipes.md");
         for (var row : Readme.find(guide, "\\| (.+) \\| `--min-hold (\\w+) .*--patience (\\w+)`")) {
             long period = millis(periods.get(row.group(1)));
             recipes.add(new Recipe(period, millis(row.group(2)), millis(row.group(3)), 0));
