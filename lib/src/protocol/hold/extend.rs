@@ -8,6 +8,9 @@
 //!     ▲──────────────── a higher number, or a cutoff ───────┴─▶ Ended
 //! ```
 //!
+//! In step 2, the refusal of a guarded node does not count. That node may have lost the lock, and
+//! then stored a repetition of its acquire.
+//!
 //! Invariant: the lock is stored on a node that lacks it only within its validity. So it was never free.
 
 mod round;

@@ -8,6 +8,10 @@
 //! count a lease from when they execute its request. If they do so late, the validity still ends at the limit, and the
 //! holder's client then releases the lock.
 //!
+//! That release must not end a later acquisition of the same owner, so it goes no further than the
+//! grant's last sequence number. A section of `with_lock` that has a limit always asks the nodes,
+//! since a lock that is passed on keeps its lease.
+//!
 //! Invariant: a lease covers the validity that the holder may have read, also beyond a limit that was moved closer. A node
 //! that has lost the lock stores it again for that lease, so a shorter one would give a second holder.
 

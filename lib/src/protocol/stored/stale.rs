@@ -8,6 +8,9 @@
 //! That needs a quorum. But the holder's grant has *overtaken* the attempts with lower tokens, which can't win any
 //! more. So it deletes their keys even if a node fails right after the grant.
 //!
+//! The deletion may arrive after the next holder's round, so it spares values above the cutoff. A
+//! placeholder has the highest sequence number of its owners for this.
+//!
 //! Invariant: a value is deleted only if no round that it has voted for can be valid on a quorum, then or later.
 
 use std::time::Duration;

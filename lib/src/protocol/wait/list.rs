@@ -4,6 +4,11 @@
 //! they publish to a channel of its own. They call it when it takes or renews its place, and when it moves up at the
 //! [`FRONT`]. `standing.rs` decides what the process then does.
 //!
+//! The list is not the queue of `fifo`: its places would count in the queue's length, fill it, and
+//! block tickets. A late process gets a roll call and is not simply overtaken, since a timeout that
+//! is short enough for frozen waiters would starve distant ones. Releases don't read the list, so a
+//! lock without waiters costs nothing more.
+//!
 //! Invariant: no node refuses a lock because of the list. So a list that is lost, stale or different on each node can
 //! only change who tries first.
 

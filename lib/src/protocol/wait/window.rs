@@ -3,6 +3,9 @@
 //! The time for a quorum's replies has two parts: the distance, and the time in queues of the client and the nodes. The
 //! window is as large as it can be while the second part stays short. So it is larger for nodes that are far away, and
 //! smaller for requests that cost more.
+//!
+//! The window follows the fastest quorum, so acquires can pile up for a slower node. They may
+//! therefore fill only half of a node's queue.
 
 use std::time::Duration;
 

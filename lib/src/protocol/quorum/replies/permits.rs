@@ -3,6 +3,9 @@
 //! Nodes may have given an attempt *stray* permits, which the quorum did not. Copies and rebuilds may mix these with
 //! the granted ones.
 //!
+//! An extension by name can't tell which permit was granted. So it fills free nodes with all
+//! possible permits, and only if a quorum is free or shows its permits.
+//!
 //! Invariant: once a quorum has shown the owner's entry or none, each granted permit is among the possible ones,
 //! and the granted total is not below theirs.
 
