@@ -1,4 +1,4 @@
-"""Runs the example of docs/guides/writing-a-client.md against a proxy. testing/docs/python-client starts it."""
+"""Runs the example of docs/reference/writing-a-client.md against a proxy. testing/docs/python-client starts it."""
 
 import json
 import os
@@ -65,7 +65,7 @@ class ClientTest(unittest.TestCase):
         return lost
 
     def test_the_example_of_the_page_runs(self) -> None:
-        [example] = re.findall(r"```python\n(.*?)```", (DOCS / "guides/writing-a-client.md").read_text(), re.DOTALL)
+        [example] = re.findall(r"```python\n(.*?)```", (DOCS / "reference/writing-a-client.md").read_text(), re.DOTALL)
         program = example.replace("http://127.0.0.1:8080", self.url)
         output = subprocess.check_output([sys.executable, "-c", program], text=True)
         self.assertRegex(output, r"writing part 2 with token \d{16}")
