@@ -1,13 +1,16 @@
 """Real Celery and gunicorn, whose workers inherit a client that holds a lock. Also the examples of the README."""
 
+import asyncio
 import http.client
 import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import celery
 
+import everlock
 import readme
 from servers import EVERLOCK, PATIENCE, Server, free_address, listens, running, source, until
 
@@ -118,6 +121,22 @@ def test_the_examples_of_the_readme():
         code = code.replace("redis://127.0.0.1:6379", server.url)
         printed = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE)
     assert (printed.count("token "), printed.count("reporting")) == (2, 1)
+
+
+def test_the_recipe_for_fastapi_asks_to_retry_in_the_pause():
+    (recipe,) = [example for example in readme.examples("asyncio, FastAPI and greenlets") if "FastAPI()" in example]
+
+    async def request(api):
+        scope = dict(type="http", method="POST", path="/accounts/7", query_string=b"", headers=[])
+        await api(scope, asyncio.Queue().get, (sent := asyncio.Queue()).put)
+        return sent.get_nowait()
+
+    # A new server begins with the pause.
+    with Server() as server, closing(everlock.Client(f"{server.url}?init=5m", node_timeout=10)) as locks:
+        until(lambda: locks.status("account:7").paused_for)
+        exec(recipe.replace("wait=30", "wait=1"), names := {"everlock": everlock, "locks": locks})
+        response = asyncio.run(request(names["api"]))
+    assert (response["status"], dict(response["headers"])[b"retry-after"]) == (503, b"30")
 
 
 def test_the_unit_tests_of_the_readme_pass_without_a_server(tmp_path):
