@@ -7,6 +7,7 @@ import java.net.URISyntaxException;
 import java.time.Duration;
 import java.time.format.DateTimeParseException;
 import java.time.temporal.ChronoUnit;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
@@ -17,9 +18,10 @@ import java.util.regex.Pattern;
 final class Arguments {
     /** No limit, in milliseconds. Sums of it don't overflow as nanoseconds. */
     static final long FOREVER = Duration.ofDays(36_500).toMillis();
-    private static final Pattern TIME = Pattern.compile("(\\d{1,9})(ms|s|m|h|d)");
-    private static final Map<String, ChronoUnit> UNITS = Map.of("ms", ChronoUnit.MILLIS, "s", ChronoUnit.SECONDS,
-            "m", ChronoUnit.MINUTES, "h", ChronoUnit.HOURS, "d", ChronoUnit.DAYS);
+    private static final Pattern TIME = Pattern.compile("([+-]?\\d+)(ns|us|ms|s|m|h|d|)");
+    private static final Map<String, ChronoUnit> UNITS = Map.of("ns", ChronoUnit.NANOS, "us", ChronoUnit.MICROS,
+            "ms", ChronoUnit.MILLIS, "", ChronoUnit.MILLIS, "s", ChronoUnit.SECONDS, "m", ChronoUnit.MINUTES,
+            "h", ChronoUnit.HOURS, "d", ChronoUnit.DAYS);
 
     private Arguments() {
     }
@@ -37,18 +39,25 @@ final class Arguments {
         return value.compareTo(Duration.ofMillis(FOREVER)) < 0 ? value.toMillis() : FOREVER;
     }
 
-    /** Reads a whole number with a unit, such as "5s", or ISO's form "PT5S". The result is empty for any other text. */
+    /**
+     * Reads a time as Spring Boot does, which an application with {@link Locked} need not have: "5s", "5S", "5000" for
+     * milliseconds, or ISO's form "PT5S". The result is empty for any other text.
+     */
     static Optional<Duration> time(String text) {
-        String time = String.valueOf(text).strip();
+        String time = String.valueOf(text).strip().toLowerCase(Locale.ROOT);
         Matcher parts = TIME.matcher(time);
-        if (parts.matches()) {
-            return Optional.of(Duration.of(Long.parseLong(parts.group(1)), UNITS.get(parts.group(2))));
-        }
         try {
-            return Optional.of(Duration.parse(time));
-        } catch (DateTimeParseException e) {
+            return Optional.of(parts.matches()
+                    ? Duration.of(Long.parseLong(parts.group(1)), UNITS.get(parts.group(2))) : Duration.parse(time));
+        } catch (DateTimeParseException | NumberFormatException | ArithmeticException e) {
             return Optional.empty();
         }
+    }
+
+    /** Whether a time is only a number. */
+    static boolean lacksUnit(String time) {
+        Matcher parts = TIME.matcher(time.strip());
+        return parts.matches() && parts.group(2).isEmpty();
     }
 
     /** Rounds up. The result is 0 for a time that is not positive. */

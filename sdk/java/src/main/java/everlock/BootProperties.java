@@ -1,5 +1,6 @@
 package everlock;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
@@ -36,7 +37,9 @@ final class BootProperties {
     Everlock client() {
         refuseUnknownNames();
         Everlock.Builder builder = Everlock.builder();
-        apply(URLS, urls -> {
+        apply(URLS, listed -> {
+            // A comma at the end leaves an empty item.
+            String[] urls = Stream.of(listed).filter(url -> !url.isBlank()).toArray(String[]::new);
             Arguments.require(urls.length > 0, "it is empty. Give the URL of a proxy, such as http://127.0.0.1:8080. "
                     + "If the application uses no lock, remove the property");
             builder.urls(urls);
@@ -62,9 +65,15 @@ final class BootProperties {
 
     /** A template may leave the property empty. */
     private static void setLease(Everlock.Builder builder, String text) {
-        if (!text.isBlank()) {
-            builder.lease(Arguments.time(text).orElseThrow(() -> new IllegalArgumentException(
-                    "it gives no time. Write a whole number with the unit ms, s or m, such as 30s")));
+        if (text.isBlank()) {
+            return;
+        }
+        Duration lease = Arguments.time(text).orElseThrow(() -> new IllegalArgumentException(
+                "it gives no time. Write a whole number with the unit ms, s or m, such as 30s"));
+        builder.lease(lease);
+        if (Arguments.lacksUnit(text) && lease.toSeconds() == 0) {
+            Warnings.log("the property %s has no unit, so it means %s ms. If you mean seconds, write %2$ss"
+                    .formatted(LEASE, lease.toMillis()));
         }
     }
 

@@ -31,7 +31,8 @@ public @interface Locked {
 
     /**
      * How long a call waits for a busy lock before it throws {@link ContendedException}, such as {@code 0s}, {@code 5s}
-     * or {@code ${shop.wait}}. The units are ms, s, m, h and d. By default, the wait has no limit.
+     * or {@code ${shop.wait}}. The units are ms, s, m, h and d. A property may have any form that Spring Boot reads as
+     * a duration. By default, the wait has no limit.
      */
     String waitFor() default "";
 

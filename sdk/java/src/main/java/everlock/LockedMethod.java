@@ -65,7 +65,9 @@ final class LockedMethod {
         if (written.isEmpty()) {
             return byDefault;
         }
-        Optional<Duration> time = Arguments.time(factory.resolveEmbeddedValue(written));
+        // A property may be shared with other settings of Spring. In the annotation itself, "5" is likely a mistake.
+        Optional<Duration> time = Arguments.lacksUnit(written) ? Optional.empty()
+                : Arguments.time(factory.resolveEmbeddedValue(written));
         Arguments.require(time.isPresent(), attribute + " is \"" + written + "\", which gives no time. Write a whole "
                 + "number with the unit ms, s, m, h or d, such as \"5s\", or name a property that has one");
         return Arguments.millis(attribute, time.get(), least);

@@ -10,9 +10,11 @@ import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
@@ -20,8 +22,10 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.InitializingBean;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.convert.DurationStyle;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.PriorityOrdered;
 import org.springframework.core.env.MapPropertySource;
@@ -58,13 +62,50 @@ class SpringStartTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"4m, 120000, 240000", "PT4M, 120000, 240000", "'', 20000, 30000"})
+    @CsvSource({"4m, 120000, 240000", "PT4M, 120000, 240000", "240000, 120000, 240000", "240S, 120000, 240000",
+        "'', 20000, 30000"})
     void aLockedMethodGetsTheLeaseOfTheProperty(String lease, long above, long most) throws Exception {
         try (var servers = new Servers(1)) {
             context.registerBean(Reader.class);
             start("everlock.urls=" + servers.proxy().url() + " everlock.lease=" + lease);
             long left = context.getBean(Reader.class).millisLeft(context.getBean(Everlock.class));
             assertTrue(above < left && left <= most, left + " ms");
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"30000", "30S", "+30s", "500MS", "2M", "1H", "1D", "20000000ns", "20000us", "pt30s", "-1s",
+        "2678400000", "30sec", "1.5s", "30 s", "1w", "s", "999999999999999999d", "99999999999999999999"})
+    void aTimeIsReadAsSpringBootReadsIt(String text) {
+        Optional<Duration> expected;
+        try {
+            expected = Optional.of(DurationStyle.detectAndParse(text));
+        } catch (IllegalArgumentException e) {
+            expected = Optional.empty();
+        }
+        assertEquals(expected, Arguments.time(text));
+    }
+
+    @Test
+    void aLeaseThatWasProbablyMeantInSecondsGetsAWarning() {
+        try (var log = LoggedWarnings.about("everlock.lease")) {
+            start(URLS + " everlock.lease=30");
+            assertEquals(List.of("the property everlock.lease has no unit, so it means 30 ms. "
+                    + "If you mean seconds, write 30s"), log.lines);
+        }
+    }
+
+    @Test
+    void theTimesOfALockedMethodMayBePropertiesInSpringsForms() {
+        context.registerBean(Configured.class);
+        start(URLS + " shop.wait=5000 shop.limit=10M");
+    }
+
+    @Test
+    void theListOfUrlsMayEndWithAComma() throws Exception {
+        try (var servers = new Servers(1)) {
+            start("everlock.urls=" + servers.proxy().url() + ",");
+            assertFalse(context.getBean(Everlock.class).status("a").isLocked());
         }
     }
 
@@ -85,13 +126,14 @@ class SpringStartTest {
     @ParameterizedTest
     @CsvSource(delimiter = '|', value = {
         "everlock.urls=                                  | everlock.urls is wrong: it is empty",
+        "everlock.urls=,                                 | everlock.urls is wrong: it is empty",
         "everlock.urls=redis://:s3cret@127.0.0.1         | everlock.urls is wrong: urls takes http",
         "everlock.urls=http://user:s3cret@127.0.0.1      | everlock.urls is wrong: urls takes http",
         "everlock.urls[1]=http://s3cret                  | everlock.urls is wrong: Spring Boot can't read it",
         URLS + " everlock.api-key=s3cretä                | everlock.api-key is wrong: apiKey must have only",
         URLS + " everlock.api-key=s3cret${MISSING}       | everlock.api-key is wrong: it has a placeholder",
         URLS + " everlock.prefix=${MISSING}              | everlock.prefix is wrong: it has a placeholder",
-        URLS + " everlock.lease=30                       | everlock.lease is wrong: it gives no time",
+        URLS + " everlock.lease=30sec                    | everlock.lease is wrong: it gives no time",
         URLS + " everlock.lease=1ms                      | everlock.lease is wrong: lease must be at least 10 ms",
         URLS + " everlock.api-kye=s3cret                 | everlock.api-kye is wrong: everlock has no such property",
         URLS + " everlock.prefix[0]=a                    | everlock.prefix[0] is wrong: everlock has no such"})
@@ -212,6 +254,12 @@ class SpringStartTest {
 
     static class Good {
         @Locked(key = "'a'")
+        void work() {
+        }
+    }
+
+    static class Configured {
+        @Locked(key = "'a'", waitFor = "${shop.wait}", timeLimit = "${shop.limit}")
         void work() {
         }
     }
