@@ -93,3 +93,13 @@ def test_a_pickle_has_the_paths_and_not_the_key(scene):
     scene.renew_client()
     with locks.lock("job"):
         assert scene.is_held()
+
+
+@pytest.mark.parametrize("argument", ["ca_file", "cert_file", "key_file"])
+def test_a_file_has_a_limit(tmp_path, argument):
+    (small := tmp_path / "small").touch()
+    with (large := tmp_path / "large").open("wb") as file:
+        file.truncate((16 << 20) + 1)
+    files = {"ca_file": small, "cert_file": small, "key_file": small, argument: large}
+    with pytest.raises(ValueError, match=f"{argument} names a file of more than 16 MiB"):
+        everlock.Client("rediss://127.0.0.1:1", **files)

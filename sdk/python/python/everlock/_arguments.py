@@ -10,6 +10,8 @@ Seconds = float | timedelta
 File = str | os.PathLike[str]
 
 _MOST_PERMITS = 10_000
+# As in the library, which reads the files again.
+_MOST_FILE_MIB = 16
 SHORTEST_TIME = 0.01
 
 
@@ -95,9 +97,12 @@ def path(argument: str, value: object) -> str:
 def content(argument: str, value: object) -> bytes:
     try:
         with open(path(argument, value), "rb") as file:
-            return file.read()
+            data = file.read((_MOST_FILE_MIB << 20) + 1)
     except OSError as error:
         raise ValueError(f"{argument} must be the path of a readable file: {error.strerror}") from None
+    if len(data) > _MOST_FILE_MIB << 20:
+        raise ValueError(f"{argument} names a file of more than {_MOST_FILE_MIB} MiB: give it the path of a PEM file")
+    return data
 
 
 def options(
