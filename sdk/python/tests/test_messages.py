@@ -1,14 +1,17 @@
 """The messages that differ from the command's. `messages.txt` has those of all clients."""
 
+import asyncio
 import os
 import re
 import socket
 from pathlib import Path
 
 import pytest
+import redis
 
 import everlock
-from servers import Server, until
+from everlock.redis_py import AsyncLocks, Locks
+from servers import PATIENCE, Server, until
 
 SNAPSHOTS = (Path(__file__).parents[3] / "proxy/tests/it/messages/messages.txt").read_text(encoding="utf-8")
 
@@ -47,6 +50,44 @@ def test_patience_is_not_advised_for_a_wrong_setting():
 def test_patience_is_advised_in_the_pause():
     with Server() as server:
         says("Pause: the first lock", server.url + "?init=30s", everlock.Unavailable)
+
+
+WAITS = [
+    ("wait", lambda locks, time: locks.lock("job", wait=time).hold()),
+    ("wait", lambda locks, time: locks.lock("job", wait=time).acquire()),
+    ("wait", lambda locks, time: asyncio.run(locks.lock("job", wait=time).hold_async())),
+    ("wait", lambda locks, time: locks.manual.acquire("job", lease=1, wait=time)),
+    ("wait", lambda locks, time: asyncio.run(locks.manual.acquire_async("job", lease=1, wait=time))),
+    ("timeout", lambda locks, time: locks.lock("job", wait=time).acquire(timeout=time)),
+    ("timeout", lambda locks, time: asyncio.run(locks.lock("job").acquire_async(timeout=time))),
+    ("blocking_timeout", lambda locks, time: Locks(locks).lock("job", blocking_timeout=time).acquire()),
+    ("blocking_timeout", lambda locks, time: asyncio.run(AsyncLocks(locks).lock("job").acquire(blocking_timeout=time))),
+]
+
+
+@pytest.mark.parametrize(("setting", "take"), WAITS)
+def test_the_advice_names_the_setting_that_has_ended_the_call(setting, take):
+    def client(**options):
+        return everlock.Client(server.url + "?init=30s", global_prefix="", node_timeout=2, **options)
+
+    def refusal(locks, time):
+        with pytest.raises((everlock.Unavailable, redis.ConnectionError)) as caught:
+            take(locks, time)
+        return str(caught.value)
+
+    with Server() as server:
+        for locks in client(), client(patience=PATIENCE):
+            advice = refusal(locks, 0.2).partition("after the pause. ")[2]
+            assert advice == f"The call has used up its {setting}. To retry for longer, raise it"
+        assert refusal(client(patience=0.1), PATIENCE).endswith("give the Client a patience")
+
+
+def test_a_raised_wait_outlasts_the_pause():
+    with Server() as server:
+        locks = everlock.Client(server.url + "?init=6s", node_timeout=2)
+        with pytest.raises(everlock.Unavailable, match="used up its wait"):
+            locks.lock("job", wait=0.2).hold()
+        locks.lock("job", wait=PATIENCE).hold().release()
 
 
 def test_the_status_and_the_log_show_the_pause(caplog):

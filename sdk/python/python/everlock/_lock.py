@@ -8,6 +8,7 @@ from types import FrameType
 from typing import Any, NoReturn
 
 from . import _arguments, _native, _process
+from ._advice import end_of, name_ended_wait
 from ._arguments import Seconds
 from ._callers import Caller, caller
 from ._ending import ending
@@ -59,7 +60,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
 
     def acquire(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """Returns whether the lock was acquired. Without a timeout, the lock's `wait` applies."""
-        attempt = _Attempt(self, self._wait_for(blocking, timeout), who := caller())
+        attempt = _Attempt(self, self._wait_for(blocking, timeout), who := caller(), setting=_setting_of(timeout))
         try:
             self._open.add_acquired(attempt.take(block(attempt.call, attempt.waits)), who)
         except Contended as error:
@@ -75,8 +76,9 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
 
     async def acquire_async(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """`acquire` for asyncio."""
+        wait = self._wait_for(blocking, timeout)
         try:
-            await self._take_async(self._wait_for(blocking, timeout), caller(), keep=self._open.add_acquired)
+            await self._take_async(wait, caller(), keep=self._open.add_acquired, setting=_setting_of(timeout))
         except Contended:
             return False
         return True
@@ -141,9 +143,10 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         origin: Origin | None = None,
         keep: Callable[[Held, Caller], None] | None = None,
         stopwatch: Stopwatch | None = None,
+        setting: str = "wait",
     ) -> Held:
         """`keep` runs here, so that an exception in it releases the lock."""
-        attempt = _Attempt(self, wait, who, stopwatch)
+        attempt = _Attempt(self, wait, who, stopwatch, setting)
         try:
             held = attempt.take(await suspend(attempt.call), origin)
             if keep:
@@ -184,6 +187,11 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         return f"<{state} everlock.Lock object {self._name!r} at {id(self):#x}>"
 
 
+def _setting_of(timeout: Seconds | None) -> str:
+    """The name of the argument that limits an `acquire`."""
+    return "wait" if timeout in (-1, None) else "timeout"
+
+
 class _Attempt:
     """One request for a lock.
 
@@ -191,9 +199,15 @@ class _Attempt:
     cancels the native call before it runs any Python function.
     """
 
-    def __init__(self, lock: Lock, wait: float, who: Caller, stopwatch: Stopwatch | None = None) -> None:
-        """A caller that may try again passes the `stopwatch` of its whole wait, and reports the refusal itself."""
+    def __init__(
+        self, lock: Lock, wait: float, who: Caller, stopwatch: Stopwatch | None = None, setting: str = "wait"
+    ) -> None:
+        """A caller that may try again passes the `stopwatch` of its whole wait, and reports the refusal itself.
+
+        `setting` is the user's name for the wait.
+        """
         self.waits = wait > 0
+        self._setting, self._end = setting, end_of(wait)
         self._lock = lock
         self._held: Held | None = None
         self._origin: Origin | None = None
@@ -224,6 +238,7 @@ class _Attempt:
                 self._lock._open.end(self._held)
             self._held._forget()
         if isinstance(error, EverlockError):
+            name_ended_wait(error, self._setting, self._end)
             error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}",)
             if self._stopwatch and self._is_only_try:
                 self._stopwatch.report_refusal(error)

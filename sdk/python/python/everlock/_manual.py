@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from . import _native, _process, _shutdown
+from ._advice import end_of, name_ended_wait
 from ._arguments import Seconds, duration, limit, options, text
 from ._ending import ending
 from ._errors import EverlockError, LockLost
@@ -43,7 +44,7 @@ class ManualLocks:
         call = None
         grants: list[_Granted] = []
         try:
-            with self._naming_errors(name):
+            with self._naming_errors(name, limit("wait", wait)):
                 call = self._acquire(name, lease, wait, fifo, note)
                 owner, token, validity = block(call, wait != 0, kept=grants)
             return ManualGrant(owner=owner, token=token, validity=validity)
@@ -58,7 +59,7 @@ class ManualLocks:
         call = None
         grants: list[_Granted] = []
         try:
-            with self._naming_errors(name):
+            with self._naming_errors(name, limit("wait", wait)):
                 call = self._acquire(name, lease, wait, fifo, note)
                 owner, token, validity = await suspend(call, kept=grants)
             return ManualGrant(owner=owner, token=token, validity=validity)
@@ -142,10 +143,12 @@ class ManualLocks:
             self._release_in_background(name, owner)
 
     @contextmanager
-    def _naming_errors(self, name: str) -> Iterator[None]:
+    def _naming_errors(self, name: str, wait: float = 0) -> Iterator[None]:
+        end = end_of(wait)
         try:
             yield
         except EverlockError as error:
+            name_ended_wait(error, "wait", end)
             error.args = (f"{self._key_of(name)!r}: {error}",)
             raise
         except ValueError as error:

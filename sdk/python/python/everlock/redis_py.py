@@ -83,6 +83,8 @@ def _move_outlasts(started: float) -> bool:
 class _Tries:
     """Decides whether a failed `acquire` tries again."""
 
+    SETTING = "blocking_timeout"
+
     def __init__(self, lock: _lock.Lock, wait: float) -> None:
         self.stopwatch = lock._stopwatch()
         # For how long the next attempt may wait.
@@ -241,7 +243,7 @@ class Lock(_native.LockBase, _BaseLock):
         lock, wait, who = self._own_lock(), self._wait(blocking, blocking_timeout, token), caller()
         tries = _Tries(lock, wait)
         while True:
-            attempt = _lock._Attempt(lock, tries.wait, who, tries.stopwatch)
+            attempt = _lock._Attempt(lock, tries.wait, who, tries.stopwatch, _Tries.SETTING)
             try:
                 self._ownership.keep(attempt.take(block(attempt.call, attempt.waits)), who)
                 return True
@@ -341,7 +343,9 @@ class AsyncLock(_BaseLock):
         who, tries = _calling_task.get() or caller(), _Tries(lock, wait)
         while True:
             try:
-                await lock._take_async(tries.wait, who, keep=self._ownership.keep, stopwatch=tries.stopwatch)
+                await lock._take_async(
+                    tries.wait, who, keep=self._ownership.keep, stopwatch=tries.stopwatch, setting=_Tries.SETTING
+                )
                 return True
             except EverlockError as error:
                 if not tries.go_on(error):
