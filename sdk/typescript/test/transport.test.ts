@@ -329,3 +329,9 @@ test("an outage of the nodes is reported, and leaves no lock behind", async () =
     return got.acquired && (await client.release(got.config)).released;
   });
 });
+
+test("a list of one endpoint may end with a comma", async () => {
+  for (const end of [",", "/, "]) {
+    assert.equal((await new Everlock({ endpoint: server.url + end }).status({ key: "comma" })).locked, false);
+  }
+});

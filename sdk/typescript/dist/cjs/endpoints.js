@@ -7,6 +7,8 @@ const errors_js_1 = require("./errors.js");
 const names_js_1 = require("./names.js");
 /** Commas or white space before the next URL. */
 const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+/** A URL that has nothing but a comma after its host. That comma is no part of a path. */
+const LIST_OF_ONE = /^https?:\/\/[^/,]*\/?,$/i;
 const REDIS = /^\s*(redis|valkey)s?(\+[a-z]+)*:\/\//i;
 /** The endpoints of one client. */
 class Endpoints {
@@ -16,7 +18,8 @@ class Endpoints {
     constructor(given) {
         refuseRedisUrl(given);
         const texts = String(given).trim().split(SEPARATOR);
-        this.#urls = [...new Set(texts.map((text) => checked(texts.length > 1 ? text.replace(/[\s,]+$/, "") : text)))];
+        const isList = texts.length > 1 || texts.some((text) => LIST_OF_ONE.test(text));
+        this.#urls = [...new Set(texts.map((text) => checked(isList ? text.replace(/[\s,]+$/, "") : text)))];
     }
     /** The URL for the next request, without a slash at its end. */
     get current() {

@@ -3,6 +3,8 @@ import { ConfigurationError } from "./errors.js";
 import { isText } from "./names.js";
 /** Commas or white space before the next URL. */
 const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+/** A URL that has nothing but a comma after its host. That comma is no part of a path. */
+const LIST_OF_ONE = /^https?:\/\/[^/,]*\/?,$/i;
 const REDIS = /^\s*(redis|valkey)s?(\+[a-z]+)*:\/\//i;
 /** The endpoints of one client. */
 export class Endpoints {
@@ -12,7 +14,8 @@ export class Endpoints {
     constructor(given) {
         refuseRedisUrl(given);
         const texts = String(given).trim().split(SEPARATOR);
-        this.#urls = [...new Set(texts.map((text) => checked(texts.length > 1 ? text.replace(/[\s,]+$/, "") : text)))];
+        const isList = texts.length > 1 || texts.some((text) => LIST_OF_ONE.test(text));
+        this.#urls = [...new Set(texts.map((text) => checked(isList ? text.replace(/[\s,]+$/, "") : text)))];
     }
     /** The URL for the next request, without a slash at its end. */
     get current() {
