@@ -7,7 +7,7 @@ use crate::api::{Redlock, RedlockBuilder};
 use crate::config::NodeTls;
 use crate::config::scope::{GivenScope, Spelling};
 use crate::error::ConfigError;
-use crate::node::redis::not_initialised;
+use crate::node::redis::{Target, not_initialised};
 
 const MEMORY_NODES: usize = 3;
 
@@ -59,7 +59,7 @@ impl ClientSettings {
 
     pub(super) fn builder(&self) -> RedlockBuilder {
         let mut builder = match &self.urls {
-            Some(urls) => Redlock::builder().node_urls(urls),
+            Some(urls) => Redlock::builder().node_urls(without_commas(urls)),
             None => Redlock::builder().memory_nodes(MEMORY_NODES),
         };
         builder = self.global_prefix.iter().fold(builder, RedlockBuilder::global_prefix);
@@ -84,8 +84,55 @@ impl ClientSettings {
         if error != ConfigError::NotInitialised {
             return error;
         }
-        let problem = not_initialised(self.urls.as_deref().unwrap_or_default())
+        let problem = not_initialised(&without_commas(self.urls.as_deref().unwrap_or_default()))
             + ". The program everlock is installed separately: see docs/start/install.md";
         ConfigError::CannotInitialise { problem }
+    }
+}
+
+/// The URLs without the comma that may end a list. A valid prefix, password or path keeps it, since it has always been
+/// a part of these.
+fn without_commas(urls: &[String]) -> Vec<String> {
+    let without_comma = |url: &String| {
+        let bare = url.trim_end_matches(|it: char| it == ',' || it.is_whitespace());
+        let ends_with_value = url.contains('?') || url.contains("unix:");
+        if ends_with_value && Target::parse(url).is_ok() { url.clone() } else { bare.to_owned() }
+    };
+    urls.iter().map(without_comma).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(url: &str) -> ClientSettings {
+        ClientSettings {
+            urls: Some(vec![url.to_owned()]),
+            global_prefix: None,
+            identity: None,
+            process_note: None,
+            node_timeout: None,
+            patience: None,
+            password_file: None,
+            ca: None,
+            certificate: None,
+            spelling: |_, _| String::new(),
+        }
+    }
+
+    #[test]
+    fn a_list_may_end_with_a_comma_but_a_value_keeps_its_own() {
+        for (url, advised) in [
+            ("redis://a:1,", "'redis://a:1?init=30s'"),
+            ("redis://a, ", "'redis://a?init=30s'"),
+            ("redis://a?db=1,", "'redis://a?db=1&init=30s'"),
+            ("redis+sentinel://a,b/m,", "'redis+sentinel://a,b/m?init=60s'"),
+            ("redis://a?prefix=b,", "'redis://a?prefix=b,&init=30s'"),
+            ("unix:///a,", "'unix:///a,?init=30s'"),
+        ] {
+            assert_eq!(settings(url).check(), Ok(()), "{url}");
+            let advice = settings(url).explain(ConfigError::NotInitialised).to_string();
+            assert!(advice.contains(advised), "{url}: {advice}");
+        }
     }
 }
