@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use everlock::Redlock;
 use everlock::internal::binding::{ClientSettings, Connection, File, warnings_to};
+use everlock::internal::text::read_file;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::observer::{self, Observer};
 use everlock::tracing::TracingObserver;
@@ -67,7 +68,7 @@ impl Options {
 }
 
 fn read(option: &str, path: Option<PathBuf>) -> Result<Option<File>, String> {
-    let read = |path: PathBuf| match std::fs::read(&path) {
+    let read = |path: PathBuf| match read_file(&path) {
         Ok(content) => Ok((path, content)),
         Err(error) => Err(format!("{option} can't be read: {}: {error}", path.display())),
     };

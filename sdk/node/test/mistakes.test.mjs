@@ -1,7 +1,7 @@
 // Bad URLs and options. Each error has the cause and the remedy, and shows no password.
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
@@ -16,6 +16,9 @@ const url = `redis://:s3cret@${address}`;
 const tls = `rediss://:s3cret@${address}`;
 const [junk, missing] = [join(folder(), "junk"), join(folder(), "missing")];
 writeFileSync(junk, "s3cret");
+const large = join(folder(), "large");
+writeFileSync(large, "");
+truncateSync(large, 16 * 2 ** 20 + 1);
 
 function saying(message) {
   return (error) => {
@@ -67,6 +70,7 @@ const MISTAKES = {
   "the command's word for no global prefix": [/globalPrefix must be ""/, url, { globalPrefix: ":none" }],
   "an API key without an identity": [/API key is set.*identity: "ID"/, url, { apiKey: "s3cret" }],
   "a missing authority": [/caFile can't be read: .*missing/, tls, { caFile: missing }],
+  "a huge authority": [/caFile can't be read: .*more than 16 MiB/, tls, { caFile: large }],
   "an authority that is none": [/authority is no certificate in PEM/, tls, { caFile: junk }],
   "the content of a key": [/keyFile takes the path of a file/, tls, { certFile: junk, keyFile: "-----BEGIN\ns3cret" }],
   "a buffer as a path": [/caFile takes the path of a file/, tls, { caFile: Buffer.from("s3cret") }],
