@@ -289,7 +289,7 @@ pub enum ConfigError {
         problem: String,
     },
     /// The certificates for nodes behind TLS can't be used.
-    #[error("TLS to the nodes: {problem}")]
+    #[error("TLS to the nodes: {problem}{}", messages::pem_remedy(problem))]
     BadTls {
         /// The problem.
         problem: &'static str,

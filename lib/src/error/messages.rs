@@ -32,6 +32,19 @@ pub(super) fn of_outage(report: &Report) -> String {
     }
 }
 
+/// The remedy for a problem of the client's own PEM files, with its separator. It is empty if the problem has one.
+pub(super) fn pem_remedy(problem: &str) -> &'static str {
+    if problem.ends_with("no certificate in PEM") {
+        ": give the whole certificate, from its line with BEGIN CERTIFICATE to that with END CERTIFICATE"
+    } else if problem.ends_with("no private key in PEM") {
+        ": give the whole key, from its line with BEGIN to that with END, and without a password"
+    } else if problem.ends_with("not that of its certificate") {
+        ": give the key for which that certificate was issued"
+    } else {
+        ""
+    }
+}
+
 pub(crate) const MAY_HAVE_LOST: &str = "is new or may have lost data";
 
 /// Such as `new locks are paused for 40 s`.

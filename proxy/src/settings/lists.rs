@@ -25,10 +25,11 @@ pub(super) fn items(text: &str) -> Vec<String> {
     items.into_iter().map(|item| with_commas(&text[item])).collect()
 }
 
-/// Whether this is the URL of Sentinels or of a Redis Cluster.
+/// Whether this is the URL of Sentinels or of a Redis Cluster. Lettuce's forms count, so that they get one error.
 fn has_several_hosts(item: &str) -> bool {
     let scheme = item.split_once("://").map(|(scheme, _)| scheme);
-    scheme.is_some_and(|scheme| scheme.ends_with("+sentinel") || scheme.ends_with("+cluster"))
+    let kind = scheme.and_then(|scheme| scheme.rsplit_once(['+', '-']));
+    matches!(kind, Some((_, "sentinel" | "cluster")))
 }
 
 /// The item with one comma between its hosts.
@@ -96,6 +97,7 @@ mod tests {
             "redis://a",
             "rediss+sentinel://:p,w @b:1,c,[::1]:2/main?sentinel_password=x, y@z",
             "valkey+cluster://d:1,e:2?prefix=a,b",
+            "redis-sentinel://g:1,h:2#main",
             "redis://:p@f",
         ];
         for separator in [",", " ", ",\n"] {

@@ -176,8 +176,20 @@ impl NodeAccess {
         self.tls = tls.clone();
         // Without URLs, only problems of the certificates are reported.
         let problems = Redlock::builder().node_tls(tls).node_problems();
-        problems.first().map_or(Ok(()), |problem| Err((*first, problem.to_string())))
+        let wrong = |error: &ConfigError| (flag_of(error).unwrap_or(first), error.to_string());
+        problems.first().map(wrong).map_or(Ok(()), Err)
     }
+}
+
+/// The flag of the file that this error is about.
+fn flag_of(error: &ConfigError) -> Option<&'static str> {
+    let ConfigError::BadTls { problem, .. } = error else { return None };
+    let subjects = [
+        ("the authority", "node-ca"),
+        ("the client's certificate", "node-cert"),
+        ("the client's key", "node-key"),
+    ];
+    subjects.into_iter().find(|(subject, _)| problem.starts_with(subject)).map(|(_, flag)| flag)
 }
 
 /// Prints the problems of a renewal of certificates while a command runs.

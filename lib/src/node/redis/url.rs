@@ -6,6 +6,7 @@
 #[cfg(feature = "internal")]
 pub(super) mod advice;
 mod configs;
+mod dialects;
 mod forms;
 pub(super) mod locate;
 mod parameters;
@@ -117,11 +118,22 @@ impl Target {
         Self::read(url).map_err(|problem| {
             let cause = match &*problem {
                 NOT_A_URL if has_quotes(url) => return QUOTED_URL.to_owned(),
-                NOT_A_URL => forms::other_form(url),
+                NOT_A_URL => forms::other_form(url)
+                    .or_else(|| dialects::other_scheme(url))
+                    .or_else(|| Self::wrong_database(url)),
                 _ => None,
             };
             forms::wrong_order(url, |url| Self::read(url).is_ok()).or(cause).unwrap_or(problem)
         })
+    }
+
+    /// The problem of a text that would be a URL with a number at the end of its path.
+    fn wrong_database(url: &str) -> Option<String> {
+        match Self::read(&dialects::with_database_zero(url)?) {
+            Ok(target) if target.is_cluster() => Some(NO_DATABASE.to_owned()),
+            Err(problem) if problem == NOT_A_URL => None,
+            _ => dialects::word_as_database(url),
+        }
     }
 
     fn read(url: &str) -> Result<Self, String> {

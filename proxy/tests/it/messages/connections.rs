@@ -1,7 +1,7 @@
 //! A wrong command line, URL, login or certificate.
 
 use everlock::Redlock;
-use everlock_testkit::{RedisCluster, RedisServer, TlsFiles, eventually};
+use everlock_testkit::{RedisCluster, RedisServer, TempDir, TlsFiles, eventually};
 
 use super::{Job, Message, lock_says, says};
 use crate::support::{Proxy, SOON, init, run, words};
@@ -122,6 +122,32 @@ async fn the_advised_certificates_are_enough() {
         }
     }
     panic!("the alert was never reported");
+}
+
+#[tokio::test]
+async fn a_wrong_file_is_named_by_its_own_flag() {
+    let (files, others, folder) = (TlsFiles::make(), TlsFiles::make(), TempDir::new("pem"));
+    let server = RedisServer::builder().tls(&files.certificate(), &files.key(), &files.ca());
+    let server = server.start();
+    let empty = folder.path().join("empty");
+    std::fs::write(&empty, "").unwrap();
+    let [ca, certificate, key, foreign, empty] =
+        [files.ca(), files.certificate(), files.key(), others.key(), empty]
+            .map(|it| it.display().to_string());
+    let url = server.url() + "?init=test";
+    let right = format!("{url} --node-ca {ca} --node-cert {certificate} --node-key {key}");
+    let job = Job::on(&right).await;
+    for (title, flag, good, bad) in [
+        ("an empty authority", "--node-ca", &ca, &empty),
+        ("an empty certificate", "--node-cert", &certificate, &empty),
+        ("an empty key", "--node-key", &key, &empty),
+        ("the key of another certificate", "--node-key", &key, &foreign),
+    ] {
+        let wrong = right.replace(&format!("{flag} {good}"), &format!("{flag} {bad}"));
+        let said = lock_says(&format!("TLS: {title}"), &wrong).await;
+        assert!(said.0.starts_with(&format!("everlock: {flag}: ")), "{}", said.0);
+    }
+    job.excludes_on(&right).await;
 }
 
 #[tokio::test]

@@ -129,3 +129,44 @@ async fn an_address_or_a_connection_string_is_led_to_a_url() {
     let nodes = format!("{url}?init=test --node-ca {}", files.ca().display());
     Job::on(&nodes).await.excludes_on(&nodes).await;
 }
+
+#[tokio::test]
+async fn a_password_without_its_colon_is_shown_with_one() {
+    let server = RedisServer::builder().password(PASSWORD).start();
+    let job = Job::on(&(server.url() + "?init=test")).await;
+    for (title, query) in [("", "?init=test"), (", with RESP2", "?init=test&protocol=resp2")] {
+        let url = format!("redis://{PASSWORD}@{}{query}", server.addr());
+        let said = refusal(&format!("a password without its colon{title}"), &url).await;
+        job.excludes_on(&format!("redis://{}{query}", filled(said.to_write(), &server))).await;
+    }
+}
+
+#[tokio::test]
+async fn the_sentinels_of_lettuce_are_led_to_a_url() {
+    let node = Sentinels::builder().replicas(0).down_after(AFTER_THE_PAUSE).start();
+    let url = node.url();
+    let job = Job::on(&format!("{url}?init=test")).await;
+    let (hosts, name) = url.trim_start_matches("redis+sentinel://").split_once('/').unwrap();
+    let said = refusal("Lettuce's Sentinels", &format!("redis-sentinel://{hosts}/0#{name}")).await;
+    let form = said.to_write().trim_end_matches(',').replace("HOST:PORT,…", hosts);
+    job.excludes_on(&form.replace("NAME", name).replace("DB", "0?init=test")).await;
+}
+
+#[tokio::test]
+async fn a_user_of_the_sentinels_without_a_password_gets_their_own_advice() {
+    let node = Sentinels::builder().replicas(0).down_after(AFTER_THE_PAUSE).start();
+    let line = format!("lock job --patience 0s --node {}?sentinel_username=me -- true", node.url());
+    let (_, output) = everlock(&line, &[]).await;
+    assert!(output.contains("check sentinel_password=") && !output.contains("colon"), "{output}");
+}
+
+#[tokio::test]
+async fn a_database_in_another_form_is_led_to_its_number() {
+    let server = RedisServer::start();
+    let url = format!("redis://{}", server.addr());
+    let job = Job::on(&format!("{url}/2?init=test")).await;
+    let said = refusal("a word as the database", &format!("{url}/jobs")).await;
+    job.excludes_on(&filled(said.to_write(), &server).replace("DB", "2?init=test")).await;
+    let said = refusal("Lettuce's database", &format!("{url}?database=2")).await;
+    job.excludes_on(&format!("{url}?init=test&{}", said.to_write().replace("DB", "2"))).await;
+}

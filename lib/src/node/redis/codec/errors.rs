@@ -79,6 +79,9 @@ const COMMANDS: &str = "give the user the keys and channels in docs/reference/re
     +select with a database number, and +cluster|slots in a Redis Cluster)";
 const CLOSED_AT_INFO: &str = "check that Redis runs, and that the address is not that of a proxy without INFO, such as twemproxy";
 pub(crate) const LOGIN: &str = "check the user and the password";
+/// It replaces [`LOGIN`]. Lettuce and others read the text before the `@` as the password, so that is never shown.
+pub(crate) const NO_PASSWORD: &str = "the login has a user but no password, which in a URL must follow a colon. If the \
+    URL has only the password, write :PASSWORD@HOST:PORT after its scheme";
 const KEYS: &str = "permit the keys everlock~* and those of the locks, as with `~everlock~* ~Evermind*`. If nothing \
                     has ever locked there, a ?prefix= in the URL that the user may access is enough";
 

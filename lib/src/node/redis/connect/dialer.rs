@@ -245,7 +245,12 @@ impl Dialer {
     ) -> Fault {
         let fault = errors::of_command(command, error);
         let is_padded = credentials.is_some_and(|it| it.password.trim() != it.password);
+        let lacks_password = credentials.is_some_and(|it| it.password.is_empty());
         let hint = match fault.kind {
+            FaultKind::NotAuthenticated if lacks_password => {
+                let detail = fault.detail.replace(errors::LOGIN, errors::NO_PASSWORD);
+                return Fault::unsent(fault.kind, detail);
+            }
             FaultKind::NotAuthenticated if is_padded => {
                 "the password begins or ends with white space, which counts as a part of it"
             }

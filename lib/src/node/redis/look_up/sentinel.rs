@@ -216,7 +216,7 @@ fn main_fault(faults: &[(Address, Fault)]) -> Option<Fault> {
         faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), address))?;
     let remedy = "Sentinels have their own login: check sentinel_password= and \
                   sentinel_username= in the URL";
-    let detail = detail.replace(errors::LOGIN, remedy);
+    let detail = detail.replace(errors::LOGIN, remedy).replace(errors::NO_PASSWORD, remedy);
     Some(Fault::unsent(*kind, format!("Sentinel {address}: {detail}")))
 }
 

@@ -30,7 +30,15 @@ const PAUSE_TWICE: &str = "the URL has pause with two values: remove one, as in 
 const STALE_TWICE: &str = "the URL has stale with two values: remove one";
 
 pub(super) const CONFLICT: &str = "the URL has two databases, users or passwords: remove one";
-const DATABASE: &str = "the URL's db is no number: write it as in redis://host/2";
+const DATABASE: &str = "the URL's db is no number: write db=DB, where DB is the number that your other clients have, or 0";
+
+/// The parameters of Lettuce, phpredis and others, and our forms of them.
+const RENAMED: [(&str, &str); 4] = [
+    ("database", "db=DB"),
+    ("user", "username=USER"),
+    ("pass", "password=PASSWORD"),
+    ("auth", "password=PASSWORD"),
+];
 
 const COMMON: [&str; 12] = [
     "protocol", "prefix", "identity", "failover", "stale", "aof", "replica", "init", "pause", "db",
@@ -85,14 +93,22 @@ pub(super) fn read(
         } else if !is_ignored(name) || value.contains(['@', '?']) {
             let is_word = name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_');
             let is_named = is_word && !may_be_secret && !value.is_empty();
-            return Err(if is_named {
-                format!("{name}: {PARAMETERS}")
-            } else {
-                PARAMETERS.to_owned()
-            });
+            return Err(if is_named { unknown(name) } else { PARAMETERS.to_owned() });
         }
     }
+    // The redis crate reads that of a socket, and does not say what is wrong.
+    if parameters.get("db").is_some_and(|db| !db.is_empty() && db.parse::<i64>().is_err()) {
+        return Err(DATABASE.to_owned());
+    }
     Ok(parameters)
+}
+
+/// The problem of a parameter that may be named.
+fn unknown(name: &str) -> String {
+    RENAMED.into_iter().find(|(theirs, _)| *theirs == name).map_or_else(
+        || format!("{name}: {PARAMETERS}"),
+        |(_, ours)| format!("the URL's parameter {name} is not known: write {ours} in its place"),
+    )
 }
 
 fn is_ignored(name: &str) -> bool {

@@ -29,6 +29,9 @@ fn a_password_is_never_part_of_an_address() {
             "redis+sentinel://a/name?sentinel_password=12Xsecret",
             "redis+cluster://user:12Xsecret@a,b",
             "unix://:12Xsecret@/run/redis.sock",
+            "redis-sentinel://12Xsecret@a,b/2#name",
+            "redis+ssl://user:12Xsecret@host",
+            "redis://:12Xsecret@host/jobs",
             "user:12Xsecret@host",
             "host:6380,password=12Xsecret,ssl=True",
             "redis://host,password=12Xsecret,ssl=True",
@@ -81,10 +84,10 @@ fn every_form_of_a_url_leads_to_its_address_and_its_credentials() {
 #[test]
 fn what_would_be_ignored_is_refused() {
     for url in [
-        "redis://host?database=2",
+        "redis://host?select=2",
         "redis://host/#insecure",
         "rediss://host/#other",
-        "unix:///r.sock?auth=x",
+        "unix:///r.sock?token=x",
     ] {
         assert!(address(url).unwrap_err().ends_with(PARAMETERS), "{url}");
     }
@@ -124,13 +127,16 @@ fn each_mistake_has_its_own_error() {
         ("redis+sentinel://a,b/?prefix=x", NO_NAME),
         ("redis+sentinel://a,a:26379/m", TWICE),
         ("redis+sentinel://a,/m", NOT_A_URL),
-        ("redis+sentinel://a/m/x", NOT_A_URL),
         ("redis+sentinel://a/m?sentinel_tls=maybe", SENTINEL_TLS),
         ("http+cluster://a", NOT_A_URL),
         ("redis+cluster://a/1", NO_DATABASE),
         ("redis+cluster://a?prefix={x}", PREFIX),
         ("redis+cluster://a?sentinel_password=x", &format!("sentinel_password: {PARAMETERS}")),
         ("redis://a?ssl=true", &format!("ssl: {PARAMETERS}")),
+        ("redis://u:12?database=2@a", PARAMETERS),
+        ("redis://u:12/jobs@a", NOT_A_URL),
+        ("redis://a/2'", QUOTED_URL),
+        ("redis+cluster://a/jobs", NO_DATABASE),
         ("redis://a?family=0?init=30s", forms::SECOND_QUERY),
         ("redis://a?family=0?inti=30s", &format!("family: {PARAMETERS}")),
         ("redis://:a&b@a:1&init=30s", forms::NO_QUERY),
@@ -229,5 +235,38 @@ fn the_forms_of_other_clients_are_shown_as_urls() {
         ["redis://:a,ssl=b@host", "redis://a?prefix=a,ssl=b", "unix:/a,ssl=b", "unix:///a,b=c"]
     {
         assert!(address(url).is_ok(), "{url}");
+    }
+}
+
+#[test]
+fn the_wrong_part_of_a_url_is_named_with_the_right_form() {
+    for (url, cause, form) in [
+        ("redis-sentinel://a#m", "scheme", "redis+sentinel://HOST:PORT,…/NAME,"),
+        (
+            "rediss-sentinel://p@a:1,b:2/2?sentinelMasterId=m",
+            "scheme",
+            "rediss+sentinel://:PASSWORD@HOST:PORT,…/NAME/DB,",
+        ),
+        (
+            "Redis-Sentinel://u:p@a?database=2#m",
+            "scheme",
+            "redis+sentinel://USER:PASSWORD@HOST:PORT,…/NAME/DB,",
+        ),
+        ("redis-cluster://a,b", "scheme", "redis+cluster://HOST:PORT,…"),
+        ("redis+ssl://p@a/2", "scheme", "rediss://:PASSWORD@HOST:PORT/DB"),
+        ("redis+tls://a", "scheme", "rediss://HOST:PORT"),
+        ("redis://a/jobs", "database", "redis://HOST:PORT/DB "),
+        ("rediss://:p@a/jobs/?init=30s", "database", "rediss://:PASSWORD@HOST:PORT/DB "),
+        ("redis+sentinel://a,b/m/jobs", "database", "redis+sentinel://HOST:PORT,…/NAME/DB "),
+        ("redis://a?db=jobs", "db is no number", "db=DB,"),
+        ("unix:///r.sock?db=jobs", "db is no number", "db=DB,"),
+        ("redis://a?database=2", "parameter database", "db=DB"),
+        ("redis://a?user=me", "parameter user", "username=USER"),
+        ("redis://a?pass=p", "parameter pass", "password=PASSWORD"),
+        ("unix:///r.sock?auth=p", "parameter auth", "password=PASSWORD"),
+    ] {
+        let problem = address(url).unwrap_err();
+        let (said, remedy) = problem.split_once(": write ").unwrap_or_default();
+        assert!(said.contains(cause) && remedy.starts_with(form), "{url}: {problem}");
     }
 }
