@@ -90,13 +90,15 @@ impl ClientSettings {
     }
 }
 
-/// The URLs without the comma that may end a list. A valid prefix, password or path keeps it, since it has always been
-/// a part of these.
+/// The URLs without the comma that may end a list. A password or a path keeps it, since it may be a part of these. A
+/// prefix keeps it so that it is refused.
 fn without_commas(urls: &[String]) -> Vec<String> {
     let without_comma = |url: &String| {
         let bare = url.trim_end_matches(|it: char| it == ',' || it.is_whitespace());
         let ends_with_value = url.contains('?') || url.contains("unix:");
-        if ends_with_value && Target::parse(url).is_ok() { url.clone() } else { bare.to_owned() }
+        let keeps_it =
+            ends_with_value && Target::parse(url).is_ok() || Target::ends_prefix_with_comma(url);
+        if keeps_it { url.clone() } else { bare.to_owned() }
     };
     urls.iter().map(without_comma).collect()
 }
@@ -127,12 +129,13 @@ mod tests {
             ("redis://a, ", "'redis://a?init=30s'"),
             ("redis://a?db=1,", "'redis://a?db=1&init=30s'"),
             ("redis+sentinel://a,b/m,", "'redis+sentinel://a,b/m?init=60s'"),
-            ("redis://a?prefix=b,", "'redis://a?prefix=b,&init=30s'"),
             ("unix:///a,", "'unix:///a,?init=30s'"),
         ] {
             assert_eq!(settings(url).check(), Ok(()), "{url}");
             let advice = settings(url).explain(ConfigError::NotInitialised).to_string();
             assert!(advice.contains(advised), "{url}: {advice}");
         }
+        let refusal = settings("redis://a?prefix=b,").check().unwrap_err().to_string();
+        assert!(refusal.contains("write %2C"), "{refusal}");
     }
 }

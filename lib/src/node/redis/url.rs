@@ -41,6 +41,9 @@ const OF_CELERY: &str = "sentinel:// does not name the primary: write all Sentin
 const PROTOCOL: &str = "the URL's protocol is not known: it takes resp2 or resp3";
 const PREFIX: &str = "the URL's prefix can't be used: it takes at most 64 printable ASCII \
      characters, and in a Redis Cluster no { or }";
+const LAST_COMMA: &str = "the URL ends with a comma, which would be a part of its prefix here, but ends the list \
+     for the program everlock. To keep the locks of this client, write %2C in its place. To remove it, first stop all \
+     clients that have this URL, and wait until their leases have ended";
 const IDENTITY: &str = "the URL's identity can't be used: it takes 1 to 64 of A-Z a-z 0-9 _ -; join further parameters with &";
 const NO_NAME: &str = "the URL does not name the primary that the Sentinels monitor: it takes \
      redis+sentinel://host[:port],…/NAME[/db]; a / of a password is percent-encoded, as %2F";
@@ -115,6 +118,9 @@ impl Target {
         if let Some(problem) = forms::connection_string(url) {
             return Err(problem);
         }
+        if Self::ends_prefix_with_comma(url) {
+            return Err(LAST_COMMA.to_owned());
+        }
         Self::read(url).map_err(|problem| {
             let cause = match &*problem {
                 NOT_A_URL if has_quotes(url) => return QUOTED_URL.to_owned(),
@@ -125,6 +131,12 @@ impl Target {
             };
             forms::wrong_order(url, |url| Self::read(url).is_ok()).or(cause).unwrap_or(problem)
         })
+    }
+
+    /// Whether clients that split a list at commas would read another prefix, and so lock other keys.
+    pub(crate) fn ends_prefix_with_comma(url: &str) -> bool {
+        let last = url.split_once('?').and_then(|(_, query)| query.rsplit('&').next());
+        last.is_some_and(|it| it.starts_with("prefix=") && it.trim_end().ends_with(','))
     }
 
     /// The problem of a text that would be a URL with a number at the end of its path.

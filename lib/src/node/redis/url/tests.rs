@@ -118,6 +118,7 @@ fn every_form_takes_a_prefix_and_a_protocol() {
         assert!(!parse(url).access.is_resp2, "{url}");
     }
     assert_eq!(parse("redis://a?prefix={app}").prefix, "{app}");
+    assert_eq!(parse("redis://a?prefix=app%2C").prefix, "app,");
 }
 
 #[test]
@@ -131,6 +132,8 @@ fn each_mistake_has_its_own_error() {
         ("http+cluster://a", NOT_A_URL),
         ("redis+cluster://a/1", NO_DATABASE),
         ("redis+cluster://a?prefix={x}", PREFIX),
+        ("redis://a?prefix=app,", LAST_COMMA),
+        ("redis+sentinel://a,b/m?init=60s&prefix=app, ", LAST_COMMA),
         ("redis+cluster://a?sentinel_password=x", &format!("sentinel_password: {PARAMETERS}")),
         ("redis://a?ssl=true", &format!("ssl: {PARAMETERS}")),
         ("redis://u:12?database=2@a", PARAMETERS),
