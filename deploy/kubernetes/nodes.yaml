@@ -1,6 +1,6 @@
 # Five independent Redis nodes on different machines. There is no replication: the StatefulSet only gives
 # each node a name and a disk. Every write is synced to the disk, so that deleted API keys and usage outlast a
-# restart of all nodes. docs/guides/kubernetes.md has the steps, and the Secret that this file needs.
+# restart of all nodes. docs/guides/deploy.md has the steps, and the Secret that this file needs.
 apiVersion: v1
 kind: ConfigMap
 metadata:

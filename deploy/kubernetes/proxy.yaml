@@ -1,4 +1,4 @@
-# The proxy, with any number of replicas. It stores no data. docs/guides/kubernetes.md has the steps, and the Secret
+# The proxy, with any number of replicas. It stores no data. docs/guides/deploy.md has the steps, and the Secret
 # that this file needs.
 apiVersion: v1
 kind: ConfigMap

@@ -1,4 +1,4 @@
-"""A client for everlock's HTTP API, with the standard library only. docs/guides/writing-a-client.md explains it."""
+"""A client for everlock's HTTP API, with the standard library only. docs/reference/writing-a-client.md explains it."""
 
 import http.client
 import json

@@ -9,7 +9,7 @@
 // Invariant: this folder imports only the values of `names.rs` and `time.rs` from the rest of the crate.
 //
 // Start with `op`, the operations of a node, `node_state`, its rules, and `quorum`, which counts the votes of all nodes.
-// `docs/internals/glossary.md` defines the words.
+// `docs/reference/glossary.md` defines the words.
 pub(crate) mod acquire;
 pub(crate) mod clocks;
 pub(crate) mod confirmation;

@@ -65,7 +65,7 @@ class Fault:
 
     @property
     def lease(self) -> int:
-        """everlock's default, or one that covers the failover, as docs/concepts/failures.md asks.
+        """everlock's default, or one that covers the failover, as docs/concepts/guarantees.md asks.
 
         Holders that are cut off have the longest lease that `?init=30s` allows, which is the worst case.
         """

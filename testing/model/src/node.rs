@@ -4,7 +4,7 @@
 //! node and reads no clock. All times, tokens and other sequence numbers are microseconds: a client takes
 //! numbers from its *token clock*, which follows the nodes' clocks and strictly rises.
 //!
-//! `docs/internals/rules.md` says why each rule is needed.
+//! `docs/internals/protocol.md` says why each rule is needed.
 
 /// A moment by the node's clock, or a length of time.
 pub type Time = u64;

@@ -79,7 +79,7 @@ mod tests {
     }
 
     proptest! {
-        /// `docs/concepts/failures.md` promises 0.6 × lease − 4 s, and gives the holder 3 s more.
+        /// `docs/concepts/guarantees.md` promises 0.6 × lease − 4 s, and gives the holder 3 s more.
         #[test]
         fn a_holder_outlives_the_promised_outage_also_after_a_failure_and_a_slow_reply(
             lease in 7_000u64..3_600_000, took in 0u64..2_000,

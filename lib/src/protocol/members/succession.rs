@@ -41,7 +41,7 @@ const MAY_HAVE_MOVED: &str = "holders can't keep their locks through this client
 pub(crate) const PAUSE_BESIDE_OLD_PRIMARY: &str = "this server has a replica or was one, and the URL has \
     pause: if the old primary still takes writes after a failover, as behind DNS, a lock can get a second \
     holder, however long the pause is; to be safe, use a Sentinel URL, or remove pause \
-    (docs/concepts/pause.md#an-old-primary)";
+    (docs/concepts/how-it-works.md#an-old-primary)";
 
 /// Where a connection has found its server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Decides whether a request goes on after its retry plan has failed without a decision about the lock.
 //!
-//! `docs/reference/clients-in-an-outage.md` has the contract. The request keeps its id, so what an earlier attempt
+//! `docs/concepts/guarantees.md` has the contract. The request keeps its id, so what an earlier attempt
 //! has left does not make the lock look busy.
 
 use std::time::Duration;

@@ -106,7 +106,7 @@ fn usual_weather(node: &SimNode, faulty: &FaultyNode, dice: &Dice) {
 }
 
 /// After a jump, no clock is this close to its original offset, in microseconds. Such a small jump may be
-/// taken for drift, also as the sum of two jumps, as docs/internals/protocol.md says.
+/// taken for drift, also as the sum of two jumps, as docs/concepts/guarantees.md says.
 const UNNOTICED: u64 = 200_000;
 /// Clients leave an old server within this many milliseconds, which is less than the discovery time.
 const LONGEST_STAY: u64 = 4_500;

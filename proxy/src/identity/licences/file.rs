@@ -1,4 +1,4 @@
-//! Licences from a TOML file, which has the hashes of their keys. docs/reference/licences.md describes its format.
+//! Licences from a TOML file, which has the hashes of their keys. docs/guides/api-keys.md describes its format.
 //!
 //! The file is read every [`READ_EVERY`]. A change is used when two readings agree, since an editor may
 //! have written only a part. An invalid change is logged and ignored.

@@ -3,8 +3,18 @@
 //! Stored API keys may have either as their identity, so one key of a client has two names on the nodes. Every acquire
 //! takes the customer's name first, so waiters, permits and fencing tokens are in one place. Then it takes the user's
 //! name, under which another proxy may have granted or renewed the lock alone. Only an acquire shows that a name is free:
-//! a node that has lost its data reports a free lock, but does not vote. docs/internals/api-details.md says when the
-//! user's name can go.
+//! a node that has lost its data reports a free lock, but does not vote.
+//!
+//! A proxy can't take the customer's name alone yet, since this release and 0.9.0 can hold a lock under the user's name
+//! alone: an extension succeeds if the user's name is held, even if another owner has the customer's name, and an API key
+//! with the `user_id` can get that name alone while neither Polar nor the nodes have named the `customer_id`. (The nodes
+//! keep both identities with the licence's usage, for proxies that start while Polar is down.) So it takes two releases to
+//! remove this module:
+//!
+//! 1. The first still takes both names, but refuses each acquire and extension that does not get the customer's name.
+//! 2. The second runs only beside the first. Its upgrade step is to wait for the longest lease or minimum hold after the
+//!    last older proxy has stopped. It takes only the customer's name, and still reads the `customer_id` of old API keys
+//!    from Polar or the nodes. The first must therefore accept the steps and receipts of one name.
 //!
 //! Invariant: a client holds a lock under its own identity, so a proxy that does not know the other one can extend and
 //! release it. A request that gets only one name undoes its own call there, and releases nothing: the owner may hold

@@ -3,7 +3,7 @@
     locks = Locks(everlock.Client(url, global_prefix=""))
     lock = locks.lock("sync", timeout=120, blocking_timeout=5)  # was: redis_client.lock(…)
 
-docs/guides/switching-to-everlock.md lists the differences.
+docs/guides/switching.md lists the differences.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-//! What a single node that loses its data may do to its holders (`docs/concepts/failures.md`).
+//! What a single node that loses its data may do to its holders (`docs/concepts/guarantees.md`).
 
 use super::late::last_confirmed;
 use super::{Event, Excuse, Held};

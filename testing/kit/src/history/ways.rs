@@ -14,7 +14,7 @@ use super::{Event, Excuse, Stopped};
 const LAST_CHANCE: u64 = 500_000;
 /// Less than this may be too short for a renewal.
 const ONE_RENEWAL: u64 = 200_000;
-/// Holders can reclaim their locks this long after proxies reach the only node again (`docs/concepts/failures.md`).
+/// Holders can reclaim their locks this long after proxies reach the only node again (`docs/concepts/guarantees.md`).
 const RECLAIMS_AFTER: u64 = 4_000_000;
 /// A proxy that is stopped for this long may give up its connections.
 const DISCONNECTING_PAUSE: u64 = 1_000_000;
