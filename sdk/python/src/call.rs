@@ -90,13 +90,26 @@ impl Call {
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
+        Self::spawn_request(runtime, false, work)
+    }
+
+    /// Only for a request that `connects_patiently` does a patience help if the client can't connect.
+    pub(crate) fn spawn_request<T>(
+        runtime: &Handle,
+        connects_patiently: bool,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Self
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
         let slot = Arc::<Slot>::default();
         let completion = Completion { slot: Arc::downgrade(&slot), outcome: None };
         let work = Box::pin(work);
         let task = runtime.spawn(async move {
             let result = work.await;
-            completion
-                .finish(Box::new(|py| result.map_err(|it| exception(py, &it))?.into_py_any(py)));
+            completion.finish(Box::new(move |py| {
+                result.map_err(|it| exception(py, &it, connects_patiently))?.into_py_any(py)
+            }));
         });
         Self(Local::new((slot, task.abort_handle())), OnceLock::new())
     }
@@ -164,8 +177,10 @@ pub(crate) fn duration(seconds: f64) -> Duration {
 }
 
 /// Whether an acquire has met an outage that may end by itself.
-fn may_pass(error: &Error) -> bool {
-    error.report().is_none_or(|report| error.attempts() > 0 && !report.needs_remedy())
+fn may_pass(error: &Error, connects_patiently: bool) -> bool {
+    error
+        .report()
+        .map_or(connects_patiently, |report| error.attempts() > 0 && !report.needs_remedy())
 }
 
 /// Whether a server may only have been slow. One that refuses connections or pauses new locks is not.
@@ -185,7 +200,7 @@ fn with<'py>(py: Python<'py>, error: PyErr, name: &str, value: impl IntoPyObject
     error.value(py).setattr(name, value).err().unwrap_or(error)
 }
 
-fn exception(py: Python<'_>, error: &Error) -> PyErr {
+fn exception(py: Python<'_>, error: &Error, connects_patiently: bool) -> PyErr {
     let message = error.to_string();
     match error {
         Error::Contended { .. } => {
@@ -198,7 +213,7 @@ fn exception(py: Python<'_>, error: &Error) -> PyErr {
             with(py, errors::EverlockError::new_err(message), "_reason", "not_a_lock")
         }
         Error::Unavailable { .. } | Error::Config(ConfigError::Unreachable { .. }) => {
-            let advice = if may_pass(error) {
+            let advice = if may_pass(error, connects_patiently) {
                 ". To retry for longer, give the Client a patience"
             } else {
                 ""

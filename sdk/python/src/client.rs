@@ -99,10 +99,9 @@ impl Client {
         let Running { runtime, connection, .. } = self.0.require()?;
         let within = wait.map_or(Duration::ZERO, |wait| connection.patience_for(wait));
         let connection = Arc::clone(connection);
-        Ok(Call::spawn(
-            runtime,
-            async move { work(connection.redlock(within).await?.clone()).await },
-        ))
+        Ok(Call::spawn_request(runtime, wait.is_some(), async move {
+            work(connection.redlock(within).await?.clone()).await
+        }))
     }
 
     fn call<T, F>(&self, work: impl FnOnce(Redlock) -> F + Send + 'static) -> PyResult<Call>

@@ -47,6 +47,17 @@ def test_patience_is_not_advised_for_a_wrong_setting():
         says("TLS: rediss:// for a server without TLS", server.url.replace("redis:", "rediss:"), everlock.Unavailable)
 
 
+def test_only_an_acquire_is_advised_a_patience_for_a_cluster_that_is_down():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        client = everlock.Client(f"redis+cluster://127.0.0.1:{closed.getsockname()[1]}")
+        with pytest.raises(everlock.Unavailable, match="give the Client a patience"):
+            client.lock("job").acquire(blocking=False)
+        with pytest.raises(everlock.Unavailable) as refused:
+            client.status("job")
+        assert "patience" not in str(refused.value)
+
+
 def test_patience_is_advised_in_the_pause():
     with Server() as server:
         says("Pause: the first lock", server.url + "?init=30s", everlock.Unavailable)
