@@ -120,10 +120,11 @@ fn all_invalid_urls_are_reported_without_their_passwords() {
     for (number, text) in (2..).zip(&problems) {
         let text = text.strip_prefix(&format!("node {number}: "));
         let text = text.unwrap_or_else(|| panic!("node {number}: {problems:?}"));
-        let mut known = vec!["not the URL of a Redis server", "percent-encoded"];
-        if number == 3 {
-            known = vec!["the same server as node 1"];
-        }
+        let known = match number {
+            3 => vec!["the same server as node 1"],
+            7 => vec!["the URL's database is no number"],
+            _ => vec!["not the URL of a Redis server", "percent-encoded"],
+        };
         assert!(known.iter().any(|part| text.contains(part)), "{text}");
         assert!(!text.contains("s3cret"), "{text}");
     }
