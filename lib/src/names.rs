@@ -178,7 +178,7 @@ impl OwnerId {
     /// Adds a note, which [`Redlock::status`](crate::Redlock::status) shows to others: for example the host and
     /// the purpose. The id becomes `id#note`. Returns an error if that is too long.
     pub fn with_note(&self, note: &str) -> Result<Self, InvalidName> {
-        Self::new(format!("{}{NOTE_MARK}{note}", self.0))
+        Self::new([&*self.0, NOTE_MARK.encode_utf8(&mut [0; 4]), note].concat())
     }
 
     /// The text after the first `#`. Unlike the id, it may be shown to others.

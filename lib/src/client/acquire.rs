@@ -50,7 +50,7 @@ impl Acquirer {
     pub(crate) async fn enter(
         &self,
         locks: Locks,
-        spec: Spec,
+        spec: Box<Spec>,
         mut state: CallState,
     ) -> Result<Tentative, Error> {
         let locks = self.with_keys(locks, &spec)?;
@@ -77,7 +77,7 @@ impl Acquirer {
     fn acquire_key(
         &self,
         names: Names,
-        spec: Spec,
+        spec: Box<Spec>,
         state: CallState,
     ) -> impl Future<Output = Result<Acquired, Error>> {
         self.waiters.of(&names.1).acquire(names, spec, state)

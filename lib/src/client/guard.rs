@@ -149,7 +149,7 @@ impl Renewer {
     pub(crate) fn acquire_guard(
         self: &Arc<Self>,
         locks: Locks,
-        spec: Spec,
+        spec: Box<Spec>,
     ) -> impl Future<Output = Result<Guard, Error>> {
         self.acquire_guard_in(locks, spec, None)
     }
@@ -158,7 +158,7 @@ impl Renewer {
     pub(crate) async fn acquire_guard_in(
         self: &Arc<Self>,
         locks: Locks,
-        mut spec: Spec,
+        mut spec: Box<Spec>,
         place: Option<QueuePlace>,
     ) -> Result<Guard, Error> {
         let claim = self.owners.claim(locks.names(), &spec);

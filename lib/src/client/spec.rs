@@ -134,8 +134,8 @@ impl Spec {
     }
 
     /// Checks the values for a client with this maximum lease, which also limits the default. The error names the first
-    /// one that is out of its bounds.
-    pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Self, Error> {
+    /// one that is out of its bounds. Without the box, each future on the way to the nodes would have a copy.
+    pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Box<Self>, Error> {
         self.check_note()?;
         ConfigError::check("min_hold", self.minimum.time(), Duration::ZERO..=MAX_MIN_HOLD)?;
         if self.has_default_lease {
@@ -145,7 +145,7 @@ impl Spec {
         self.wait.check()?;
         check_want(self.want)?;
         self.check_min_validity()?;
-        Ok(self)
+        Ok(Box::new(self))
     }
 
     fn check_min_validity(&self) -> Result<(), ConfigError> {
@@ -167,7 +167,7 @@ impl Spec {
 
     /// Makes it the request for a section of `with_lock`, if sections can pass such a lock on. They share one owner id, and each
     /// ends when its work does. A time limit needs a request of its own, since a lock that is passed on keeps its lease.
-    pub(super) fn for_section(mut self) -> Self {
+    pub(super) fn for_section(mut self: Box<Self>) -> Box<Self> {
         let is_plain = self.is_plain() && self.minimum == Minimum::None;
         if is_plain && self.owner.is_none() && !self.fifo && self.time_limit.is_none() {
             self.role = Role::Section;

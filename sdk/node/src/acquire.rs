@@ -51,7 +51,7 @@ struct Request<'a> {
 
 impl<'a> Request<'a> {
     async fn read(connection: &'a Arc<Connection>, body: &str) -> Result<Self, Failure> {
-        let (request, mut extras): (AcquireRequest, Extras) = (parse(body)?, parse(body)?);
+        let (request, mut extras): (Box<AcquireRequest>, Extras) = (parse(body)?, parse(body)?);
         let within =
             extras.patient_for.map_or_else(|| connection.patience_for(Duration::ZERO), duration);
         let redlock = connection.redlock(within).await?;
@@ -97,26 +97,32 @@ pub(crate) async fn lock(
     queue: Arc<Queue>,
     call: u32,
 ) -> Outcome {
-    let Request { redlock, locks, spec, config, extras } = Request::read(connection, body).await?;
-    // A guard chooses its default lease, and covers a minimum hold by itself.
-    let mut spec = spec.with_lease(extras.lease.map(duration));
-    spec.minimum = Minimum::of(extras.min_hold.map_or_default(duration));
-    (spec.max_hold, spec.time_limit) =
-        (extras.max_hold.map(duration), extras.time_limit.map(duration));
-    spec.is_renewed = extras.renew != Some(false);
-    let guard = match redlock.acquire_guard_in(locks, spec, config.place.clone()).await {
+    // The block and the box keep the request out of the future, which each level of the task copies.
+    let (locking, config, has_own_uuid) = {
+        let Request { redlock, locks, spec, config, extras } =
+            Request::read(connection, body).await?;
+        // A guard chooses its default lease, and covers a minimum hold by itself.
+        let mut spec = spec.with_lease(extras.lease.map(duration));
+        spec.minimum = Minimum::of(extras.min_hold.map_or_default(duration));
+        (spec.max_hold, spec.time_limit) =
+            (extras.max_hold.map(duration), extras.time_limit.map(duration));
+        spec.is_renewed = extras.renew != Some(false);
+        let locking = Box::pin(redlock.acquire_guard_in(locks, spec, config.place.clone()));
+        (locking, Box::new(config), extras.uuid.is_some())
+    };
+    let guard = match locking.await {
         Ok(guard) => guard,
-        Err(Error::Lost) if extras.uuid.is_some() => {
+        Err(Error::Lost) if has_own_uuid => {
             let message = "the lock is busy: another call of this client has asked for it with the same uuid. Leave out \
                            uuid, so that each call has its own";
             return Err(Failure::new(Code::Contended.name(), message));
         }
-        Err(error) => return Err(refused(config, error)),
+        Err(error) => return Err(refused(*config, error)),
     };
     guard.on_lost(move |_| queue.push(Event::Lost(call)));
     let body = text(&locked(&guard, !config.also.is_empty()));
     // The caller's own owner may hold the lock from another call, too.
-    Ok(Success::Locked(Uncollected::new(guard, extras.uuid.is_none()), body))
+    Ok(Success::Locked(Uncollected::new(guard, !has_own_uuid), body))
 }
 
 /// The type `Locked` of `js/service.ts`. JavaScript reads it in a third of the time that a whole response takes.

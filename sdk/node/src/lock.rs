@@ -9,20 +9,20 @@ use tokio::sync::Mutex;
 
 /// A guard that JavaScript has not collected yet. No work has run under it, so dropping it also ends its minimum hold.
 pub(crate) struct Uncollected {
-    guard: Option<Box<Guard>>,
+    guard: Option<Guard>,
     /// Whether dropping it releases the lock. Otherwise that ends with its lease.
     is_released: bool,
 }
 
 impl Uncollected {
     pub(crate) fn new(guard: Guard, is_released: bool) -> Self {
-        Self { guard: Some(Box::new(guard)), is_released }
+        Self { guard: Some(guard), is_released }
     }
 
     /// Fails if the lock has ended while it waited for the event loop.
     pub(crate) fn collect(mut self) -> Result<Lock, Self> {
         let Some(guard) = self.guard.take_if(|guard| guard.is_valid()) else { return Err(self) };
-        Ok(Lock { held: guard.held(), guard: Arc::new(Mutex::new(Some(*guard))) })
+        Ok(Lock { held: guard.held(), guard: Arc::new(Mutex::new(Some(guard))) })
     }
 }
 

@@ -44,20 +44,20 @@ impl Redlock {
         locks: Locks,
         spec: Spec,
     ) -> impl Future<Output = Result<Guard, Error>> {
-        match self.checked(spec) {
-            Ok(spec) => Either::Left(self.client.renewer.acquire_guard(locks, spec)),
-            Err(error) => Either::Right(ready(Err(error))),
-        }
+        self.acquire_guard_in(locks, spec, None)
     }
 
     /// Like [`Self::acquire_guard`], in the place that an earlier request has kept.
-    pub(crate) async fn acquire_guard_in(
+    pub(crate) fn acquire_guard_in(
         &self,
         locks: Locks,
         spec: Spec,
         place: Option<QueuePlace>,
-    ) -> Result<Guard, Error> {
-        self.client.renewer.acquire_guard_in(locks, self.checked(spec)?, place).await
+    ) -> impl Future<Output = Result<Guard, Error>> {
+        match self.checked(spec) {
+            Ok(spec) => Either::Left(self.client.renewer.acquire_guard_in(locks, spec, place)),
+            Err(error) => Either::Right(ready(Err(error))),
+        }
     }
 
     /// Releases a lock whose grant the caller will never see. It does not stay for its minimum hold.
@@ -65,7 +65,7 @@ impl Redlock {
         self.client.holds.release_in_background(grant);
     }
 
-    pub(super) fn checked(&self, spec: Spec) -> Result<Spec, Error> {
+    pub(super) fn checked(&self, spec: Spec) -> Result<Box<Spec>, Error> {
         spec.checked(self.client.group().max_lease())
     }
 

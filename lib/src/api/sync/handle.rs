@@ -106,7 +106,7 @@ impl Handle {
     }
 
     /// Describes one request. It has no owner id, or requests would not exclude each other.
-    fn spec(&self, want: Want, max_wait: Duration) -> Result<Spec, Error> {
+    fn spec(&self, want: Want, max_wait: Duration) -> Result<Box<Spec>, Error> {
         let settings = &self.settings;
         let spec = Spec {
             is_writer: self.has_readers && want == Want::Whole,

@@ -17,7 +17,7 @@ impl Acquirer {
     pub(super) async fn acquire_entry(
         &self,
         names: Names,
-        spec: Spec,
+        spec: Box<Spec>,
         state: CallState,
     ) -> Result<Tentative, Error> {
         let keeper = self.holds.keeper(&names.1);

@@ -47,13 +47,13 @@ impl Acquirer {
     pub(super) async fn acquire_several(
         &self,
         locks: Vec<Names>,
-        spec: Spec,
+        spec: Box<Spec>,
         state: CallState,
     ) -> Result<Tentative, Error> {
         let clock = &self.first().clock;
         let deadline = clock.now() + spec.wait.longest();
         let (owner, role) = (Some(spec.owner_id(self.first())), part(false, Adoption::Deferred));
-        let spec = Spec { owner, role, ..spec };
+        let spec = Spec { owner, role, ..*spec };
         // The lock that the request has waited for, by its index.
         let mut awaited: Option<(usize, Acquired)> = None;
         let mut waits_in_vain = 0;
@@ -92,7 +92,7 @@ impl Acquirer {
                     return Ok(grant);
                 }
             }
-            let waiting = spec.within(self.first().remaining(deadline));
+            let waiting = Box::new(spec.within(self.first().remaining(deadline)));
             let lock = self.acquire_key(locks[index].clone(), waiting, state.clone()).await?;
             awaited = Some((index, lock));
         }
@@ -109,7 +109,7 @@ impl Acquirer {
     ) -> Result<(), (usize, Error)> {
         for adoption in [Adoption::Deferred, Adoption::AtOnce] {
             let holds_other = held.iter().any(Option::is_some);
-            let once = Spec { role: part(holds_other, adoption), ..spec.once() };
+            let once = Box::new(Spec { role: part(holds_other, adoption), ..spec.once() });
             let tries = locks.iter().zip(&mut *held).map(async |(names, lock)| {
                 lock.take_if(|lock| adoption == Adoption::AtOnce && lock.is_adoptable());
                 if lock.is_none() {
@@ -137,7 +137,7 @@ impl Acquirer {
         order.sort_by(|((_, one), _), ((_, other), _)| one.cmp(other));
         for (index, (names, lock)) in order.into_iter().enumerate() {
             let role = part(index > 0, Adoption::Deferred);
-            let waiting = Spec { role, ..spec.within(self.first().remaining(deadline)) };
+            let waiting = Box::new(Spec { role, ..spec.within(self.first().remaining(deadline)) });
             *lock = Some(self.acquire_key(names.clone(), waiting, state.clone()).await.ok()?);
             deadline = deadline.min(self.first().clock.now() + LONGEST_KEEP.min(spec.lease / 2));
         }
@@ -145,7 +145,8 @@ impl Acquirer {
         let again = locks.iter().zip(&held).map(async |(names, lock)| {
             let renews = lock.as_ref()?.request();
             let role = Role::Part { holds_other: true, adoption: Adoption::IfNeeded, renews };
-            self.acquire_key(names.clone(), Spec { role, ..spec.once() }, state.clone()).await.ok()
+            let once = Box::new(Spec { role, ..spec.once() });
+            self.acquire_key(names.clone(), once, state.clone()).await.ok()
         });
         join(join_all(again).await)
     }

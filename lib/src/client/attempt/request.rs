@@ -41,7 +41,7 @@ pub(crate) struct Request {
     /// The name that the caller gave.
     pub(crate) name: Resource,
     pub(crate) goal: Goal,
-    pub(crate) spec: Spec,
+    pub(crate) spec: Box<Spec>,
     pub(crate) state: CallState,
     pub(crate) began: Moment,
     /// The sequence number of its last round, if a node's highest token has put that ahead of the clock.
@@ -74,7 +74,7 @@ impl Request {
     pub(crate) fn new(
         proposer: &Arc<Proposer>,
         (name, key): Names,
-        spec: Spec,
+        spec: Box<Spec>,
         state: CallState,
     ) -> Arc<Self> {
         let (group, now) = (&proposer.group, proposer.group.now());

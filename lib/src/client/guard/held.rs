@@ -25,7 +25,7 @@ use crate::runtime::executor::block_on;
 #[derive(Clone, derive_more::Debug)]
 #[debug("Held({grant:?}, lost: {:?})", signal.loss().map(|loss| loss.reason))]
 pub struct Held {
-    pub(super) grant: Grant,
+    pub(super) grant: Arc<Grant>,
     pub(super) signal: Arc<Signal>,
     pub(super) hold: Weak<dyn Control>,
     pub(super) has_max_hold: bool,

@@ -57,7 +57,7 @@ pub(super) struct Holding {
 
 /// The time from one grant to the next conversion.
 pub(super) struct Term {
-    pub(super) grant: Grant,
+    pub(super) grant: Arc<Grant>,
     since: Moment,
     hold: Weak<Holding>,
     renewals: Renewals,
@@ -310,7 +310,7 @@ impl Holding {
             }
             State::Revoked(term) => {
                 // If this fails, it is repeated in the background.
-                let _ = self.renewer.holds.release_with_age((&term.grant).into(), None).await;
+                let _ = self.renewer.holds.release_with_age((&*term.grant).into(), None).await;
                 Err(Error::Lost)
             }
             state => {
@@ -337,9 +337,9 @@ impl Holding {
     }
 
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
-        let signal = Arc::clone(&self.signal);
+        let (grant, signal) = (Arc::new(grant), Arc::clone(&self.signal));
         let (weak, has_max_hold) = (Arc::<Self>::downgrade(self), self.tenure.max_hold.is_some());
-        let held = Held { grant: grant.clone(), signal, hold: weak, has_max_hold };
+        let held = Held { grant: Arc::clone(&grant), signal, hold: weak, has_max_hold };
         let (renewals, first) = Renewals::begin(
             &self.renewer,
             &grant,

@@ -24,7 +24,7 @@ impl Renewer {
     pub(crate) async fn run_section<T>(
         self: &Arc<Self>,
         locks: Locks,
-        spec: Spec,
+        spec: Box<Spec>,
         work: impl AsyncFnOnce(Held) -> T,
     ) -> Result<Outcome<T>, Error> {
         let guard = self.acquire_guard(locks, spec.for_section()).await?;

@@ -1,9 +1,10 @@
 //! Releases locks, and joins the outcomes of several. `protocol/hold/release.rs` decides for each.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::host::HoldHost;
 use super::resolve::{HoldPurpose, second_if_held};
@@ -38,23 +39,21 @@ impl Holds {
     }
 
     /// Releases a lock that was held for `age`. If that is `None`, the time is computed from the nodes'
-    /// responses.
-    pub(crate) async fn release_with_age(
+    /// responses. Without the box, each future above this one would be large, and be copied.
+    pub(crate) fn release_with_age(
         &self,
         held: LockRef,
         age: Option<Duration>,
-    ) -> Result<Ended, Error> {
+    ) -> BoxFuture<'_, Result<Ended, Error>> {
         if held.follows == Some(RELEASED) {
-            return Ok(Ended::default());
+            Box::pin(ready(Ok(Ended::default())))
+        } else if held.is_under_token() {
+            Box::pin(self.release_under_token(held, age))
+        } else if held.is_named() || held.permits.is_some() || !held.is_one() {
+            Box::pin(self.resolve_and_release(held, age))
+        } else {
+            Box::pin(self.keeper(&held.resource).release_key(Box::new(held), age))
         }
-        if held.is_under_token() {
-            return Box::pin(self.release_under_token(held, age)).await;
-        }
-        if held.is_named() || held.permits.is_some() || !held.is_one() {
-            // This keeps the future small for the usual release of a grant.
-            return Box::pin(self.resolve_and_release(held, age)).await;
-        }
-        self.keeper(&held.resource).release_key(held, age).await
     }
 
     async fn resolve_and_release(
@@ -87,13 +86,13 @@ impl Holds {
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         if held.is_one() {
-            return self.keeper(&held.resource).release_key(held, age).await;
+            return self.keeper(&held.resource).release_key(Box::new(held), age).await;
         }
         let (has_minimum, mut parts) = (!held.min_hold.is_zero(), held.take_apart().into_vec());
         if has_minimum {
             Box::pin(self.end_minimum_if_revoked(&mut parts)).await;
         }
-        let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));
+        let all = parts.iter().map(|part| self.release_with_age(part.clone(), age));
         // All are sent, also if one fails.
         let released = join_all(all).await;
         let next = |(part, ended): (&LockRef, &Result<Ended, Error>)| match ended {
@@ -209,7 +208,7 @@ impl Keeper {
 
     async fn release_key(
         self: &Arc<Self>,
-        held: LockRef,
+        held: Box<LockRef>,
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         let (min_hold, mut pass) = (held.min_hold, None);
@@ -230,7 +229,7 @@ impl Keeper {
             let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
                 return Err(Error::NotHeld { report: Report::default() });
             };
-            (Driver::new(HoldHost::new(self, held), release), after_release)
+            (Driver::new(HoldHost::new(self, *held), release), after_release)
         };
         driver.begin_round(started);
         after_release();

@@ -24,7 +24,7 @@ impl Waiters {
     pub(crate) fn acquire(
         self: &Arc<Self>,
         names: Names,
-        spec: Spec,
+        spec: Box<Spec>,
         state: CallState,
     ) -> impl Future<Output = Result<Acquired, Error>> {
         let request = Request::new(&self.proposer, names, spec, state);
@@ -86,14 +86,17 @@ impl Waiters {
                     ticket = Some(Ticket::new(request));
                 }
                 let started = group.now();
-                // A request that waits does not need the memory of an attempt.
-                let ended = Box::pin(Attempt::make(request, ticket.as_ref(), pass, started)).await;
-                if let Some(turn) = turn {
-                    pace.end(turn, group.clock.now().saturating_since(started));
-                }
-                self.tried(request, &ended);
-                if let Tried::Acquired(acquired) = ended {
-                    return Ok(acquired);
+                // A request that waits needs neither the memory of an attempt, nor that of its result.
+                {
+                    let ended =
+                        Box::pin(Attempt::make(request, ticket.as_ref(), pass, started)).await;
+                    if let Some(turn) = turn {
+                        pace.end(turn, group.clock.now().saturating_since(started));
+                    }
+                    self.tried(request, &ended);
+                    if let Tried::Acquired(acquired) = ended {
+                        return Ok(acquired);
+                    }
                 }
                 if let Some(back_off) = request.back_off_after_collision(collisions, started) {
                     collisions += 1;
@@ -115,7 +118,7 @@ impl Waiters {
             }
             // The queue tries at that time, and sooner if the lock is released.
             request.report_waiting();
-            if let Some(result) = wait(self, request, ticket.as_ref()).await {
+            if let Some(result) = Box::pin(wait(self, request, ticket.as_ref())).await {
                 return result;
             }
             must_try = spec.fifo || !self.has_waiters(&request.goal.key);
