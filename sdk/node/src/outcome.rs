@@ -77,6 +77,9 @@ impl From<Error> for Failure {
         if let Some(millis) = retry_after(&error) {
             failure.0["retryAfter"] = millis.into();
         }
+        if let Some(holder) = error.holder() {
+            failure.0["holder"] = holder.into();
+        }
         if let Error::StepOutdated { step } = error {
             failure.0["step"] = step.to_string().into();
         }

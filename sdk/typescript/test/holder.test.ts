@@ -50,3 +50,16 @@ for (const Client of [Everlock, FakeEverlock]) {
     assert.match(message, /^the lock is held by "a\\nb\\u[ -~]+\\"<b>\$&": its lease [ -~]+$/);
   });
 }
+
+test("a refused upgrade names another reader, and never its own", async () => {
+  const everlock = new Everlock({ endpoint: endpointOf(server) });
+  // A server names the reader whose lease ends first.
+  for (const [lease, expected] of [[20_000, "other"], [40_000, undefined]] as const) {
+    await using own = await everlock.lock({ key: "upgraded", upgradable: true, lease: 30_000, note: "own" });
+    await using _other = await everlock.lock({ key: "upgraded", shared: true, lease, note: "other" });
+    const error: unknown = await own.upgrade({ wait: 0 }).catch((refusal: unknown) => refusal);
+    assert.ok(error instanceof ContendedError, String(error));
+    assert.equal(error.holder, expected);
+    assert.doesNotMatch(error.message, /"own"/);
+  }
+});

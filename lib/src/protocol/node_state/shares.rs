@@ -75,7 +75,8 @@ impl NodeState {
         Some(self.entry_of(op.lock()?, &id)?.permits.clone())
     }
 
-    /// The note of the holder that has just refused an acquire. Of several holders, it is the one that expires first.
+    /// The note of the holder that has just refused an acquire. Of several holders, it is the one that expires first,
+    /// unless that is the caller.
     pub(crate) fn note_of(&self, op: &Op, vote: &Vote) -> Option<&str> {
         let lock = op.lock().filter(|_| op.acquires())?;
         let owner = self.locks.get(lock)?.owner.as_str();
@@ -85,7 +86,8 @@ impl NodeState {
         }
         let ((first, _), _) =
             self.shares.get(lock)?.entries.iter().min_by_key(|(_, it)| it.expires)?;
-        note(first)
+        let is_own = matches!(op, Op::AcquireShare { owner, .. } if owner.as_str() == &**first);
+        note(first).filter(|_| !is_own)
     }
 
     /// The sequence number of the value that an extension or an inspection has just found. For a ping, it is the floor base.

@@ -122,7 +122,13 @@ pub(crate) fn note_of(op: &Op, values: &[Value]) -> Option<Arc<str>> {
     let owner = match (text(word)?, fields) {
         // Other Redlock clients may use `#` in their secrets.
         ("held", [_, value, _]) | ("queued", [_, _, value, _]) => Entry::parse(text(value)?)?.1,
-        ("refused", [_, _, member, _]) => text(member)?,
+        // A member is an expiry, a letter and the owner. The reader of an upgrade is not in its own way.
+        ("refused", [_, _, member, _]) => {
+            let holder =
+                text(member)?.trim_start_matches(|it: char| it.is_ascii_digit()).get(1..)?;
+            let is_own = matches!(op, Op::AcquireShare { owner, .. } if owner.as_str() == holder);
+            (!is_own).then_some(holder)?
+        }
         _ => return None,
     };
     note(owner).map(Arc::from)
