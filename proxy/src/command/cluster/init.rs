@@ -250,7 +250,7 @@ fn lines(done: &Initialised, overview: Option<&Overview>, groups: Option<usize>)
     let (id, count) = (&cluster.id, cluster.nodes);
     let state = if done.is_new { "initialised now" } else { "initialised before" };
     let name = groups.map_or_else(
-        || format!("cluster {id} of {count} nodes"),
+        || format!("cluster {id} of {}", counted(count, "node", "nodes")),
         |groups| {
             let (groups, nodes) =
                 (counted(groups, "group", "groups"), counted(count, "node", "nodes"));

@@ -158,7 +158,8 @@ fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
         }
     };
     let (id, count, lease) = (&cluster.id, cluster.nodes, shown(cluster.max_lease));
-    println!("cluster {id} of {count} nodes, with leases of up to {lease}: {state}");
+    let nodes = super::assessment::counted(count, "node", "nodes");
+    println!("cluster {id} of {nodes}, with leases of up to {lease}: {state}");
     if let Some(note) = note {
         println!("note: {note}");
     }
