@@ -53,7 +53,15 @@ pub(crate) struct Waiters {
 
 impl ReleaseListener for Waiters {
     fn published_to(self: Arc<Self>, key: &Resource, node: usize, subscribers: u32) {
-        with_queue(&self, key, Arc::clone).published_to(node, subscribers);
+        // Only a queue that exists needs to know that it has no rival, so that it does not back off.
+        let queue = if subscribers == 0 {
+            self.queue(key)
+        } else {
+            Some(with_queue(&self, key, Arc::clone))
+        };
+        if let Some(queue) = queue {
+            queue.published_to(node, subscribers);
+        }
     }
 }
 

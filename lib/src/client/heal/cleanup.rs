@@ -289,7 +289,7 @@ impl CleanupQueue {
 
     /// Lets the client know of waiters, also if it has released its lock by dropping a guard.
     fn note_subscribers(&self, op: &Op, reply: &Reply) {
-        if let Some(count @ 1..) = reply.subscribers
+        if let Some(count) = reply.subscribers
             && let Op::Release { lock, .. }
             | Op::Finish { lock, .. }
             | Op::ReleaseShare { lock, .. } = op

@@ -201,6 +201,7 @@ impl Keeper {
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiters.queue(&held.resource).filter(|_| release.publish) {
             let op = release.command(held.hold(), held.validity().is_some(), up_to);
+            release.has_queue = true;
             (release.publish, after_release) = queue.before_release(up_to, op);
         }
         Some(after_release)

@@ -98,6 +98,8 @@ pub(crate) struct Release {
     pub(crate) nodes_time: u64,
     /// Whether nodes publish the release. They don't if a waiter of this process is next.
     pub(crate) publish: bool,
+    /// Whether the client has a queue for the lock, which must also learn that nobody has subscribed.
+    pub(crate) has_queue: bool,
     /// The rounds of step 2 so far, and the sequence number, the start and the replies of the last one.
     rounds: u32,
     up_to: u64,
@@ -128,6 +130,7 @@ impl Release {
             present,
             nodes_time: present,
             publish: bounds.first != UNKNOWN,
+            has_queue: false,
             rounds: 0,
             up_to: bounds.first,
             sent: now,
@@ -169,7 +172,7 @@ impl Release {
     ) -> bool {
         let Some(reply) = replies.of(node) else { return false };
         self.unanswered -= 1;
-        if let Some(count @ 1..) = reply.subscribers {
+        if let Some(count) = reply.subscribers.filter(|count| *count > 0 || self.has_queue) {
             self.effects.push(Effect::NoteSubscribers { node, count });
         }
         let is_slow = || now > self.sent + slow_after(client.node_timeout());

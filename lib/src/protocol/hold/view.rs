@@ -50,7 +50,7 @@ pub(crate) enum Effect {
     CheckAt(Moment),
     /// Releases the owner's read lock up to this sequence number.
     ReleaseReader(u64),
-    /// Other processes wait for the lock: a node has published the release to them.
+    /// A node has published the release to so many processes that wait for the lock.
     NoteSubscribers { node: usize, count: u32 },
 
     /// Extends the validity of the grant.

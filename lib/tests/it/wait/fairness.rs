@@ -103,3 +103,33 @@ async fn a_process_without_waiters_leaves_turns_to_distant_ones() {
         assert!(fars >= 50 && nears >= 1_000, "with_lock: {with_lock}: {nears} and {fars}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_process_whose_waiters_have_gone_backs_off_for_nobody() {
+    for (nodes, is_dropped) in [(1, false), (3, false), (1, true), (3, true)] {
+        let (_world, client) = simulated(nodes).await;
+        let mutex = client.mutex("r");
+        let held = mutex.lock().await.unwrap();
+        let release = async {
+            sleep(ms(10)).await;
+            held.release().await.unwrap();
+        };
+        let (next, ()) = tokio::join!(mutex.lock(), release);
+        next.unwrap().release().await.unwrap();
+        // The lock's queue has stopped listening to releases, but still exists.
+        sleep(ms(500)).await;
+        let mut waited = Duration::ZERO;
+        for _ in 0..200 {
+            let asked = Instant::now();
+            let guard = mutex.lock().await.unwrap();
+            waited += asked.elapsed();
+            if is_dropped {
+                drop(guard);
+                sleep(ms(1)).await;
+            } else {
+                guard.release().await.unwrap();
+            }
+        }
+        assert_eq!(waited, Duration::ZERO, "on {nodes} nodes, with dropped guards: {is_dropped}");
+    }
+}
