@@ -88,6 +88,7 @@ pub(crate) enum Outcome {
 }
 
 #[derive(Clone)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Release {
     state: State,
     bounds: Bounds,
