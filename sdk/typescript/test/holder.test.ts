@@ -51,15 +51,15 @@ for (const Client of [Everlock, FakeEverlock]) {
   });
 }
 
-test("a refused upgrade names another reader, and never its own", async () => {
-  const everlock = new Everlock({ endpoint: endpointOf(server) });
-  // A server names the reader whose lease ends first.
-  for (const [lease, expected] of [[20_000, "other"], [40_000, undefined]] as const) {
+// A server names the reader whose lease ends first.
+for (const [lease, expected] of [[20_000, "other"], [40_000, undefined]] as const) {
+  test(`a refused upgrade never names its own reader, beside another one with a lease of ${lease} ms`, async () => {
+    const everlock = new Everlock({ endpoint: endpointOf(server) });
     await using own = await everlock.lock({ key: "upgraded", upgradable: true, lease: 30_000, note: "own" });
-    await using _other = await everlock.lock({ key: "upgraded", shared: true, lease, note: "other" });
-    const error: unknown = await own.upgrade({ wait: 0 }).catch((refusal: unknown) => refusal);
+    const upgrade = (): Promise<unknown> => own.upgrade({ wait: 0 }).catch((refusal: unknown) => refusal);
+    const error = await everlock.withLock({ key: "upgraded", shared: true, lease, note: "other" }, upgrade);
     assert.ok(error instanceof ContendedError, String(error));
     assert.equal(error.holder, expected);
     assert.doesNotMatch(error.message, /"own"/);
-  }
-});
+  });
+}
