@@ -71,7 +71,7 @@ fn cases() -> Vec<Case> {
     vec![
         case("attempt won by 3 of 5", [1_000, 11_000], 1_373, Of::This(attempts)),
         case("release settled by 3 of 5", [1_000, 11_000], 84, Of::This(settled)),
-        case("a node's rules, a lock and its release", [1_000, 11_000], 2_500, Of::This(rules)),
+        case("a node's rules, a lock and its release", [1_000, 11_000], 1_500, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 44_500, Of::This(memory)),
         case("client over one server, a guard", [500, 2_500], 75_500, Of::This(released_guards)),
         case(
@@ -80,7 +80,7 @@ fn cases() -> Vec<Case> {
             60_200,
             Of::This(dropped_guards),
         ),
-        case("client over five servers, a cycle", [200, 700], 201_200, Of::This(one_client)),
+        case("client over five servers, a cycle", [200, 700], 185_000, Of::This(one_client)),
         case(
             "client over five servers, one of 16 cycles at once",
             [640, 2_240],
