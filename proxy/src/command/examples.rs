@@ -23,7 +23,7 @@ const EXAMPLES: &[&str] = &[
     "cluster repair --node redis://n1,redis://n2,redis://n3 --wait 5m",
     "cluster restored --node redis://host",
     "cluster resume --node redis://host",
-    "cluster set --node redis://host --max-lease 24h --recovery-wait 5m",
+    "cluster set --node redis://host --max-lease 10m --recovery-wait 10m",
     "cluster move --node redis://old --to redis://n1,redis://n2,redis://n3 --prepare",
     "cluster move --node redis://old --to redis+cluster://new --stop-with ./stop-old-clients",
     "cluster upgrade --node redis://host --dry-run",
