@@ -110,14 +110,10 @@ asyncio.run(fifty())
 def test_the_examples_of_the_readme():
     tested_apart = ["Django and transactions", "Testing your code"]
     examples = [example for title in readme.SECTIONS if title not in tested_apart for example in readme.examples(title)]
-    # The example for redis-py has another maximum lease, and so needs its own server.
-    with Server() as server, Server() as other:
-        for node in (f"--node={server.url}?init=30s", f"--node={other.url}?init=60s"):
-            subprocess.run(
-                [EVERLOCK, "cluster", "init", "--new", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL
-            )
+    with Server() as server:
+        node = f"--node={server.url}?init=30s"
+        subprocess.run([EVERLOCK, "cluster", "init", "--new", "--wait=1m", node], check=True, stdout=subprocess.DEVNULL)
         code = "\n".join([*examples, "report(); report()", FIFTY_REQUESTS])
-        code = code.replace("redis://127.0.0.1:6379?init=60s", f"{other.url}?init=60s")
         code = code.replace("redis://127.0.0.1:6379", server.url)
         printed = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE)
     assert (printed.count("token "), printed.count("reporting")) == (2, 1)
