@@ -179,6 +179,55 @@ class RedissonDifferencesTest {
     }
 
     @Test
+    void aWriterThatStillReadsCanWriteAgain() throws Exception {
+        differ("false", "true", (library, name) -> {
+            Calls reader = library.reader(name);
+            Calls writer = library.writer(name);
+            writer.lock();
+            reader.lock();
+            writer.unlock();
+            assertFalse(writer.isHeldByCurrentThread() || inThread(writer::tryLock).get());
+            boolean writes = writer.tryLock();
+            reader.unlock();
+            // Only the second write lock can keep another thread out now.
+            assertEquals(!writes, inThread(reader::tryLock).get());
+            return writes;
+        });
+    }
+
+    @Test
+    void theReadLockOfAWriterEndsWithItsTimeLimit() throws Exception {
+        differ("[true, true, null]", "[false, false, IllegalMonitorStateException]", (library, name) -> {
+            Calls reader = library.reader(name);
+            Calls writer = library.writer(name);
+            writer.lock(5, SECONDS);
+            reader.lock();
+            Thread.sleep(5_500);
+            boolean reads = reader.isHeldByCurrentThread();
+            boolean writes = writer.isHeldByCurrentThread();
+            assertEquals(!reads, inThread(() -> writer.tryLock(reads ? 0 : 1, MINUTES)).get());
+            return List.of(reads, writes, outcome(() -> {
+                reader.unlock();
+                return null;
+            }));
+        });
+    }
+
+    @Test
+    void theLaterLeaseOfAWriterAndItsReadLockKeepsBoth() throws Exception {
+        differ("[true, true]", "[true, true]", (library, name) -> {
+            library.writer(name).lock(5, SECONDS);
+            library.reader(name).lock(1, HOURS);
+            library.writer(name + 1).lock(1, HOURS);
+            library.reader(name + 1).lock(5, SECONDS);
+            Thread.sleep(5_500);
+            assertFalse(inThread(() -> library.writer(name).tryLock() || library.writer(name + 1).tryLock()).get());
+            return List.of(name, name + 1).stream().map(it ->
+                    library.reader(it).isHeldByCurrentThread() && library.writer(it).isHeldByCurrentThread()).toList();
+        });
+    }
+
+    @Test
     void aWaitingWriterKeepsNewReadersOut() throws Exception {
         differ("true", "false", (library, name) -> {
             library.reader(name).lock();
