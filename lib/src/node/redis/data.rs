@@ -9,7 +9,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 
 use super::codec::keys::Keys;
-use super::connect::link::Connect;
+use super::connect::link::{Connect, Link};
 use super::dns::delay::timeout_beside_dns;
 use super::look_up::sentinel::Sentinels;
 use crate::protocol::members::marker::Marker;
@@ -110,6 +110,12 @@ impl DataNode {
     /// another server, so the caller must connect again.
     pub async fn connect(&self) -> RedisResult<MultiplexedConnection> {
         let link = (self.connect)().await;
-        Ok(link.map_err(|fault| std::io::Error::other(fault.to_string()))?.redis)
+        let Link { mut redis, naming, .. } =
+            link.map_err(|fault| std::io::Error::other(fault.to_string()))?;
+        if let Some(mut naming) = naming {
+            // A server that forbids names still works, so the answer is not worth a round trip.
+            redis.send_packed_command(naming.set_no_response(true)).await?;
+        }
+        Ok(redis)
     }
 }

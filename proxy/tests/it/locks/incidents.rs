@@ -10,7 +10,7 @@ use everlock_testkit::{ProcessUnderTest, RedisCluster, RedisServer, TempDir, eve
 use serde_json::Value;
 
 use super::exists;
-use crate::support::{BINARY, SOON, cluster, words};
+use crate::support::{BINARY, Proxy, SOON, cluster, words};
 
 const PAGE: &str = include_str!("../../../../docs/guides/troubleshooting.md");
 const HANGS: &str = r#"touch "$DIR/started"; sleep 600"#;
@@ -215,4 +215,16 @@ async fn connections_have_names_with_resp2_and_work_where_names_and_lists_are_fo
         let (status, output) = cluster("status", &urls, &[]).await;
         assert!(status.success() && !output.contains("connections, with"), "{output}");
     }
+}
+
+#[tokio::test]
+async fn a_proxy_with_api_keys_is_not_taken_for_an_older_version() {
+    let site = Site::start(1, "5m").await;
+    let secrets = site.dir.path().join("secrets");
+    std::fs::write(&secrets, "0123456789abcdef".repeat(4)).unwrap();
+    let flags = ["--auth", "keys", "--api-key-secret-file", secrets.to_str().unwrap()];
+    let _proxy = Proxy::over_urls(&site.nodes.urls(), &flags).await.ready().await;
+    let question = "Who runs which version?";
+    let is_uniform = async || !site.ask(question).await.contains("0.9.0 or another program");
+    assert!(eventually(SOON, is_uniform).await);
 }
