@@ -71,6 +71,10 @@ pub(crate) async fn survey(
         let (last, mut rest) = (all.pop().ok_or_else(unreadable)?, Vec::new());
         while from > 0 {
             let (more, next) = survey_from(connection, &names[all.len()..][..1], from).await?;
+            // A position that does not advance would keep this loop running for ever.
+            if (1..=from).contains(&next) {
+                return Err(unreadable());
+            }
             rest.extend(more.into_iter().flat_map(|it| it.holders));
             from = next;
         }
