@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock_testkit::{Door, FaultProxy, Flow, RedisServer, eventually};
+use everlock_testkit::{Door, FaultProxy, Flow, RedisServer, Signal, eventually};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::sleep;
@@ -179,4 +179,24 @@ async fn releases_over_a_limit_take_effect_although_their_clients_disconnect() {
     link.replies(Flow::Pass);
     let is_free = |key| server.command(&["EXISTS", &format!("Evermind:anonymous:{key}")]) == "0";
     assert!(eventually(SOON, async || keys.into_iter().all(is_free)).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_the_manual_run_a_job_again_after_its_machine_has_died() {
+    let server = RedisServer::start();
+    let url = initialised(&server.url(), "5s").await;
+    let mut holder = Holder::start(&format!("nightly-report --node {url} {JOB}")).await;
+    holder.process.signal(Signal::KILL);
+    holder.process.wait_exit(SOON).await;
+
+    let page = include_str!("../../../../docs/guides/recipes.md");
+    let section = page.split_once("### Running the job again").unwrap().1;
+    let block = section.split("```").nth(1).unwrap();
+    let mut output = String::new();
+    for line in block.lines().filter_map(|line| line.strip_prefix("everlock ")) {
+        output =
+            succeeds(&line.replacen("nightly-report", &format!("nightly-report --node {url}"), 1))
+                .await;
+    }
+    assert_says(&output, "your job");
 }
