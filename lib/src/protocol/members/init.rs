@@ -222,18 +222,18 @@ impl Init {
                 };
                 format!(
                     "it grants locks in {} s, when any that it has forgotten are over; if it should \
-                     not be empty, check the URL's host, database and prefix; if it is new, `everlock cluster resume` \
+                     have such data, check the URL's host, database and prefix; if it is new, `everlock cluster resume` \
                      ends the pause{why_longer}",
                     wait.as_secs() + 1
                 )
             }
             Self::ShortPause { pause, .. } => format!(
                 "it grants locks in {}, when running holders have stored theirs again; if it should \
-                 not be empty, check the URL's host, database and prefix",
+                 have such data, check the URL's host, database and prefix",
                 shown(pause.max(SHORT_DISCOVERY))
             ),
         };
-        format!("the server was empty, and {self} has initialised it: {effect}")
+        format!("the server had no data of everlock, and {self} has initialised it: {effect}")
     }
 }
 

@@ -30,8 +30,8 @@ pub(crate) const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
 
 /// Why a holder can't reclaim its lock after a failover, and the remedy.
 const UNFENCED: &str = "holders can't keep their locks through this failover, since the old \
-    primary may still grant them: use a Sentinel URL, or add ?failover=fenced to the URL (with & after another parameter, and before any #) if no client \
-    can write to an old primary";
+    primary may still grant them: use three servers or a Sentinel URL, or add ?failover=fenced to the URL (with & after \
+    another parameter, and before any #) if no client can write to an old primary (DNS does not ensure that)";
 /// Why a holder can't reclaim its lock if the server may have been replaced by an empty one, and the remedy.
 const MAY_HAVE_MOVED: &str = "holders can't keep their locks through this client, since the address may have moved \
     from a server that still grants them: add ?failover=fenced to the URL (with & after another parameter, and before \

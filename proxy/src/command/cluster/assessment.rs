@@ -142,8 +142,8 @@ impl Deployment {
     pub(super) fn assess(&self) -> Assessment {
         let mut said = Assessment::default();
         if !self.is_initialised {
-            let by_url =
-                "start a client: Redis is empty, and the first client with this URL initialises it";
+            let by_url = "start a client: Redis has no data of everlock, and the first client with this URL \
+                          initialises it";
             said.change.push(if self.has_init { by_url } else { &self.if_empty }.to_owned());
         }
         let tolerated = match (&self.slots, &self.servers[..]) {
@@ -165,7 +165,8 @@ impl Deployment {
             let urls =
                 ". Clients with another init in their URL don't start after that: write init=30s";
             said.change.push(format!(
-                "if no lease is above 30s, shorten the pause: `everlock cluster set --max-lease 30s`{}",
+                "if no lease is above 30s, and no 0.9.0 uses the servers, shorten the pause: \
+                 `everlock cluster set --max-lease 30s`{}",
                 if self.servers.len() == 1 { urls } else { "" }
             ));
         }

@@ -6,7 +6,7 @@ use super::parameters::is_zero;
 use crate::protocol::members::statements::{DEFAULT_STALE_TIME, LONGEST_STALE_TIME, Statements};
 
 pub(super) const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
-     the old primary after a failover";
+     the old primary after a failover (DNS does not ensure that)";
 pub(super) const STALE: &str = "the URL's stale can't be used: it takes the time for which the address may still lead to an old \
      server, with a unit and up to 24h, such as 45s; join further parameters with &";
 pub(super) const AOF: &str = "the URL's aof is not known: it takes trusted, if the server syncs every write, and never starts \
