@@ -172,13 +172,13 @@ async fn follow(recipe: &Recipe, has_replica: bool) {
     fleet.restart_proxies(&same_init).await;
     fleet.hold(BINARY, "between", &format!("--node {same_init} --permits 2")).await;
 
-    // Step 2. A client with the old URL can't start any more.
+    // Step 3. A client with the old URL can't start any more.
     succeeds(&format!("{} --node {bare}", recipe.command)).await;
     assert!(!old_wait_has_passed(&bare).await);
     assert_says(&fails(&format!("lock late --node {before} -- true")).await, "recovery wait");
     fleet.check().await;
 
-    // Step 3.
+    // Step 4.
     let after = format!("{bare}{}", recipe.query);
     fleet.restart_proxies(&after).await;
     fleet.holders.pop();
