@@ -180,12 +180,21 @@ fn shared_locks() -> Vec<Vec<Op>> {
     cases
 }
 
+/// The server stores a queue of this length in another form.
+fn long_queue() -> Vec<Op> {
+    let join = |request| {
+        let turn = Turn { request, ticket: FencingToken::new(number(request)), accepted: false };
+        Op::RenewTicket { lock: main_lock(), turn }
+    };
+    (1..=20).map(join).chain([Op::CountQueue { lock: main_lock() }]).collect()
+}
+
 pub(super) fn all() -> Vec<Case> {
     let at_once = |ops: Vec<Op>| ops.into_iter().map(|op| (0, op)).collect();
     let [a, b, c] =
         [("o", 1), ("o 2", 1), ("owner#4", 5)].map(|(of, permit)| Client::permit(of, permit));
     // The entry of `a` expires beside that of `c`.
     let expired = |last| vec![(0, a.acquire(1)), (0, a.extend(2)), (0, c.acquire(3)), (2, last)];
-    let cases = [revocations(), whole_locks(), shared_locks()].concat().into_iter().map(at_once);
-    cases.chain([a.extend(4), b.copy(4, 4)].map(expired)).collect()
+    let cases = [revocations(), whole_locks(), shared_locks(), vec![long_queue()]].concat();
+    cases.into_iter().map(at_once).chain([a.extend(4), b.copy(4, 4)].map(expired)).collect()
 }
