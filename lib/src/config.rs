@@ -3,6 +3,7 @@
 //! Each operation checks the options that it is given. An error names the option and its bounds.
 
 mod credentials;
+pub mod duration;
 mod kinds;
 pub mod mistakes;
 mod namespace;

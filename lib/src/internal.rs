@@ -18,7 +18,7 @@ pub use crate::cluster::upgrade::{FORMAT, NEWEST_FORMAT};
 pub use crate::config::{
     AttemptCounter, Caller, DEFAULT_IDENTITY, DEFAULT_LEASE, DEFAULT_NODE_TIMEOUT, KindOptions,
     MAX_DELAY, MAX_MIN_HOLD, MAX_NODE_TIMEOUT, MAX_PERMITS, MAX_RETRIES, MAX_TOGETHER, MIN_LEASE,
-    MIN_NODE_TIMEOUT, QueuePlace, mistakes, scope, text,
+    MIN_NODE_TIMEOUT, QueuePlace, duration, mistakes, scope, text,
 };
 pub use crate::entropy::{Entropy, SystemEntropy};
 pub use crate::names::MAX_OWNER_BYTES;

@@ -5,13 +5,13 @@
 mod file;
 
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use serde::Serialize;
 
 use self::file::LogFile;
-use crate::printable;
+use crate::{printable, timestamp};
 
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -98,6 +98,6 @@ impl Drop for AuditLog {
 
 /// The present time, as a line has it.
 fn now() -> String {
-    let time = UNIX_EPOCH + Duration::from_micros(SystemClock.wall().as_micros());
-    humantime::format_rfc3339_millis(time).to_string()
+    let time = Duration::from_micros(SystemClock.wall().as_micros());
+    format!("{:.3}", timestamp::at(time))
 }

@@ -204,7 +204,6 @@ pub fn run() -> ExitCode {
     let code = match matches.subcommand() {
         Some(("serve", matches)) => serve::run(matches),
         Some((_, arguments)) => {
-            warn_about_months(&command, &matches);
             let command = Commands::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
             // A single thread needs no synchronisation.
             finish(Some(1), command.run(arguments))
@@ -260,26 +259,6 @@ fn warn_about_quotes() {
         .filter_map(|(name, value)| settings::quotes::warning(name.to_str()?, value.to_str()?));
     for warning in warnings {
         output::print_stderr(&format!("warning: {warning}"));
-    }
-}
-
-/// Warns about each time with the unit `M`, which people type for minutes.
-fn warn_about_months(command: &Command, matches: &ArgMatches) {
-    if let Some((name, matches)) = matches.subcommand() {
-        return command
-            .find_subcommand(name)
-            .into_iter()
-            .for_each(|it| warn_about_months(it, matches));
-    }
-    let times = command
-        .get_arguments()
-        .filter(|arg| arg.get_value_names().is_some_and(|it| it == ["TIME"]));
-    for arg in times {
-        let values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
-        for warning in values.filter_map(|value| settings::months_warning(value.to_str()?)) {
-            let flag = arg.get_long().unwrap_or_default();
-            output::print_stderr(&format!("warning: --{flag} {warning}"));
-        }
     }
 }
 

@@ -22,7 +22,7 @@
 //! 13. `http_client`: the HTTP client for Polar and for proxies.
 //! 14. `settings`: flags, variables and the file.
 //! 15. `audit`: the audit log.
-//! 16. `printable`: the escaping of users' text.
+//! 16. `printable`: the escaping of users' text. `timestamp`: points in time.
 //!
 //! The requests and responses of the lock routes are in the crate `everlock-api`.
 //!
@@ -45,6 +45,7 @@ mod routes;
 pub mod settings;
 mod telemetry;
 mod terminal;
+mod timestamp;
 
 pub use app::{App, Recorders, connect};
 pub use identity::Authenticator;

@@ -39,7 +39,7 @@ pub(crate) use self::sources::{
     ADMIN_TOKEN_ENV, GLOBAL_PREFIX_ENV, SECRETS_ENV, command_secret, read_file,
 };
 pub use self::sources::{ReadFile, ShownSetting, Sources};
-pub(crate) use self::time::{any_duration, duration, months_warning, shown};
+pub(crate) use self::time::{any_duration, duration, shown};
 use everlock::internal::prelude::*;
 
 use std::net::SocketAddr;

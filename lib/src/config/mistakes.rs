@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use super::duration::parse_duration;
+
 /// The characters that a shell would have removed.
 pub const QUOTES: [char; 2] = ['"', '\''];
 
@@ -81,7 +83,7 @@ pub fn with_units(time: &str) -> Vec<(String, Duration)> {
     };
     let form = |unit: &&str| {
         let text = format!("{time}{unit}");
-        humantime::parse_duration(&text).ok().map(|parsed| (text, parsed))
+        parse_duration(&text).map(|parsed| (text, parsed))
     };
     units.iter().filter_map(form).collect()
 }

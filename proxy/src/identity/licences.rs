@@ -7,11 +7,14 @@ mod file;
 mod polar;
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock_api::Code;
 use hyper::header::RETRY_AFTER;
+use jiff::civil::date;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 
 use self::cache::Cache;
 use self::file::LicenceFile;
@@ -243,17 +246,27 @@ impl UsageEvent {
     }
 }
 
-/// A time of RFC 3339 in UTC, in microseconds since 1970.
+/// A time of RFC 3339, in microseconds since 1970.
 pub(super) fn parse_time(text: &str) -> Option<u64> {
-    let utc = text.replace("+00:00", "Z");
-    let time = humantime::parse_rfc3339(&utc).ok()?;
-    let since = time.duration_since(UNIX_EPOCH).ok()?;
-    u64::try_from(since.as_micros()).ok()
+    // jiff's `Timestamp` ends before 9999-12-31, which people write for a licence that never ends.
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?).duration_since(date(1970, 1, 1).into());
+    let offset = pieces.to_numeric_offset()?.duration_since(Offset::UTC);
+    (local - offset).as_micros().try_into().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_may_have_an_offset_or_be_on_the_last_day_of_9999() {
+        assert_eq!(parse_time("9999-12-31T23:59:59Z"), Some(253_402_300_799_000_000));
+        assert_eq!(parse_time("1970-01-01T01:00:01.5+01:00"), Some(1_500_000));
+        for text in ["1969-12-31T23:59:59Z", "2027-01-01T00:00:00", "2027-01-01", "never"] {
+            assert_eq!(parse_time(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn a_month_ends_at_midnight_in_utc() {

@@ -3,7 +3,7 @@
 //! Invariant: no type with a secret implements `Debug`, so that no log contains one.
 
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
@@ -43,8 +43,7 @@ impl Period {
         if self == Self::Total {
             return Self::TOTAL_NAME.to_owned();
         }
-        let date = humantime::format_rfc3339_seconds(UNIX_EPOCH + time).to_string();
-        date.chars().take("2026-11".len()).collect()
+        crate::timestamp::at(time).strftime("%Y-%m").to_string()
     }
 
     /// The time from this time since 1970 until the next period begins.

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::file::SettingsFile;
 use super::redacted::{self, REDACTED};
-use super::{COMMAND, CONFIG, Problems, lists, parse, quotes, text, time};
+use super::{COMMAND, CONFIG, Problems, lists, parse, quotes, text};
 
 /// The variables with secrets. A blank one counts as not set.
 pub(crate) const SECRETS_ENV: &str = "EVERLOCK_API_KEY_SECRETS";
@@ -159,9 +159,6 @@ impl<'a> Reader<'a> {
                     Err(error) => self.problem_at(&source, &reason(&error)),
                 }
             }
-            let times = values.iter().filter(|_| value_name(arg) == Some("TIME"));
-            let warnings = times.filter_map(|value| time::months_warning(value));
-            self.warnings.extend(warnings.map(|warning| format!("{source}: {warning}")));
             let is_switch = arg.is_require_equals_set();
             if !(is_switch && parse::switch(&values[0]) == Ok(false)) {
                 self.given.insert(flag, source.clone());

@@ -2,15 +2,27 @@
 
 use std::time::Duration;
 
+use everlock::internal::duration::parse_duration;
+use everlock::internal::mistakes::with_units;
+use jiff::fmt::friendly::{Designator, SpanPrinter};
+
 use super::parse::Parser;
 use super::text::trim;
 
-const MONTHS: &str = "M means months: write m for minutes";
-
 /// Parses a duration.
 pub(crate) fn any_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(trim(text))
-        .map_err(|error| format!("{text:?} is not a duration like 3s or 250ms: {error}"))
+    parse_duration(trim(text)).ok_or_else(|| {
+        format!("{text:?} is not a duration like 3s or 250ms: {}", remedy(trim(text)))
+    })
+}
+
+fn remedy(text: &str) -> String {
+    let forms: Vec<_> = with_units(text).into_iter().map(|(form, _)| form).collect();
+    if forms.is_empty() {
+        "write whole numbers with the units d, h, m, s and ms, in this order".to_owned()
+    } else {
+        format!("it lacks a unit, as in {}", forms.join(" or "))
+    }
 }
 
 /// Returns a parser of durations within these bounds.
@@ -19,35 +31,25 @@ pub(crate) fn duration(least: Duration, most: Duration) -> impl Parser<Duration>
         let bounds = format!("it takes {} to {}", shown(least), shown(most));
         match any_duration(text) {
             Ok(parsed) if (least..=most).contains(&parsed) => Ok(parsed),
-            Ok(_) if has_capital_m(text) => {
-                Err(format!("{text} is out of bounds ({MONTHS}): {bounds}"))
-            }
             Ok(_) => Err(format!("{text} is out of bounds: {bounds}")),
             Err(problem) => Err(format!("{problem}; {bounds}")),
         }
     }
 }
 
-/// The warning about a valid duration with the unit `M`.
-pub(crate) fn months_warning(text: &str) -> Option<String> {
-    let parsed = any_duration(text).ok().filter(|_| has_capital_m(text))?;
-    Some(format!("{} is {}, since {MONTHS}", trim(text), shown(parsed)))
-}
-
-fn has_capital_m(text: &str) -> bool {
-    text.split(|char: char| !char.is_alphabetic()).any(|unit| unit == "M")
-}
-
 /// Formats a duration as [`duration`] parses it.
 pub(crate) fn shown(duration: Duration) -> String {
     const DAY: u64 = 24 * 60 * 60;
-    // humantime would write 31 days as `1month 13h 26m 24s`.
-    let days = Some(duration.as_secs() / DAY).filter(|days| *days >= 30).unwrap_or(0);
+    // The printer's largest unit for a duration is the hour.
+    let days = duration.as_secs() / DAY;
     let rest = duration.saturating_sub(Duration::from_secs(days * DAY));
-    match (days, humantime::format_duration(rest)) {
-        (0, rest) => rest.to_string(),
-        _ if rest.is_zero() => format!("{days}days"),
-        (_, rest) => format!("{days}days {rest}"),
+    let time =
+        SpanPrinter::new().designator(Designator::HumanTime).unsigned_duration_to_string(&rest);
+    let unit = if days == 1 { "day" } else { "days" };
+    match days {
+        0 => time,
+        _ if rest.is_zero() => format!("{days}{unit}"),
+        _ => format!("{days}{unit} {time}"),
     }
 }
 
@@ -58,23 +60,19 @@ mod tests {
     #[test]
     fn errors_name_the_cause_and_the_bounds() {
         let parse = duration(Duration::from_millis(100), Duration::from_mins(1));
-        for (text, cause) in [("45", "unit needed"), ("45S", "unknown time unit \"S\"")] {
+        let units = "the units d, h, m, s and ms";
+        for (text, cause) in
+            [("45", "lacks a unit, as in 45s or 45ms"), ("45S", units), ("1M", units)]
+        {
             let problem = parse(text).unwrap_err();
             assert!(problem.contains(cause) && problem.ends_with("100ms to 1m"), "{problem}");
         }
     }
 
     #[test]
-    fn a_capital_m_is_never_months_in_silence() {
-        for text in ["90s", " 1 minute 30 sec\r", "1.5m", "90000ms"] {
-            assert_eq!(any_duration(text), Ok(Duration::from_secs(90)), "{text}");
-            assert_eq!(months_warning(text), None, "{text}");
-        }
-        assert!(months_warning("1M").unwrap().starts_with("1M is 30days 10h"));
-        assert_eq!(months_warning("1month"), None);
-        for text in ["1M30s", "5M", "1h 30M"] {
-            let problem = duration(Duration::ZERO, Duration::from_hours(2))(text).unwrap_err();
-            assert!(problem.contains(MONTHS), "{problem}");
+    fn a_duration_is_shown_as_it_is_typed() {
+        for text in ["0s", "250us", "1s 500ms", "3m 2s", "1day", "1day 2h", "31days", "31days 1s"] {
+            assert_eq!(shown(any_duration(text).unwrap()), text);
         }
     }
 }

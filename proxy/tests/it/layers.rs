@@ -19,7 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["http_client"],
     &["settings"],
     &["audit"],
-    &["printable"],
+    &["printable", "timestamp"],
 ];
 
 /// The parts of a layer that may use less than their layer, each with all the modules that it may use.

@@ -1,6 +1,6 @@
 //! When the nodes last did not vote, and when that has paused new locks. The markers keep only the last time of each node.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use everlock::clock::WallTime;
 use everlock::cluster::{LastWait, NodeOverview, Overview};
@@ -9,6 +9,7 @@ use everlock::operator::Cause;
 use serde::Serialize;
 
 use crate::settings::shown;
+use crate::timestamp;
 
 /// A time without votes, as `--json` prints it.
 #[derive(Clone, Serialize)]
@@ -25,8 +26,8 @@ pub(super) struct Period {
 impl Period {
     pub(super) fn of(wait: LastWait) -> Self {
         let text = |time: WallTime| {
-            let time = UNIX_EPOCH + Duration::from_micros(time.as_micros());
-            humantime::format_rfc3339_seconds(time).to_string()
+            let time = Duration::from_micros(time.as_micros());
+            format!("{:.0}", timestamp::at(time))
         };
         let why = match wait.cause {
             Some(Cause::Lost) => {

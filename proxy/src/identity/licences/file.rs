@@ -21,7 +21,7 @@ use toml::value::{Datetime, Offset};
 
 use super::{Licence, LicenceLimits, Period, Unlicensed, parse_time};
 use crate::identity::Identity;
-use crate::settings::{any_duration, months_warning, text, toml_problem};
+use crate::settings::{any_duration, text, toml_problem};
 
 const READ_EVERY: Duration = Duration::from_secs(2);
 /// The digits of a hash that are the reference of its licence. API keys contain them.
@@ -174,11 +174,6 @@ fn parse(text: &str) -> Result<Listed, String> {
     let mut listed = Listed::new();
     for (index, entry) in document.licence.into_iter().enumerate() {
         let at = |problem: &str| format!("licence {}: {problem}", index + 1);
-        for time in [&entry.max_lease, &entry.max_wait].into_iter().flatten() {
-            if let Some(warning) = months_warning(time) {
-                tracing::warn!("the licence file, {}", at(&warning));
-            }
-        }
         let (hash, licence) = entry.check().map_err(at)?;
         if listed.insert(licence.reference.clone(), (hash, Arc::new(licence))).is_some() {
             return Err(at("its key-sha256 is given twice"));

@@ -2,7 +2,7 @@
 //!
 //! Invariant: it contains no address of a node, and no name of a lock.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use everlock::clock::WallTime;
 use everlock::internal::Pause;
@@ -50,11 +50,11 @@ impl PauseNotice {
     /// Such as `new locks are paused for 28 s, until 2027-01-01T04:00:32Z`.
     pub(crate) fn headline(&self, now: WallTime) -> String {
         let seconds = self.ends_in.div_ceil(1_000);
-        let now = UNIX_EPOCH + Duration::from_micros(now.as_micros());
+        let now = Duration::from_micros(now.as_micros());
         let end = now + Duration::from_secs(seconds);
         let groups = self.groups.as_ref().map(|groups| format!(" in {groups} groups"));
-        let (groups, end) = (groups.unwrap_or_default(), humantime::format_rfc3339_seconds(end));
-        format!("new locks are paused{groups} for {seconds} s, until {end}")
+        let (groups, end) = (groups.unwrap_or_default(), crate::timestamp::at(end));
+        format!("new locks are paused{groups} for {seconds} s, until {end:.0}")
     }
 }
 

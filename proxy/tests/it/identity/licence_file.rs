@@ -131,7 +131,7 @@ async fn an_allowance_is_shared_by_all_proxies_and_renewed_each_month() {
         + &entry("TOTAL", "b", "allowance = 3\nperiod = \"total\"");
     let file = Scratch::with(&text, "licences.toml");
     let now = UNIX_EPOCH + Duration::from_micros(SystemClock.wall().as_micros());
-    let month = humantime::format_rfc3339(now).to_string()[..7].to_owned();
+    let month = jiff::Timestamp::try_from(now).unwrap().to_string()[..7].to_owned();
     let record = |key, period| format!("Evermind~usage:{}:{period}", &hash(key)[..32]);
     for node in nodes.servers() {
         for (key, period) in [("MONTH", "2020-01"), ("MONTH", &month), ("TOTAL", "total")] {

@@ -408,7 +408,7 @@ async fn a_renewed_licence_works_at_once() {
     let client = proxy.client();
     let now = Duration::from_micros(SystemClock.wall().as_micros());
     let soon = std::time::UNIX_EPOCH + now + Duration::from_secs(3);
-    let soon = humantime::format_rfc3339_millis(soon).to_string();
+    let soon = format!("{:.3}", jiff::Timestamp::try_from(soon).unwrap());
     for key in ["RENEWED", "ENDED"] {
         polar.change(key, |licence| licence.expires_at = Some(soon.clone()));
     }

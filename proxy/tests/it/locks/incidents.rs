@@ -84,7 +84,7 @@ fn lines_of_json(text: &str) -> Vec<Value> {
 /// The beginning and the end of the last pause in the output of `cluster status`, in whole seconds.
 fn last_pause(output: &str) -> [SystemTime; 2] {
     let words = words(output.split_once("new locks were last paused from ").unwrap().1);
-    [words[0], words[2]].map(|time| humantime::parse_rfc3339(time).unwrap())
+    [words[0], words[2]].map(|time| time.parse::<jiff::Timestamp>().unwrap().try_into().unwrap())
 }
 
 fn now() -> SystemTime {
@@ -92,7 +92,7 @@ fn now() -> SystemTime {
 }
 
 fn time_of(line: &Value) -> SystemTime {
-    humantime::parse_rfc3339(line["time"].as_str().unwrap()).unwrap()
+    line["time"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap().try_into().unwrap()
 }
 
 #[tokio::test]

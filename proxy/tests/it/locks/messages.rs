@@ -67,10 +67,9 @@ async fn the_status_shows_a_revocation() {
 }
 
 #[tokio::test]
-async fn months_cause_a_warning() {
+async fn a_capital_m_is_no_unit() {
     let commands = [
-        ("lock k --min-hold 1M -- true", 0, "warning: --min-hold 1M is 30days 10h"),
-        ("lock other --lease 5M -- true", 2, "M means months: write m for minutes"),
+        ("lock k --min-hold 1M -- true", 2, "the units d, h, m, s and ms"),
         ("lock other --lease 30s --if-held Skip -- echo ran", 0, "ran"),
     ];
     expect(&Bench::start(Mode::Nodes).await, &commands).await;

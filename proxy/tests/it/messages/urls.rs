@@ -62,7 +62,7 @@ async fn a_time_without_a_unit_is_shown_with_one() {
     let job = Job::on(&url).await;
     let line = format!("lock job --node {url} --lease 9 -- true");
     let said = says("Command: a time without a unit", &line).await;
-    let lease = said.0.split("for example ").nth(1).unwrap().split(' ').next().unwrap();
+    let lease = said.0.split("as in ").nth(1).unwrap().split(' ').next().unwrap();
     succeeds(&format!("lock other --node {url} --lease {lease} -- true")).await;
     job.excludes_on(&url).await;
     for (line, env) in [
@@ -70,7 +70,7 @@ async fn a_time_without_a_unit_is_shown_with_one() {
         ("serve --dev --listen 127.0.0.1:0", &[("EVERLOCK_MAX_WAIT", "45")]),
     ] {
         let (code, output) = everlock(line, env).await;
-        assert!(code == 2 && output.contains("unit needed, for example 45sec"), "{output}");
+        assert!(code == 2 && output.contains("it lacks a unit, as in 45s or 45ms"), "{output}");
     }
 }
 

@@ -29,7 +29,8 @@ fn flags_in<'a>(text: &'a str, flag: &str) -> &'a str {
 }
 
 fn time_of(flags: &str, flag: &str) -> Duration {
-    humantime::parse_duration(words(flags.split_once(flag).unwrap().1)[0]).unwrap()
+    everlock::internal::duration::parse_duration(words(flags.split_once(flag).unwrap().1)[0])
+        .unwrap()
 }
 
 struct Schedule<'a> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use redis::ConnectionInfo;
 
 use super::tls;
+use crate::config::duration::parse_duration;
 use crate::config::mistakes::with_units;
 use crate::protocol::members::init::{Init, PrefixMistake};
 use crate::protocol::members::marker::MIN_MAX_LEASE;
@@ -180,7 +181,7 @@ pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, String
 }
 
 pub(super) fn is_zero(time: &str) -> bool {
-    humantime::parse_duration(time).is_ok_and(|it| it.is_zero())
+    parse_duration(time).is_some_and(|it| it.is_zero())
 }
 
 /// The problem of an invalid time that lacks only its unit. It offers the units with which the time `fits`.
@@ -204,7 +205,7 @@ fn without_unit(
 
 /// A time that the marker can store: whole milliseconds, within the bounds of a maximum lease.
 fn time(value: &str) -> Option<Duration> {
-    let time = humantime::parse_duration(value).ok()?;
+    let time = parse_duration(value)?;
     let is_whole = time.subsec_nanos().is_multiple_of(1_000_000);
     (is_whole && (MIN_MAX_LEASE..=LONGEST_MAX_LEASE).contains(&time)).then_some(time)
 }

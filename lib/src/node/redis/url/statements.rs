@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use super::parameters::is_zero;
+use crate::config::duration::parse_duration;
 use crate::protocol::members::statements::{DEFAULT_STALE_TIME, LONGEST_STALE_TIME, Statements};
 
 pub(super) const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
@@ -22,7 +23,7 @@ pub(super) fn read(all: &HashMap<String, String>) -> Result<Statements, &'static
         value => Ok(value.is_some()),
     };
     let stale_time = all.get("stale").map_or(Ok(DEFAULT_STALE_TIME), |value| {
-        humantime::parse_duration(value).ok().filter(|it| *it <= LONGEST_STALE_TIME).ok_or(STALE)
+        parse_duration(value).filter(|it| *it <= LONGEST_STALE_TIME).ok_or(STALE)
     })?;
     Ok(Statements {
         is_fenced: has("failover", "fenced", FAILOVER)?,
