@@ -12,6 +12,16 @@ fn flush(servers: &[RedisServer]) {
     }
 }
 
+/// Whether the rest of each server's wait is in this range. The end of the wait is the fifth word of a marker.
+fn markers_wait(servers: &[RedisServer], range: std::ops::Range<Duration>) -> bool {
+    servers.iter().all(|server| {
+        let marker = server.get("everlock~marker").unwrap_or_default();
+        let end = marker.split(' ').nth(4).and_then(|it| it.parse::<u64>().ok());
+        let left = end.unwrap_or_default().saturating_sub(SystemClock.wall().as_micros());
+        range.contains(&Duration::from_micros(left))
+    })
+}
+
 #[tokio::test]
 async fn two_lists_that_share_one_node_do_not_both_get_a_quorum() {
     let (cluster, _running) = real(3).await;
@@ -127,6 +137,9 @@ async fn a_client_that_knows_newer_limits_lengthens_the_waits_that_began_with_th
     }
     flush(cluster.servers());
     join_all(old_links.iter().map(FaultProxy::heal)).await;
+    // The operator has other addresses, so it would guess the nodes' positions, and a wrong guess lengthens a wait.
+    let have_begun = async || markers_wait(cluster.servers(), MINUTE..2 * MAX_LEASE);
+    assert!(eventually(SLOW_STEP, have_begun).await);
     let operator = operator(cluster.urls());
     let all_wait = async |from: Duration, to: Duration| {
         let Ok(overview) = operator.overview().await else { return false };
@@ -134,7 +147,6 @@ async fn a_client_that_knows_newer_limits_lengthens_the_waits_that_began_with_th
             matches!(node.recovery, Recovery::Waiting { votes_in: Some(left), .. } if (from..to).contains(&left))
         })
     };
-    assert!(eventually(SLOW_STEP, async || all_wait(MINUTE, 2 * MAX_LEASE).await).await);
     // The other nodes get the newer limits from the first one.
     links[0].heal().await;
     let outlast = async || all_wait(grant.remaining(), 2 * DAY).await;
@@ -151,15 +163,7 @@ async fn a_node_that_has_kept_the_newer_limits_lengthens_the_waits_of_a_majority
     operator(cluster.urls()).set(Limits::new().max_lease(DAY).recovery_wait(DAY)).await.unwrap();
     flush(&cluster.servers()[1..]);
     join_all(links[1..].iter().map(FaultProxy::heal)).await;
-    // The end of the wait is the fifth word of a marker.
-    let both_wait = |from: Duration, to: Duration| {
-        cluster.servers()[1..].iter().all(|server| {
-            let marker = server.get("everlock~marker").unwrap_or_default();
-            let end = marker.split(' ').nth(4).and_then(|it| it.parse::<u64>().ok());
-            let left = end.unwrap_or_default().saturating_sub(SystemClock.wall().as_micros());
-            (from..to).contains(&Duration::from_micros(left))
-        })
-    };
+    let both_wait = |from, to| markers_wait(&cluster.servers()[1..], from..to);
     assert!(eventually(SLOW_STEP, async || both_wait(MINUTE, 2 * MAX_LEASE)).await);
     links[0].heal().await;
     let outlast = async || both_wait(DAY / 2, 2 * DAY);
