@@ -15,7 +15,8 @@
 //! [`shares`] and [`share_tokens`] explore the readers and permits, and [`permits`] those from before an upgrade.
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`reclaims`] explores holders that keep their locks while a single node waits.
-//! [`succession`] explores how long such a node waits if its old server may run on.
+//! [`succession`] explores how long such a node waits if its old server may run on, and [`takeover`] successors that
+//! already vote or wait. [`newcomer`] explores who comes first after a restart, and [`clock`] a jump of the only clock.
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`copy_retries`] explores extensions by name that fill free nodes, and [`strays`] the permits of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
@@ -69,6 +70,16 @@ pub mod together;
 pub mod tokens;
 pub mod walk;
 pub mod zones;
+
+/// The release of a client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Release {
+    /// It follows the rules of the configuration.
+    #[default]
+    Present,
+    /// It is 0.10.0, whose rules no test can switch off.
+    Former,
+}
 
 /// The name of a node, for the output only: nodes that differ only in their names are equal.
 #[derive(Clone, Copy, Debug, Default)]

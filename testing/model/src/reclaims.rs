@@ -2,7 +2,7 @@
 //!
 //! The node's address moves to an empty server, and the old one keeps answering. Requests and replies may be late.
 //! Servers evict the lock. After a promotion, the address may also lead to the old server for a while.
-//! All waits here are short ones, as 0.9.0 begins them. [`super::succession`] explores the long wait.
+//! All waits here are short ones. [`super::succession`] explores the long wait.
 //! [`values`] explores which values a reclaim replaces. All times here count down to zero.
 
 pub mod values;
@@ -19,7 +19,7 @@ const SHORT_WAIT: u8 = 1;
 /// How long an old primary takes writes after a promotion. The recovery wait exceeds the lease by as much.
 const MARGIN: u8 = 4;
 const DISCOVERY_TIME: u8 = 2;
-/// The longest time for which look-ups may be stale beside 0.9.0: half of the recovery wait.
+/// The longest time for which look-ups may be stale during a short wait: half of the recovery wait.
 pub const HALF_WAIT: u8 = LEASE.midpoint(MARGIN);
 /// That of format 3.
 const OLD_DISCOVERY_TIME: u8 = 4;

@@ -1,7 +1,8 @@
 //! The model of a single node whose address may lead to an old server for the *stale time*.
 //!
 //! The old server runs for ever. So a successor also waits for the stale time, unless the client that finds it has no
-//! doubt that the old server has stopped granting locks. Clients of 0.9.0 never begin such a long wait.
+//! doubt that the old server has stopped granting locks. Each successor here has lost its data. [`super::takeover`] has
+//! those that already vote or wait.
 //!
 //! The clients are proxies, so the holder may renew its lock through each of them. A client's last look-up is as late
 //! as DNS allows, and all later ones may fail. A request is one step, which may come at any time for which that
@@ -11,66 +12,28 @@
 
 mod client;
 mod doubt;
+mod rules;
 mod server;
 
 use stateright::{Model, Property};
 
 use self::client::Client;
 use self::doubt::{Doubt, LongWait};
+pub use self::rules::Rules;
 pub use self::server::Event;
 use self::server::{Marker, Server};
+use crate::Release;
 
 /// The name of the promise in the output.
 pub const ONE_HOLDER: &str = "P1: one holder, although the old server runs on";
+/// The name of a promise in the output. It holds only for events that leave no doubt.
+pub const WAIT_IS_SHORT: &str = "no wait is a long one";
 /// The name of an example in the output.
 pub const SURVIVES: &str = "a holder keeps its lock through a short wait";
 /// The name of an example in the output.
 pub const GRANTS_AGAIN: &str = "a lock is granted after a long wait";
 
 const DISCOVERY: u8 = 1;
-
-rules! {
-    /// A restart is a loss of data, although the server has loaded its disk.
-    distrusts_disk,
-    /// A client guards a server with an earlier generation than the last one that it has seen.
-    guards_returned,
-    /// A new client takes a marker of the present run as proof only if the server has voted with it.
-    proof_needs_vote,
-    /// With a short list of Sentinels, a successor gets the long wait.
-    doubts_sentinels,
-    /// Its reclaims count only when no client believes a Sentinel that is cut off.
-    delays_reclaims,
-    /// A promotion is evidence of an old server that may run on.
-    doubts_promotion,
-    /// Another address is such evidence.
-    doubts_address,
-    /// The return of an old server is such evidence.
-    doubts_return,
-    /// A client with such evidence makes no reclaims.
-    evidence_stops_reclaims,
-    /// It closes the reclaims in the marker.
-    closes_reclaims,
-    /// A new run at the same address gets the long wait if the client has seen a sign of a replica.
-    doubts_restart_with_replica,
-    /// A new client begins a long wait if it has a host name or sees a promotion.
-    ignorance_waits,
-    /// Such a client makes no reclaims.
-    ignorance_stops_reclaims,
-    /// A new client with an IP address begins a long wait if it sees a sign of a replica.
-    newcomer_doubts_replica,
-    /// A doubt stays until the client sees the node vote.
-    keeps_doubt,
-    /// The stale time begins again for each server that the client finds without a vote.
-    counts_per_server,
-    /// A client with evidence lengthens a wait that has begun.
-    lengthens,
-    /// The end of a long wait is in the settings, which outlast a further loss in the marker or in a client.
-    keeps_protection,
-    /// Without a recent look-up, a renewal counts only if its lease ends within the recovery wait.
-    limits_renewal,
-    /// With a replica, such a renewal gets half of the wait.
-    halves_renewal,
-}
 
 /// How the clients find the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +42,10 @@ pub enum Url {
     Name,
     /// An IP address, which a load balancer may move.
     Ip,
-    /// A full list of Sentinels, or `failover=fenced`.
+    /// A full list of Sentinels with IP addresses, or `failover=fenced`.
     Fenced,
+    /// The host names of all Sentinels, or of the seeds of a Redis Cluster. A move takes them to another deployment.
+    Deployment,
     /// A short list of Sentinels.
     FewSentinels,
 }
@@ -96,20 +61,11 @@ pub enum Replica {
     Always,
 }
 
-/// The release of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Release {
-    /// It follows the rules.
-    Present,
-    /// It is 0.9.0, which begins short waits, trusts a disk, and reclaims unless it sees a promotion.
-    Former,
-}
-
 /// The configuration of the model. All times are in ticks.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Config {
-    /// The rules.
+    /// The rules of the present release.
     pub rules: Rules,
     /// The URL of all clients.
     pub url: Url,
@@ -127,8 +83,10 @@ pub struct Config {
     pub stale_time: u8,
     /// For so long after a change, DNS, a load balancer or a Sentinel really leads to the old server.
     pub stale: u8,
-    /// The greatest age of a previous answer of DNS that a client of the present release uses.
+    /// The greatest age of a previous answer of DNS that a client uses behind a host name.
     pub answer_age: u8,
+    /// Whether an old server that runs on answers on its open connections. Otherwise a partition cuts them.
+    pub keeps_connections: bool,
     /// Whether a new client may take the place of another at any time.
     pub has_new_clients: bool,
     /// Whether the holder may change its client. Otherwise it is a program with the library.
@@ -154,6 +112,7 @@ impl Default for Config {
             stale_time: 1,
             stale: 1,
             answer_age: 0,
+            keeps_connections: false,
             has_new_clients: true,
             has_receipts: true,
             has_sleepers: false,
@@ -198,7 +157,11 @@ pub enum Action {
     Start(usize),
     /// A client reads the marker, and records a loss of data.
     Visit { client: usize, server: usize },
-    /// It does so, and takes the lock for a new owner.
+    /// It does so on a new run, which it reaches at the second address of the name, since the first was too slow.
+    Detour(usize),
+    /// A look-up fails after one Sentinel of another deployment has answered.
+    Glimpse(usize),
+    /// A client reads the marker, and takes the lock for a new owner.
     Acquire { client: usize, server: usize, lease: u8 },
     /// It does so, and renews or reclaims the holder's lock.
     Renew { client: usize, server: usize, lease: u8 },
@@ -234,14 +197,30 @@ impl Config {
         self.wait + DISCOVERY
     }
 
-    const fn long_wait(self) -> u8 {
-        self.stale_time + self.short_wait()
+    fn rules_of(self, client: usize) -> Rules {
+        match self.releases[client] {
+            Release::Present => self.rules,
+            Release::Former => Rules::former(),
+        }
     }
 
-    /// The least age of a look-up by which this client has found this server.
-    fn age(self, state: &State, client: usize, server: usize) -> u8 {
-        let is_cached = self.releases[client] == Release::Present;
-        let lag = self.stale + if is_cached { self.answer_age } else { 0 };
+    fn previous_answer(self) -> u8 {
+        if self.url == Url::Name { self.answer_age } else { 0 }
+    }
+
+    /// The long wait if it covers the age of a previous answer.
+    fn longest_wait(self) -> u8 {
+        self.stale_time + self.previous_answer() + self.short_wait()
+    }
+
+    /// By how much the long wait of these rules is shorter.
+    fn shortfall(self, rules: Rules) -> u8 {
+        if rules.covers_answer_age { 0 } else { self.previous_answer() }
+    }
+
+    /// The least age of a look-up by which a client has found this server.
+    fn age(self, state: &State, server: usize) -> u8 {
+        let lag = self.stale + self.previous_answer();
         if server == state.present { 0 } else { state.left.saturating_sub(lag) }
     }
 
@@ -253,7 +232,7 @@ impl Config {
             state.holder = Holder::default();
         }
         let old = &mut state.servers[1 - state.present];
-        let end = self.stale + self.answer_age + self.short_wait();
+        let end = self.stale + self.previous_answer() + self.short_wait();
         if old.is_some() && state.left < end {
             state.left += 1;
         }
@@ -266,7 +245,7 @@ impl Config {
     }
 
     fn acquire(self, state: &mut State, client: usize, server: usize, lease: u8) -> Option<()> {
-        let is_recent = self.age(state, client, server) <= DISCOVERY;
+        let is_recent = self.age(state, server) <= DISCOVERY;
         let server = state.servers[server].as_mut();
         server.filter(|it| is_recent && it.votes() && it.key == 0)?.key = lease;
         state.has_two_holders = state.holder.validity > 0;
@@ -276,13 +255,13 @@ impl Config {
     }
 
     fn renew(self, state: &mut State, client: usize, server: usize, lease: u8) -> Option<()> {
-        let age = self.age(state, client, server);
+        let (age, rules) = (self.age(state, server), self.rules_of(client));
         let server = state.servers[server].as_mut()?;
         let counts = if server.votes() {
-            let is_halved = self.replica != Replica::Never && self.rules.halves_renewal;
+            let is_halved = self.replica != Replica::Never && rules.halves_renewal;
             let limit = DISCOVERY + if is_halved { self.wait / 2 } else { self.wait };
             let is_in_time = age <= DISCOVERY || age + lease <= limit;
-            server.key > 0 && (is_in_time || !self.rules.limits_renewal)
+            server.key > 0 && (is_in_time || !rules.limits_renewal)
         } else {
             state.holder.has_reclaimed = true;
             let is_open = server.marker?.reclaims_in == Some(0);
@@ -323,10 +302,18 @@ impl Model for Config {
             if self.has_new_clients && !stays {
                 actions.push(Action::Start(client));
             }
+            if let Some((last, present)) = own.last.zip(state.servers[state.present]) {
+                if present.has_two_addresses() && last.identity.run != present.identity.run {
+                    actions.push(Action::Detour(client));
+                }
+                if last.identity.deployment != present.identity.deployment {
+                    actions.push(Action::Glimpse(client));
+                }
+            }
             for (server, it) in state.servers.iter().enumerate() {
                 let Some(it) = it else { continue };
                 let is_connected = own.last.is_some_and(|last| last.server == server);
-                if !is_connected && self.age(state, client, server) > 0 {
+                if !is_connected && self.age(state, server) > 0 {
                     continue;
                 }
                 actions.push(Action::Visit { client, server });
@@ -349,6 +336,13 @@ impl Model for Config {
             Action::Happen(event) => self.happen(&mut state, event)?,
             Action::Start(client) => state.clients[client] = Client::default(),
             Action::Visit { client, server } => self.visit(&mut state, client, server)?,
+            Action::Detour(client) => {
+                state.clients[client].has_detoured = !self.rules_of(client).retries_place;
+                self.visit(&mut state, client, last.present)?;
+            }
+            Action::Glimpse(client) => {
+                state.clients[client].has_glimpsed = !self.rules_of(client).remembers_only_namers;
+            }
             Action::Acquire { client, server, lease } => {
                 self.visit(&mut state, client, server)?;
                 self.acquire(&mut state, client, server, lease)?;
@@ -363,7 +357,7 @@ impl Model for Config {
             self.visit(&mut state, 0, present)?;
         }
         state.rank_generations();
-        if self.has_receipts && self.releases[0] == self.releases[1] {
+        if self.has_receipts && !self.has_watcher && self.releases[0] == self.releases[1] {
             state.clients.sort_unstable();
         }
         (state != *last).then_some(state)
@@ -372,6 +366,9 @@ impl Model for Config {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(ONE_HOLDER, |_, state: &State| !state.has_two_holders),
+            Property::always(WAIT_IS_SHORT, |_, state: &State| {
+                !state.servers.iter().flatten().filter_map(|it| it.marker).any(|it| it.is_long)
+            }),
             Property::sometimes(SURVIVES, |_, state: &State| {
                 let marker = state.marker_beside_lock();
                 state.holder.has_reclaimed && marker.is_some_and(|it| !it.is_long)

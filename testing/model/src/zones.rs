@@ -4,8 +4,8 @@
 //! may be announced only to each other, so that no old server ever hears of them. A holder takes the lock once; a
 //! renewal follows the same rules. The promises say what a rival could do after that.
 //!
-//! A successor has another address or shows a promotion, so each client but 0.9.0 adds the stale time to its wait.
-//! [`super::succession`] explores that decision.
+//! A client adds the stale time to a successor's wait, unless it takes the move for a restart behind a balancer.
+//! [`super::succession`] explores that decision, and [`super::takeover::quorum`] successors that already vote.
 //!
 //! Clients have no state here. Each may be connected to any servers, its last look-up may be as late as DNS allows,
 //! and all later ones may fail. Time passes in ticks, and the discovery time is one tick. [`super::generations`] has
@@ -39,6 +39,8 @@ rules! {
     counts_from_start,
     /// A successor that is not rebuilt also waits for the stale time.
     waits_for_stale_time,
+    /// That wait also covers the age of a previous answer of DNS.
+    covers_answer_age,
 }
 
 /// The configuration of the model.
@@ -46,10 +48,14 @@ rules! {
 pub struct Config {
     /// For so many ticks after a change, DNS may still lead to the old server.
     pub stale: u8,
-    /// The stale time that the clients assume. It is zero if all of them are 0.9.0.
+    /// The stale time that the clients assume.
     pub stale_time: u8,
-    /// Whether a client of 0.9.0 may begin a wait, which then lacks the stale time.
+    /// The greatest age of a previous answer of DNS that a client uses.
+    pub answer_age: u8,
+    /// Whether a client of 0.10.0 may begin a wait, which then lacks that age.
     pub is_mixed: bool,
+    /// Whether a client may take a move behind a balancer for a restart, and begin the short wait.
+    pub has_balancer: bool,
     /// Whether `stale` begins again for an address that changes during the wait of another successor.
     pub stale_again: bool,
     /// A look-up may end so many ticks after DNS has given it the address.
@@ -65,7 +71,9 @@ impl Default for Config {
         Self {
             stale: 0,
             stale_time: 0,
+            answer_age: 0,
             is_mixed: false,
+            has_balancer: false,
             stale_again: false,
             slow: 0,
             lease: WAIT,
@@ -131,8 +139,8 @@ pub enum Action {
     Replace { node: usize, told: Server },
     /// All nodes but one get successors, which are announced only to each other.
     ReplaceOthers { node: usize },
-    /// The wait that has just begun for this node is one of 0.9.0.
-    Shorten { node: usize },
+    /// The wait that has just begun for this node is only so long.
+    Shorten { node: usize, wait: u8 },
     /// A successor copies the data of two peers, and votes.
     Rebuild { node: usize, peers: [Server; 2] },
     /// The holder takes the lock.
@@ -210,7 +218,8 @@ impl State {
 impl Config {
     /// The whole wait of a successor.
     const fn pause(self) -> u8 {
-        PAUSE + if self.rules.waits_for_stale_time { self.stale_time } else { 0 }
+        let age = if self.rules.covers_answer_age { self.answer_age } else { 0 };
+        PAUSE + if self.rules.waits_for_stale_time { self.stale_time + age } else { 0 }
     }
 
     /// Whether a client may count a voting server for this lease.
@@ -237,7 +246,7 @@ impl Config {
 
     fn replace(self, state: &mut State, node: usize) {
         let waiting = state.nodes.iter().filter(|it| it.waits > Some(0) && !self.stale_again);
-        let left = waiting.map(|it| it.stale).fold(self.stale, u8::min);
+        let left = waiting.map(|it| it.stale).fold(self.stale + self.answer_age, u8::min);
         let own = &mut state.nodes[node];
         (own.waits, own.stale) = (Some(self.pause()), left);
         // Its floor is above all tokens from the past.
@@ -259,8 +268,10 @@ impl Model for Config {
             if others(node).iter().all(|other| state.nodes[*other].waits.is_none()) {
                 actions.push(Action::ReplaceOthers { node });
             }
-            if self.is_mixed && own.waits == Some(self.pause()) {
-                actions.push(Action::Shorten { node });
+            if own.waits == Some(self.pause()) {
+                let former = self.is_mixed.then_some(PAUSE + self.stale_time);
+                let waits = former.into_iter().chain(self.has_balancer.then_some(PAUSE));
+                actions.extend(waits.map(|wait| Action::Shorten { node, wait }));
             }
             if own.waits.is_none() {
                 let servers = others(node).into_iter().flat_map(|other| state.servers(other));
@@ -298,7 +309,7 @@ impl Model for Config {
                     state.nodes[told].new.knows[node] = true;
                 }
             }
-            Action::Shorten { node } => state.nodes[node].waits = Some(PAUSE),
+            Action::Shorten { node, wait } => state.nodes[node].waits = Some(wait),
             Action::Rebuild { node, peers } => {
                 let [one, two] = peers.map(|peer| last.data(peer));
                 let own = &mut state.nodes[node];

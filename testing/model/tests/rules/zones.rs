@@ -4,7 +4,7 @@ use everlock_model::run::{breaks, explore};
 use everlock_model::zones::{Config, ONE_HOLDER, Rules, TOKENS_RISE, WAIT};
 use stateright::Checker as _;
 
-/// The most that 0.9.0 allows beside stale DNS.
+/// The most that the short wait allows beside stale DNS.
 fn stale_dns() -> Config {
     Config { stale: WAIT / 2, lease: WAIT / 2, ..Config::default() }
 }
@@ -12,6 +12,11 @@ fn stale_dns() -> Config {
 /// The stale time exceeds half of the recovery wait, and a lease may take all of that wait.
 fn long_wait() -> Config {
     Config { stale: WAIT / 2 + 1, stale_time: WAIT / 2 + 1, ..Config::default() }
+}
+
+/// DNS stops answering at the end of the stale time, and a client goes on with its previous answer.
+fn previous_answer() -> Config {
+    Config { answer_age: WAIT / 2, ..Config::default() }
 }
 
 fn without(mut config: Config, rule: fn(&mut Rules) -> &mut bool) -> Config {
@@ -36,9 +41,35 @@ fn a_successor_votes_too_early_without_the_stale_time() {
 }
 
 #[test]
-fn beside_the_former_release_its_limits_apply() {
-    explore(Config { stale_time: 1, is_mixed: true, ..stale_dns() }, None).assert_properties();
-    breaks(Config { is_mixed: true, ..long_wait() }, ONE_HOLDER);
+fn a_short_wait_behind_a_balancer_relies_on_the_rule_of_half() {
+    let config = Config { stale_time: 1, has_balancer: true, ..stale_dns() };
+    explore(config, None).assert_properties();
+    breaks(without(config, |it| &mut it.half_of_wait), ONE_HOLDER);
+}
+
+#[test]
+fn limit_a_short_wait_behind_a_balancer_lacks_the_stale_time() {
+    breaks(Config { has_balancer: true, ..long_wait() }, ONE_HOLDER);
+}
+
+#[test]
+fn the_long_wait_covers_a_previous_answer_of_dns() {
+    explore(previous_answer(), None).assert_properties();
+    breaks(without(previous_answer(), |it| &mut it.covers_answer_age), ONE_HOLDER);
+}
+
+/// With such leases, 0.10.0 alone is safe although its wait lacks the age of a previous answer.
+#[test]
+fn a_wait_of_the_former_release_relies_on_the_rule_of_half() {
+    let mixed = Config { is_mixed: true, lease: WAIT / 2, ..previous_answer() };
+    explore(without(mixed, |it| &mut it.covers_answer_age), None).assert_properties();
+    explore(mixed, None).assert_properties();
+    breaks(without(mixed, |it| &mut it.half_of_wait), ONE_HOLDER);
+}
+
+#[test]
+fn limit_a_wait_of_the_former_release_lacks_the_age_of_a_previous_answer() {
+    breaks(Config { is_mixed: true, ..previous_answer() }, ONE_HOLDER);
 }
 
 #[test]
