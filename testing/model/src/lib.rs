@@ -65,6 +65,7 @@ pub mod shares;
 pub mod stale;
 pub mod strays;
 pub mod succession;
+pub mod takeover;
 pub mod tickets;
 pub mod together;
 pub mod tokens;

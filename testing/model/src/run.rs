@@ -42,6 +42,8 @@ impl Explorable for settings::Config {}
 impl Explorable for settings::lost::Config {}
 impl Explorable for share_tokens::Config {}
 impl Explorable for shares::Config {}
+impl Explorable for crate::takeover::Config {}
+impl Explorable for crate::takeover::quorum::Config {}
 impl Explorable for tickets::Config {}
 impl Explorable for crate::together::Config {}
 impl Explorable for crate::together::attempt::Config {}

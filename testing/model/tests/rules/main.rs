@@ -23,6 +23,7 @@ mod shares;
 mod stale;
 mod strays;
 mod succession;
+mod takeover;
 mod tickets;
 mod tokens;
 mod zones;
