@@ -44,6 +44,7 @@ macro_rules! rules {
     };
 }
 
+pub mod clock;
 pub mod configs;
 pub mod copy_retries;
 pub mod evictions;
@@ -52,6 +53,7 @@ pub mod locks;
 pub mod minimum;
 pub mod moving;
 pub mod named;
+pub mod newcomer;
 pub mod node;
 pub mod pauses;
 pub mod permits;

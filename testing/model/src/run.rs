@@ -21,11 +21,13 @@ pub trait Explorable:
 {
 }
 
+impl Explorable for crate::clock::Config {}
 impl Explorable for evictions::Config {}
 impl Explorable for generations::Config {}
 impl Explorable for locks::Config {}
 impl Explorable for crate::minimum::Config {}
 impl Explorable for crate::moving::Config {}
+impl Explorable for crate::newcomer::Config {}
 impl Explorable for crate::pauses::Config {}
 impl Explorable for permits::Config {}
 impl Explorable for rebuild::Config {}

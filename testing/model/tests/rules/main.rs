@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic when something is missing")]
 
+mod clock;
 mod copies;
 mod copy_retries;
 mod evictions;
@@ -12,6 +13,7 @@ mod generations;
 mod locks;
 mod minimum;
 mod moving;
+mod newcomer;
 mod pauses;
 mod permits;
 mod promises;
