@@ -54,9 +54,9 @@ rules! {
     keeps_old_wait,
     /// The planned end of a wait counts, and not only the stored one that `cluster resume` has moved.
     counts_planned_end,
-    /// A client guards a successor that has voted while its look-ups still found the last server.
+    /// A client guards another cluster that has voted while its look-ups still found the last server.
     guards_overlap,
-    /// The first client that finds an older wait counts the stale time from then, and not from the start of that wait.
+    /// The first client that finds an older wait of another cluster counts the stale time from then, and not from the start of that wait.
     counts_from_sight,
     /// Later clients don't.
     only_first_witness,

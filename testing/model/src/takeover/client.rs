@@ -44,7 +44,7 @@ impl Config {
         let Some(found_at) = found_at else { return };
         let wait = DISCOVERY + if rules.keeps_old_wait { WAIT.max(self.wait) } else { self.wait };
         if now < successor.votes_from && !self.is_fenced {
-            lengthen(rules, successor, now, found_at, STALE_TIME + wait);
+            self.lengthen(rules, successor, now, found_at, STALE_TIME + wait);
         }
         if rules.guards_early && self.is_too_early(rules, *successor, found_at) {
             let stale_time = if rules.guard_covers_stale_time { self.stale_time() } else { 0 };
@@ -66,23 +66,34 @@ impl Config {
             Plan::Target if rules.passes_target && found_at <= prepared_at => return false,
             _ => {}
         }
+        let is_copy = rules.guards_copy && votes_from + STALE_TIME < found_at;
         if self.is_fenced && self.is_same_cluster && rules.passes_fenced {
-            return rules.guards_copy && votes_from + STALE_TIME < found_at;
+            return is_copy;
         }
         let protected_until = if rules.counts_protection { self.protected_until } else { 0 };
         let leases_end = (found_at + WAIT).max(protected_until) + DISCOVERY;
         let end = if rules.counts_planned_end { planned_end } else { votes_from };
-        end < leases_end || rules.guards_overlap && votes_from < found_at
+        let has_overlapped = rules.guards_overlap && votes_from < found_at;
+        end < leases_end || if self.is_same_cluster { is_copy } else { has_overlapped }
     }
-}
 
-/// Makes a running wait a long one, which began with the move.
-fn lengthen(rules: Rules, successor: &mut Successor, now: u8, found_at: u8, long_wait: u8) {
-    let generation = successor.generation.unwrap_or(now);
-    let is_first = successor.witnessed_at.is_none() || !rules.only_first_witness;
-    let may_be_prepared = rules.counts_from_sight && is_first && generation <= found_at;
-    let end = long_wait + if may_be_prepared { now } else { generation };
-    if end > successor.planned_end {
-        (successor.votes_from, successor.planned_end) = (end, end);
+    /// Makes a running wait a long one, which began with the move.
+    fn lengthen(
+        self,
+        rules: Rules,
+        successor: &mut Successor,
+        now: u8,
+        found_at: u8,
+        long_wait: u8,
+    ) {
+        let generation = successor.generation.unwrap_or(now);
+        let is_first = successor.witnessed_at.is_none() || !rules.only_first_witness;
+        // In the same cluster, such a wait is that of an ordinary failover, which a stale client must not prolong.
+        let may_be_prepared =
+            rules.counts_from_sight && !self.is_same_cluster && generation <= found_at;
+        let end = long_wait + if may_be_prepared && is_first { now } else { generation };
+        if end > successor.planned_end {
+            (successor.votes_from, successor.planned_end) = (end, end);
+        }
     }
 }

@@ -77,13 +77,8 @@ fn the_guard_outwaits_an_old_server_that_runs_on() {
 
 #[test]
 fn a_wait_from_before_the_move_counts_from_the_first_sight() {
-    for is_same_cluster in [false, true] {
-        for plan in [ShortWait, LongWait] {
-            needs(
-                Config { is_same_cluster, ..runs_on(plan) },
-                &[|it| &mut it.guards_early, |it| &mut it.counts_from_sight],
-            );
-        }
+    for plan in [ShortWait, LongWait] {
+        needs(runs_on(plan), &[|it| &mut it.guards_early, |it| &mut it.counts_from_sight]);
     }
 }
 
@@ -173,6 +168,14 @@ fn limit_a_successor_is_resumed_after_the_last_look_up_while_locks_are_held() {
 #[test]
 fn limit_a_copy_behind_a_fence_has_voted_for_less_than_the_stale_time() {
     breaks(fenced_copy(stops(ShortWait)), ONE_HOLDER);
+}
+
+/// So in one cluster, the stale time counts from the start of the successor's wait.
+#[test]
+fn limit_a_replica_begins_its_wait_before_the_address_moves() {
+    let config = Config { is_same_cluster: true, ..runs_on(LongWait) };
+    breaks(config, ONE_HOLDER);
+    keeps(Config { old: Old::Stops, ..config }, &[ONE_GUARD]);
 }
 
 #[test]
