@@ -151,7 +151,8 @@ methods! {
     fn identity_of_url(self: &Self) -> Option<&str>;
     fn states_fence(self: &Self) -> bool;
     fn stale_time(self: &Self) -> Duration;
-    fn has_fixed_address(self: &Self) -> bool;
+    fn added_wait(self: &Self) -> Duration;
+    fn has_host_name(self: &Self) -> bool;
     fn trusts_aof(self: &Self) -> bool;
     fn recovery_wait_of_url(self: &Self) -> Option<Duration>;
     fn has_pause(self: &Self) -> bool;

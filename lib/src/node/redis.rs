@@ -74,6 +74,7 @@ use super::{
 use crate::clock::Moment;
 use crate::names::{NodeId, Resource};
 use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::clock_watch::ClockWatch;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::{MarkerCommand, MarkerState};
 use crate::protocol::op::Op;
@@ -115,14 +116,14 @@ impl RedisNode {
             can_subscribe,
             has_tls,
             mut statements,
-            has_fixed_address,
+            addressing,
             previous_answer,
             moves,
             sentinels,
         } = endpoint;
         let settings = &context.environment.settings;
         statements.is_fenced |= settings.is_fenced;
-        let lineage = Arc::new(Lineage::new(statements, has_fixed_address, sentinels.clone()));
+        let lineage = Arc::new(Lineage::new(statements, addressing, sentinels.clone()));
         let keys = Keys::new(&prefix);
         let subscribers = can_subscribe.then(Subscribers::default);
         let (requests, waiting) = mpsc::channel(MAX_WAITING);
@@ -151,6 +152,7 @@ impl RedisNode {
                 .map_or(reconnect::LONGEST_BACK_OFF, |_| reconnect::LONGEST_WATCHED_BACK_OFF),
             back_off: BackOff::new(has_tls),
             lineage: Arc::clone(&lineage),
+            clock_watch: ClockWatch::default(),
             previous_answer,
             hints: Arc::clone(&hints),
             waking: Arc::clone(&waking),
@@ -261,7 +263,7 @@ impl Node for RedisNode {
                     Response::Token(rebuilding::highest_token(&mut connection, up_to).await?)
                 }
                 RecoveryOp::LookUp => {
-                    let is_same = self.look_up.run_id().await? == connection.run_id;
+                    let is_same = self.look_up.server().await?.run_id == connection.run_id;
                     self.waking.has_moved.fetch_or(!is_same, Ordering::Relaxed);
                     Response::Done(is_same)
                 }

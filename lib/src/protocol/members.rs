@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod clock_monitor;
+pub(crate) mod clock_watch;
 pub(crate) mod generation;
 pub(crate) mod groups;
 pub(crate) mod init;

@@ -9,6 +9,7 @@ use everlock_testkit::workload::single::Incident;
 use crate::counts::Counts;
 use crate::plan::{Harm, Plan};
 use crate::run::run;
+use crate::single::Replacement;
 
 /// A broken rule must show within this many seeds.
 const SEEDS: u64 = 300;
@@ -56,13 +57,22 @@ fn single_from(seed: u64, wanted: fn(&Plan) -> bool) -> Plan {
 
 #[test]
 fn a_broken_rule_shows_if_a_promoted_replica_does_not_outwait_the_stale_time() {
-    let fails_over = |it: &Plan| it.has(Incident::Promotion) && !it.is_fenced && !it.moves_name();
+    let fails_over = |it: &Plan| {
+        it.has(Incident::Promotion) && !it.is_fenced && it.replacement() == Replacement::Replica
+    };
     shows(Rule::Exclusion, |seed| single_from(seed, fails_over), |plan| plan.stale_time = 0);
 }
 
 #[test]
 fn a_broken_rule_shows_if_an_empty_successor_does_not_outwait_the_stale_time() {
-    shows(Rule::Exclusion, |seed| single_from(seed, Plan::moves_name), |plan| plan.stale_time = 0);
+    let is_empty = |it: &Plan| it.replacement() == Replacement::EmptyBehindName;
+    shows(Rule::Exclusion, |seed| single_from(seed, is_empty), |plan| plan.stale_time = 0);
+}
+
+#[test]
+fn a_broken_rule_shows_if_a_standby_behind_a_balancer_does_not_outwait_the_stale_time() {
+    let is_standby = |it: &Plan| it.replacement() == Replacement::EmptyBehindBalancer;
+    shows(Rule::Exclusion, |seed| single_from(seed, is_standby), |plan| plan.stale_time = 0);
 }
 
 #[test]

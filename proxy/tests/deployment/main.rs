@@ -33,6 +33,7 @@ mod servers;
 mod shrink;
 mod single;
 mod stories;
+mod successors;
 mod time;
 mod uneven;
 mod waiters;

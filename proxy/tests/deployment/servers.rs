@@ -7,7 +7,7 @@ use everlock::cluster::Cluster;
 use everlock::testing::prelude::*;
 use everlock::{Redlock, RedlockBuilder};
 use everlock_testkit::simulated::{Data, Server, Setup};
-use everlock_testkit::workload::single::STALE_TIME;
+use everlock_testkit::workload::single::STALE_TIME_OF_NAME;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -23,7 +23,7 @@ pub(crate) const MARKER: &str = "everlock~marker";
 /// The number of the operator's process, which is that of no other one.
 const OPERATOR: usize = 99;
 /// A node must vote again within this time after its fault.
-const RECOVERY: Duration = Duration::from_millis(60_000 + STALE_TIME);
+const RECOVERY: Duration = Duration::from_millis(60_000 + STALE_TIME_OF_NAME);
 
 pub(crate) struct Servers {
     pub(crate) notes: Arc<Notes>,

@@ -17,7 +17,7 @@ use crate::notes::Notes;
 use crate::plan::{Link, Place, Plan};
 use crate::process::Process;
 use crate::servers::Servers;
-use crate::single::Single;
+use crate::single::{Replacement, Single};
 use crate::wire::Wire;
 use crate::zones::Zones;
 
@@ -68,10 +68,15 @@ pub(crate) struct World {
 impl World {
     /// Initialises the servers, connects the processes, and waits for the start of the plan.
     pub(crate) async fn open(plan: &Plan) -> Arc<Self> {
+        Self::open_with(plan, plan.has_names()).await
+    }
+
+    /// The same, with host names in the URLs or with the IP addresses of load balancers.
+    pub(crate) async fn open_with(plan: &Plan, has_names: bool) -> Arc<Self> {
         let notes = Arc::new(Notes::new(plan.is_traced));
         let zones = Zones::new(plan.distances, &notes);
         let servers =
-            Servers::start(setups(plan, &notes), (&plan.query(), plan.has_names()), &zones, &notes);
+            Servers::start(setups(plan, &notes), (&plan.query(), has_names), &zones, &notes);
         initialise(plan, &servers).await;
         let proxy = |(number, place)| Proxy {
             process: Process::new(number, place, &notes),
@@ -145,7 +150,8 @@ fn setups(plan: &Plan, notes: &Notes) -> Vec<Setup> {
         Setup {
             zone: place.zone,
             policy: plan.eviction_policy(),
-            has_replica: plan.has(Incident::Promotion) && !plan.moves_name()
+            has_replica: plan.has(Incident::Promotion)
+                && plan.replacement() == Replacement::Replica
                 || plan.promotes_replicas(),
             is_durable: plan.is_durable,
             flaw: plan.flaw,

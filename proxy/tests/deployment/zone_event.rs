@@ -1,6 +1,7 @@
 //! One event that may hit all nodes at once: a zone is cut off, servers are replaced, or DNS is stale or fails.
 //!
-//! Invariant: an event stays within the limits of the manual. No DNS is stale for longer than the stale time.
+//! Invariant: an event stays within the limits of the manual. No DNS is stale for longer than the stale time, with
+//! the age that a previous answer may have.
 //! Times are in milliseconds.
 
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use everlock::AcquireOptions;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
-use everlock_testkit::workload::single::{LONGEST_SPLIT, LOOK_UP_RETRY, MAX_LEASE, STALE_TIME};
+use everlock_testkit::workload::single::{LOOK_UP_RETRY, MAX_LEASE, STALE_TIME_OF_NAME};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -23,7 +24,9 @@ const RECOVERY_WAIT: u64 = 2 * MAX_LEASE;
 /// The discovery time of a quorum with this recovery wait. That of a single node is shorter.
 const DISCOVERY: u64 = RECOVERY_WAIT / 4;
 /// The time in which clients notice successors, and these then wait.
-const PAUSE: u64 = 2 * DISCOVERY + STALE_TIME + RECOVERY_WAIT;
+const PAUSE: u64 = 2 * DISCOVERY + STALE_TIME_OF_NAME + RECOVERY_WAIT;
+/// The longest time for which look-ups find the old servers. It has a margin for clocks that drift.
+const LONGEST_SPLIT: u64 = STALE_TIME_OF_NAME - 1_000;
 /// Clients need up to this long to connect again, and to check their nodes.
 const RETURN: u64 = 8_000;
 /// Clients with short turns take this many at the event, after the pause, and at the end.
@@ -130,7 +133,8 @@ impl World {
         if has_pause {
             notes.count("majority replaced");
             // The old servers may grant locks until then.
-            let back = from + (length.min(STALE_TIME + RECOVERY_WAIT / 2) + DISCOVERY) * 1_000;
+            let back =
+                from + (length.min(STALE_TIME_OF_NAME + RECOVERY_WAIT / 2) + DISCOVERY) * 1_000;
             notes.record(Event::DataLost { from, back, until, has_reclaims: false });
         }
     }

@@ -59,9 +59,14 @@ impl RedlockBuilder {
         self.only_target().map_or_default(|target| target.statements).stale_time
     }
 
-    /// Whether a single URL has an IP address, `localhost` or a socket.
-    pub(crate) fn has_fixed_address(&self) -> bool {
-        self.only_target().is_some_and(Target::has_fixed_address)
+    /// By how much the pause of a single URL is longer if it must outlast an old server.
+    pub(crate) fn added_wait(&self) -> std::time::Duration {
+        self.only_target().map_or_default(Target::added_wait)
+    }
+
+    /// Whether DNS can move any address of a single URL.
+    pub(crate) fn has_host_name(&self) -> bool {
+        self.only_target().is_some_and(Target::has_host_name)
     }
 
     /// Whether a single URL has `aof=trusted`.
@@ -93,7 +98,7 @@ impl RedlockBuilder {
     /// The warning if a setting has no effect, as some have in a Redis Cluster.
     pub(crate) fn ignored_setting(&self) -> Option<&'static str> {
         let cluster = self.only_target().filter(|target| target.is_cluster());
-        let in_url = cluster.is_some_and(Target::is_fenced).then_some(IGNORED_FENCE);
+        let in_url = cluster.is_some_and(|it| it.statements.is_fenced).then_some(IGNORED_FENCE);
         let option = (cluster.is_some() && self.fenced_failover).then_some(IGNORED_OPTION);
         in_url.or(self.ignored_parameters).or(option)
     }

@@ -13,9 +13,10 @@ use super::RedlockBuilder;
 use crate::names::NodeId;
 use crate::node::redis::codec::errors::of_connect;
 use crate::node::redis::{Connect, Link, Listener};
+use crate::protocol::members::succession::visit::Place;
 
 impl RedlockBuilder {
-    /// Gets the sockets for each URL of one server from `open`, each with the address that DNS has given. This is for the simulation.
+    /// Gets the sockets for each URL of one server from `open`, each with the address of its peer. This is for the simulation.
     pub(crate) fn simulated_network<F>(
         mut self,
         open: impl Fn(&NodeId) -> F + Send + Sync + 'static,
@@ -48,7 +49,7 @@ where
                 listener,
                 renewal: None,
                 naming: None,
-                addresses: Some([address].into()),
+                place: Place { address: Some(address), deployment: 0 },
             })
         };
         connecting.boxed()

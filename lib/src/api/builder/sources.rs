@@ -23,8 +23,9 @@ use crate::protocol::vote::majority;
 const IGNORED_BY_SENTINELS: &str = "failover=fenced, stale, aof, replica, init and pause have no effect in the URL of a Sentinel: \
     to use them, replace `node_sentinel_config` by `node_urls` with a redis+sentinel:// URL";
 #[cfg(feature = "cluster")]
-const IGNORED_BY_CLUSTER: &str = "failover=fenced, stale, aof, init and pause have no effect in a Redis Cluster: remove \
-    them from the URLs of the configuration. `everlock cluster init` sets the limits of a Redis Cluster";
+const IGNORED_BY_CLUSTER: &str = "failover=fenced, stale, aof, init and pause have no effect in the configuration of a \
+    Redis Cluster: remove them from its URLs. `everlock cluster init` sets the limits of a Redis Cluster, and stale needs \
+    `node_urls` with a redis+cluster:// URL";
 
 /// Gives each node a simulated way to its server.
 pub(super) type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;

@@ -1,9 +1,12 @@
 //! Where a server listens, and how a client connects to it and logs in. `url.rs` reads all this from a URL.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::config::{Credentials, NodeTls};
+use crate::protocol::members::statements::Statements;
 
 const TWO_AUTHORITIES: &str = "the URL's ssl_ca_certs differs from the authorities in the other settings: remove one of the two";
 
@@ -14,6 +17,14 @@ pub(crate) enum Address {
     Unix(PathBuf),
 }
 
+impl Address {
+    /// Whether DNS can't change it.
+    pub(crate) fn is_fixed(&self) -> bool {
+        let Self::Tcp(host, _) = self else { return true };
+        host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+    }
+}
+
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -21,6 +32,31 @@ impl fmt::Display for Address {
             Self::Tcp(host, port) => write!(f, "{host}:{port}"),
             Self::Unix(path) => path.display().fmt(f),
         }
+    }
+}
+
+/// How a node's server is addressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Addressing {
+    /// By an IP address, `localhost` or a socket.
+    Fixed,
+    /// By a host name, or in a way that only the application knows.
+    Name,
+    /// By Sentinels or a Redis Cluster, which the URL may give by host names.
+    Announced { has_names: bool },
+}
+
+impl Addressing {
+    /// For the servers that Sentinels or a Redis Cluster at these addresses announce.
+    pub(crate) fn announced_by<'a>(mut addresses: impl Iterator<Item = &'a Address>) -> Self {
+        Self::Announced { has_names: !addresses.all(Address::is_fixed) }
+    }
+
+    /// For how long look-ups may find an old server that no fence stops. Those of a host name may use a previous answer
+    /// of DNS from the end of the stale time.
+    pub(crate) fn stale_time(self, statements: &Statements) -> Duration {
+        let age = if self == Self::Name { statements.answer_life() } else { Duration::ZERO };
+        statements.stale_time + age
     }
 }
 

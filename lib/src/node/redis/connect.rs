@@ -1,5 +1,6 @@
 //! Opens a connection to a server, logs in, and receives what the server publishes.
 
+mod addresses;
 pub(crate) mod certificates;
 pub(crate) mod connection;
 pub(crate) mod connector;

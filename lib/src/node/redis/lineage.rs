@@ -1,24 +1,30 @@
 //! Gives a node's [`Succession`] what its connections see, and what its URL states.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use redis::Pipeline;
 
+use super::access::Addressing;
 use super::connect::connection::Connection;
+use super::connect::info::{Info, text};
 use super::look_up::sentinel::Sentinels;
 use super::marker;
+use crate::clock::Moment;
 use crate::environment::Environment;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::statements::Statements;
-use crate::protocol::members::succession::{Fence, Location, Succession, WayToServer};
+use crate::protocol::members::succession::visit::{Arrival, Visit};
+use crate::protocol::members::succession::{Fence, Succession, WayToServer};
 use crate::protocol::vote::Fault;
 
 /// The servers that one node has had.
 pub(crate) struct Lineage {
     pub(crate) statements: Statements,
-    has_fixed_address: bool,
+    addressing: Addressing,
     sentinels: Option<Arc<Sentinels>>,
     succession: Mutex<Succession>,
 }
@@ -26,10 +32,10 @@ pub(crate) struct Lineage {
 impl Lineage {
     pub(super) fn new(
         statements: Statements,
-        has_fixed_address: bool,
+        addressing: Addressing,
         sentinels: Option<Arc<Sentinels>>,
     ) -> Self {
-        Self { statements, has_fixed_address, sentinels, succession: Mutex::default() }
+        Self { statements, addressing, sentinels, succession: Mutex::default() }
     }
 
     pub(super) fn succession(&self) -> MutexGuard<'_, Succession> {
@@ -45,15 +51,59 @@ impl Lineage {
         }
     }
 
+    fn way(&self, connection: &Connection) -> WayToServer {
+        // The statement of a fence has no effect in a Redis Cluster.
+        let is_stated = self.statements.is_fenced && !connection.is_slot;
+        WayToServer {
+            has_fixed_address: self.addressing == Addressing::Fixed,
+            fence: self.fence(connection),
+            has_named_fence: !is_stated
+                && self.addressing == Addressing::Announced { has_names: true },
+            replicates: connection.latest().replicates,
+            stale_time: self.addressing.stale_time(&self.statements),
+            trusts_aof: self.statements.trusts_aof,
+        }
+    }
+
+    /// Notes the server of a new connection, whose look-up began at `found_at`. If it looks like a restart in place, and
+    /// the `earlier` connection still works, the server of that one has this `time` to show that it runs on.
+    pub(super) async fn arrive(
+        &self,
+        connection: &Connection,
+        found_at: Moment,
+        earlier: Option<Connection>,
+        time: Duration,
+    ) {
+        let (run_id, place) = (Arc::clone(&connection.run_id), connection.place);
+        let mut arrival = Arrival {
+            visit: Visit { run_id, place, found_at, read_at: Moment::default() },
+            started: connection.clock.now() - connection.uptime,
+            has_fixed_address: self.addressing == Addressing::Fixed,
+            has_earlier_answered: false,
+        };
+        let is_restart = self.succession().is_restart(&arrival);
+        if let Some(mut earlier) = earlier.filter(|_| is_restart) {
+            // A relay may keep the connection, and pass the question to the new server.
+            let mut question = Pipeline::new();
+            let answer =
+                tokio::time::timeout(time, earlier.send(question.cmd("INFO").arg("server")));
+            let answer = answer.await.ok().and_then(|it| text(it.ok()?.pop()?).ok());
+            arrival.has_earlier_answered =
+                answer.is_some_and(|it| Info::new(&it).run_id() == &*earlier.run_id);
+        }
+        self.succession().arrive(arrival);
+    }
+
     /// Notes the server that has given this answer.
     pub(super) fn see(&self, connection: &Connection, marked: &Marked) {
-        let place = match &connection.addresses {
-            _ if self.has_fixed_address => Location::Fixed,
-            Some(addresses) => Location::Resolved(Arc::clone(addresses)),
-            None => Location::Hidden,
-        };
-        let (fence, replicates) = (self.fence(connection), connection.latest().replicates);
-        self.succession().see(marked, &WayToServer { place, fence, replicates });
+        let way = self.way(connection);
+        self.succession().see(marked, &way);
+    }
+
+    /// Whether this client would make the server of this answer outwait an old one.
+    pub(super) fn doubts(&self, connection: &Connection, marked: &Marked) -> bool {
+        let way = self.way(connection);
+        self.succession().doubts(marked, &way)
     }
 
     /// Why holders must not reclaim their locks through this client. A URL with `pause` accepts the risk.
@@ -63,8 +113,16 @@ impl Lineage {
     }
 
     /// Adds to a change that the node also outwaits an old server that may still run.
-    pub(super) fn outwaiting(&self, change: Change) -> Change {
-        change.outwaiting(self.succession().old_server(self.statements.stale_time))
+    pub(super) fn outwaiting(&self, change: Change, connection: &Connection) -> Change {
+        let way = self.way(connection);
+        change.outwaiting(self.succession().old_server(&way))
+    }
+
+    /// The change for the server of this answer, if it votes too early for the leases of the last one.
+    pub(super) fn objection(&self, connection: &Connection, marked: &Marked) -> Option<Change> {
+        let (way, now) = (self.way(connection), connection.clock.now());
+        let change = self.succession().object(marked, &way, now)?;
+        Some(self.outwaiting(change, connection))
     }
 
     /// The change for the server of this answer, which was replaced and is back.
@@ -75,8 +133,9 @@ impl Lineage {
         marked: &Marked,
     ) -> Change {
         self.see(connection, marked);
-        self.succession().see_return(marked, self.fence(connection));
-        self.outwaiting(Change::Returned { generation })
+        let way = self.way(connection);
+        self.succession().see_return(marked, &way);
+        self.outwaiting(Change::Returned { generation }, connection)
     }
 
     /// Completes a change of the maintenance or of an operator, if it records a loss of data.
@@ -93,7 +152,7 @@ impl Lineage {
             Change::Guard(..) => {
                 let marked = marker::find(connection, true).await?.marked;
                 self.see(connection, &marked);
-                self.outwaiting(change)
+                self.outwaiting(change, connection)
             }
             change => change,
         })

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::connect::connection::Connection;
+use super::connect::connection::{Connection, FoundServer};
 use super::connect::connector::{SharedRoute, connect_timeout};
 use super::connect::link::Connect;
 use super::dns::delay::timeout_beside_dns;
@@ -31,7 +31,7 @@ pub(crate) struct LookUp {
 }
 
 impl LookUp {
-    /// With a `route`, [`LookUp::run_id`] asks that instead.
+    /// With a `route`, [`LookUp::server`] asks that instead.
     pub(crate) fn new(
         connect: Connect,
         route: Option<Arc<dyn SharedRoute>>,
@@ -40,12 +40,12 @@ impl LookUp {
         Self { connect, route, timeout: connect_timeout(node_timeout) }
     }
 
-    pub(crate) fn run_id(&self) -> BoxFuture<'static, Result<Arc<str>, Fault>> {
+    pub(crate) fn server(&self) -> BoxFuture<'static, Result<FoundServer, Fault>> {
         let look_up = self.clone();
         let own = || -> BoxFuture<'static, _> {
-            Box::pin(async move { Ok(look_up.open().await?.run_id) })
+            Box::pin(async move { Ok(look_up.open().await?.server()) })
         };
-        self.route.as_ref().map_or_else(own, |route| route.run_id())
+        self.route.as_ref().map_or_else(own, |route| route.server())
     }
 
     /// A new connection that is not meant for locks.

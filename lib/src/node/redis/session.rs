@@ -5,6 +5,7 @@
 pub(crate) mod back_off;
 mod batch;
 mod checks;
+mod clock;
 mod hidden_failover;
 pub(crate) mod hints;
 pub(crate) mod idle;
@@ -91,6 +92,8 @@ pub(super) struct Session<'a> {
     voting: Option<StoredMarker>,
     unwritten: Option<Unwritten>,
     marker: CachedMarker,
+    /// When the client last asked for the marker, and could read it.
+    marker_asked_at: Moment,
     /// The answers for the first check.
     first: Option<FirstAnswers>,
     refusals: Refusals,
@@ -122,6 +125,13 @@ async fn next_change(mut receiver: watch::Receiver<u64>) -> Result<(), watch::er
     receiver.changed().await
 }
 
+/// A session may be dropped at any await point. The next one compares its server with this one.
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.task.lineage.succession().leave(self.look_ups.visit(self.marker_asked_at));
+    }
+}
+
 impl<'a> Session<'a> {
     /// For a connection whose address was looked up after `started`.
     pub(super) fn new(
@@ -130,8 +140,8 @@ impl<'a> Session<'a> {
         (started, dns): (Moment, Dns),
         first: Option<FirstAnswers>,
     ) -> Self {
-        let (look_up, run_id) = (task.look_up.clone(), connection.run_id.clone());
-        let look_ups = LookUpSchedule::new(look_up, task.waking.clone(), run_id, (started, dns));
+        let (look_up, server) = (task.look_up.clone(), connection.server());
+        let look_ups = LookUpSchedule::new(look_up, task.waking.clone(), server, (started, dns));
         Self {
             overlap: Overlap::new(task.context.nodes()),
             task,
@@ -148,6 +158,7 @@ impl<'a> Session<'a> {
             voting: None,
             unwritten: None,
             marker: CachedMarker::default(),
+            marker_asked_at: Moment::default(),
             first,
             refusals: Refusals::default(),
             needs_check: false,
@@ -344,9 +355,9 @@ impl<'a> Session<'a> {
         let was_failing = self.look_ups.warning().is_some();
         match progress {
             LookUpProgress::Slow(rest) => self.look_ups.run_on(rest),
-            LookUpProgress::Ended(run_id, dns) => {
-                self.task.record_connect(run_id.as_ref().err());
-                self.look_ups.ended(run_id, dns, self.now())?;
+            LookUpProgress::Ended(found, dns) => {
+                self.task.record_connect(found.as_ref().err());
+                self.look_ups.ended(found, dns, self.now())?;
             }
         }
         let has_failed = self.look_ups.warning().is_some();
@@ -376,13 +387,15 @@ impl<'a> Session<'a> {
 
     /// Looks at the maintenance's last answer, which saves an idle session its own requests.
     fn follow_maintenance(&mut self, is_idle: bool) {
-        let shared = &mut self.task.hints.lock().idle;
+        let mut hints = self.task.hints.lock();
+        let shared = &mut hints.idle;
         (shared.is_idle, self.unwritten) = (is_idle, shared.unwritten);
         self.needs_check |= std::mem::take(&mut shared.has_failed);
         let is_new = |(marked, at): &&(Marked, Moment)| {
             is_idle && *at > self.marker.read_at && marked.run.id == self.connection.run_id
         };
-        let Some((marked, at)) = shared.last.as_ref().filter(is_new) else { return };
+        let Some((marked, at)) = shared.last.as_ref().filter(is_new).cloned() else { return };
+        drop(hints);
         let is_behind = |it: &StoredMarker| it.lacks_statistics(&marked.run, marked.time);
         if marked.not_voting().is_some()
             || self.marker.has_news
@@ -391,7 +404,9 @@ impl<'a> Session<'a> {
         {
             self.needs_check = true;
         } else {
-            self.marker = CachedMarker::new(Some(marked.clone()), *at);
+            let time = marked.time;
+            self.marker = CachedMarker::new(Some(marked), at);
+            self.note_reading(time, [at, self.now()]);
         }
     }
 

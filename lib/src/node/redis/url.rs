@@ -16,12 +16,12 @@ mod tests;
 mod tls;
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::time::Duration;
 
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use self::parameters::{PARAMETERS, decoded};
-use super::access::{Address, Encryption, ServerAccess};
+use super::access::{Address, Addressing, Encryption, ServerAccess};
 use crate::config;
 use crate::config::mistakes::{QUOTED_URL, has_quotes};
 use crate::names::NodeId;
@@ -85,23 +85,29 @@ impl Target {
         Self { servers, access, prefix, identity: None, statements, init: None }
     }
 
-    /// Whether clients with this URL leave the old primary within the discovery time.
-    pub(crate) const fn is_fenced(&self) -> bool {
-        self.statements.is_fenced || self.has_sentinels()
-    }
-
     pub(crate) const fn has_sentinels(&self) -> bool {
         matches!(self.servers, NamedServers::Sentinel { .. })
     }
 
-    /// Whether it names one server in a way that DNS can't change.
-    pub(crate) fn has_fixed_address(&self) -> bool {
+    pub(crate) fn addressing(&self) -> Addressing {
         match &self.servers {
-            NamedServers::One(Address::Tcp(host, _)) => {
-                host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+            NamedServers::One(address) if address.is_fixed() => Addressing::Fixed,
+            NamedServers::One(_) => Addressing::Name,
+            NamedServers::Sentinel { sentinels, .. } => {
+                Addressing::announced_by(sentinels.iter().map(|(address, _)| address))
             }
-            servers => matches!(servers, NamedServers::One(Address::Unix(_))),
+            NamedServers::Cluster(seeds) => Addressing::announced_by(seeds.iter()),
         }
+    }
+
+    /// Whether DNS can move any address of the URL.
+    pub(crate) fn has_host_name(&self) -> bool {
+        matches!(self.addressing(), Addressing::Name | Addressing::Announced { has_names: true })
+    }
+
+    /// By how much a wait is longer if it must outlast an old server.
+    pub(crate) fn added_wait(&self) -> Duration {
+        self.addressing().stale_time(&self.statements)
     }
 
     pub(crate) fn prefix_mistake(&self) -> Option<PrefixMistake> {

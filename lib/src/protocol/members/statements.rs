@@ -22,6 +22,13 @@ pub(crate) struct Statements {
     pub(crate) allows_no_pause: bool,
 }
 
+impl Statements {
+    /// For how long a client may use a previous answer of DNS for the name of one server.
+    pub(crate) fn answer_life(&self) -> Duration {
+        self.stale_time / 5
+    }
+}
+
 impl Default for Statements {
     fn default() -> Self {
         Self {

@@ -12,18 +12,26 @@
 //! replica restarts from a snapshot, after which Redis 7 reports a former replication id; or a
 //! client starts during the wait of a server that was promoted at any earlier time.
 //!
+//! [`visit`] tells a restart in place from a move, and [`deployment`] notices other Sentinels or another Redis Cluster.
+//! [`admitted`] has the rules for a successor that already votes or waits.
+//!
 //! Invariant: a doubt about the old server lasts until this client knows that the node has voted again.
 
+mod admitted;
+pub(crate) mod deployment;
 #[cfg(test)]
 mod tests;
+pub(crate) mod visit;
 
-use ::core::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::admitted::Admitted;
+use self::visit::{Arrival, Visit};
+use super::marker::change::Change;
 use super::marker::old_server::OldServer;
-use super::marker::stored::{Marked, ServerRun, StoredMarker};
-use crate::time::WallTime;
+use super::marker::stored::{Marked, ServerRun};
+use crate::time::{Moment, WallTime};
 
 /// A client with a short list of Sentinels believes one for this long after it was cut off from the others.
 pub(crate) const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
@@ -43,17 +51,6 @@ pub(crate) const PAUSE_BESIDE_OLD_PRIMARY: &str = "this server has a replica or 
     holder, however long the pause is; to be safe, use a Sentinel URL, or remove pause \
     (docs/concepts/how-it-works.md#an-old-primary)";
 
-/// Where a connection has found its server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Location {
-    /// The URL has an IP address, `localhost` or a socket.
-    Fixed,
-    /// All addresses of the URL's host name, in order.
-    Resolved(Arc<[SocketAddr]>),
-    /// The application has opened the connection.
-    Hidden,
-}
-
 /// What keeps clients from an old server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fence {
@@ -65,12 +62,39 @@ pub(crate) enum Fence {
 }
 
 /// A client's way to a server.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct WayToServer {
-    pub(crate) place: Location,
+    /// Whether the URL has an IP address, `localhost` or a socket.
+    pub(crate) has_fixed_address: bool,
     pub(crate) fence: Fence,
+    /// Whether the fence is that of Sentinels or of a Redis Cluster with host names, which may move to another deployment.
+    pub(crate) has_named_fence: bool,
     /// Whether the server has or had a replica, or was one.
     pub(crate) replicates: bool,
+    /// For how long look-ups may find an old server without a fence.
+    pub(crate) stale_time: Duration,
+    pub(crate) trusts_aof: bool,
+}
+
+/// What has happened to a node's address since some server had it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Moves {
+    /// It has led to another server, which was no restart in place.
+    has_moved: bool,
+    has_left_deployment: bool,
+}
+
+impl Moves {
+    const fn add(&mut self, later: Self) {
+        self.has_moved |= later.has_moved;
+        self.has_left_deployment |= later.has_left_deployment;
+    }
+
+    /// What keeps clients from the server that had the address before these moves.
+    const fn fence(self, way: &WayToServer) -> Fence {
+        if way.has_named_fence && self.has_left_deployment { Fence::None } else { way.fence }
+    }
 }
 
 /// The last server that the client has seen voting.
@@ -78,18 +102,6 @@ pub(crate) struct WayToServer {
 struct Predecessor {
     run_id: Arc<str>,
     promotion: Option<Arc<str>>,
-    place: Location,
-}
-
-/// The last server of a single node that the client has used.
-#[derive(Clone, Debug)]
-struct Last {
-    run_id: Arc<str>,
-    cluster: String,
-    /// A server with a lower generation is an earlier one.
-    generation: u64,
-    /// Whether it needs a new generation, so that a server with the same one is earlier, too.
-    is_lost: bool,
 }
 
 /// Why an old server may still grant locks, from the weakest reason to the strongest.
@@ -98,7 +110,7 @@ enum Reason {
     /// The server has restarted, and its replica may have taken over meanwhile.
     Replica,
     FewSentinels,
-    /// The address has changed, or the client can't know that it has not.
+    /// The address has moved, or the client can't know that it has not.
     Moved,
     /// A replica was promoted, or an old server has returned.
     Failover,
@@ -117,59 +129,99 @@ struct Doubt {
 /// The memory of one client, for one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Succession {
+    /// That of the present connection, or of the last one.
+    visit: Option<Visit>,
+    admitted: Option<Admitted>,
     predecessor: Option<Predecessor>,
+    /// Those since the predecessor, or since the client's start.
+    moves: Moves,
     /// Whether any server of the node has shown a sign of a replica.
     has_replicated: bool,
     doubt: Option<Doubt>,
-    last: Option<Last>,
-    /// The cluster before that of the last server. An empty successor may have been initialised anew.
-    former_cluster: Option<String>,
 }
 
 impl Succession {
-    /// Notes the present server, before or after its marker has recorded a loss of data.
-    pub(crate) fn see(&mut self, Marked { time, run, stored }: &Marked, way: &WayToServer) {
-        self.has_replicated |= way.replicates;
-        let recovery = stored.as_ref().and_then(|it| it.recovery.as_ref());
-        if stored.as_ref().is_some_and(|it| it.has_voted(run, *time)) {
-            let promotion = run.promotion.clone().or_else(|| recovery?.promotion.clone());
-            let (run_id, place) = (Arc::clone(&run.id), way.place.clone());
-            (self.predecessor, self.doubt) = (Some(Predecessor { run_id, promotion, place }), None);
-            return;
+    /// Whether a new connection has found another server, which looks like a restart in place.
+    pub(crate) fn is_restart(&self, new: &Arrival) -> bool {
+        let other = self.visit.as_ref().filter(|it| it.run_id != new.visit.run_id);
+        other.is_some_and(|it| it.has_restarted_as(new))
+    }
+
+    /// Notes the server of a new connection.
+    pub(crate) fn arrive(&mut self, new: Arrival) {
+        if let Some(other) = self.visit.as_ref().filter(|it| it.run_id != new.visit.run_id) {
+            let moves = Moves {
+                has_moved: !other.has_restarted_as(&new),
+                has_left_deployment: other.place.deployment != new.visit.place.deployment,
+            };
+            self.moves.add(moves);
+            self.admitted.iter_mut().for_each(|it| it.moves.add(moves));
         }
-        // A restart must not hide the promotion that the node still waits for.
-        let awaited = recovery.filter(|it| !it.wait_left(*time).is_zero());
-        let promotion = run.promotion.as_ref().or_else(|| awaited?.promotion.as_ref());
-        if let Some(reason) = self.reason(run, promotion, way) {
+        self.visit = Some(new.visit);
+    }
+
+    /// Notes what a connection knew when it ended.
+    pub(crate) fn leave(&mut self, visit: Visit) {
+        self.admitted.iter_mut().for_each(|it| it.leave(&visit));
+        self.visit = Some(visit);
+    }
+
+    /// Notes that the client uses the server of this answer, which has arrived by `now`.
+    pub(crate) fn admit(&mut self, marked: &Marked, now: Moment) {
+        if let Some(admitted) = Admitted::new(marked, now, self.admitted.as_ref()) {
+            self.admitted = Some(admitted);
+        }
+    }
+
+    /// Whether the client has used an earlier server, and has not yet compared this run with it.
+    pub(crate) fn is_unchecked(&self, run_id: &str) -> bool {
+        self.admitted.as_ref().is_some_and(|it| *it.run_id != *run_id)
+    }
+
+    /// Whether the client has never used a server of this node.
+    pub(crate) const fn is_new(&self) -> bool {
+        self.admitted.is_none()
+    }
+
+    /// Notes the present server, before or after its marker has recorded a loss of data.
+    pub(crate) fn see(&mut self, marked: &Marked, way: &WayToServer) {
+        let Marked { time, run, stored } = marked;
+        self.has_replicated |= way.replicates;
+        if stored.as_ref().is_some_and(|it| it.has_voted(run, *time)) {
+            let promotion = run.promotion.clone().or_else(|| marked.recovery()?.promotion.clone());
+            self.predecessor = Some(Predecessor { run_id: Arc::clone(&run.id), promotion });
+            (self.moves, self.doubt) = (Moves::default(), None);
+        } else if let Some(reason) = self.reason(marked, way) {
             self.doubt(reason, self.predecessor.is_some(), run, *time);
         }
     }
 
+    /// Whether this client would make the server of this answer outwait an old one.
+    pub(crate) fn doubts(&self, marked: &Marked, way: &WayToServer) -> bool {
+        self.reason(marked, way).is_some()
+    }
+
     /// `None` if the predecessor has certainly stopped granting locks.
-    fn reason(
-        &self,
-        run: &ServerRun,
-        promotion: Option<&Arc<str>>,
-        way: &WayToServer,
-    ) -> Option<Reason> {
+    fn reason(&self, marked: &Marked, way: &WayToServer) -> Option<Reason> {
+        let Marked { time, run, .. } = marked;
+        // A restart must not hide the promotion that the node still waits for.
+        let awaited = marked.recovery().filter(|it| !it.wait_left(*time).is_zero());
+        let promotion = run.promotion.as_ref().or_else(|| awaited?.promotion.as_ref());
         let is_same = self.predecessor.as_ref().is_some_and(|it| {
             it.run_id == run.id && promotion.is_none_or(|new| it.promotion.as_ref() == Some(new))
         });
-        let is_in_place = match &way.place {
-            Location::Fixed => true,
-            Location::Resolved(_) => {
-                self.predecessor.as_ref().is_some_and(|it| it.place == way.place)
-            }
-            Location::Hidden => false,
-        };
-        match way.fence {
+        let is_new = self.predecessor.is_none();
+        let may_have_moved = self.moves.has_moved || is_new && !way.has_fixed_address;
+        match self.moves.fence(way) {
+            _ if is_new && may_be_new_deployment(marked, way) => Some(Reason::Moved),
             Fence::Certain => None,
             // The address may have led to another server in between.
             _ if is_same && self.doubt.is_none() => None,
             Fence::FewSentinels => Some(Reason::FewSentinels),
-            Fence::None if promotion.is_some() => Some(Reason::Failover),
-            Fence::None if !is_in_place => Some(Reason::Moved),
-            Fence::None if self.has_replicated => Some(Reason::Replica),
+            // The advice after a failover is to use Sentinels, which does not help if their names have moved.
+            Fence::None if promotion.is_some() && !way.has_named_fence => Some(Reason::Failover),
+            Fence::None if promotion.is_some() || may_have_moved => Some(Reason::Moved),
+            Fence::None if self.has_replicated || way.replicates => Some(Reason::Replica),
             Fence::None => self.doubt.as_ref().map(|it| it.reason),
         }
     }
@@ -186,26 +238,52 @@ impl Succession {
         self.doubt = Some(new);
     }
 
-    /// Notes that the present server was replaced, and is back. Its successor may still run, like an old primary.
-    pub(crate) fn see_return(&mut self, marked: &Marked, fence: Fence) {
-        let reason = match fence {
+    /// Notes that the present server must not vote, although its marker allows that. The server that the client has used
+    /// before may still run, like an old primary.
+    fn overrule(&mut self, marked: &Marked, way: &WayToServer, unfenced: Reason) {
+        let reason = match self.admitted.as_ref().map_or(way.fence, |it| it.moves.fence(way)) {
             Fence::Certain => return,
             Fence::FewSentinels => Reason::FewSentinels,
-            Fence::None => Reason::Failover,
+            Fence::None => unfenced,
         };
         self.doubt(reason, true, &marked.run, marked.time);
     }
 
+    /// Whether a single node's address leads to a server again that the last one had replaced.
+    pub(crate) fn has_returned(&self, marked: &Marked) -> bool {
+        self.admitted.as_ref().is_some_and(|it| it.has_replaced(marked))
+    }
+
+    /// Notes that the present server was replaced, and is back.
+    pub(crate) fn see_return(&mut self, marked: &Marked, way: &WayToServer) {
+        self.overrule(marked, way, Reason::Failover);
+    }
+
+    /// The change that guards the present server if it votes too early for the leases of the last one. Its answer has
+    /// arrived by `now`.
+    pub(crate) fn object(
+        &mut self,
+        marked: &Marked,
+        way: &WayToServer,
+        now: Moment,
+    ) -> Option<Change> {
+        let change = self.admitted.as_ref()?.objection(marked, now, way)?;
+        self.overrule(marked, way, Reason::Moved);
+        Some(change)
+    }
+
     /// The old server that the node must outwait, if there may be one.
-    pub(crate) fn old_server(&self, stale_time: Duration) -> Option<OldServer> {
+    pub(crate) fn old_server(&self, way: &WayToServer) -> Option<OldServer> {
         let Doubt { reason, is_seen, since, .. } = *self.doubt.as_ref()?;
         let reclaims_after = match reason {
-            Reason::FewSentinels => Some(SENTINEL_SILENCE),
             Reason::Moved | Reason::Failover if is_seen => None,
+            _ if reason == Reason::FewSentinels || way.fence == Fence::FewSentinels => {
+                Some(SENTINEL_SILENCE)
+            }
             // Other clients may know more.
             _ => Some(Duration::ZERO),
         };
-        Some(OldServer { since, stale_time, is_seen, reclaims_after })
+        Some(OldServer { since, stale_time: way.stale_time, is_seen, reclaims_after })
     }
 
     /// Why this client must make no reclaims, with the remedy. A node that `has_short_wait` relies on reclaims, so only
@@ -217,31 +295,14 @@ impl Succession {
             _ => None,
         }
     }
+}
 
-    /// Notes the generation of a single node's server. Several nodes know each other's.
-    pub(crate) fn note_generation(&mut self, stored: &StoredMarker, run: &ServerRun) {
-        let cluster = &stored.marker.cluster;
-        let Some(recovery) = stored.recovery.as_ref().filter(|_| cluster.nodes == 1) else {
-            return;
-        };
-        let (mut generation, is_lost) = (recovery.generations.own, recovery.numbered().is_none());
-        match self.last.take() {
-            Some(last) if last.cluster != cluster.id => self.former_cluster = Some(last.cluster),
-            Some(last) if is_lost => generation = generation.max(last.generation),
-            _ => {}
-        }
-        let (run_id, cluster) = (Arc::clone(&run.id), cluster.id.clone());
-        self.last = Some(Last { run_id, cluster, generation, is_lost });
-    }
-
-    /// Whether a single node's address leads to a server again that the last one had replaced.
-    pub(crate) fn has_returned(&self, stored: &StoredMarker, run: &ServerRun) -> bool {
-        let other = self.last.as_ref().filter(|last| last.run_id != run.id);
-        let Some((last, generations)) = other.zip(stored.generations()) else { return false };
-        let cluster = &stored.marker.cluster.id;
-        if *cluster != last.cluster {
-            return self.former_cluster.as_ref() == Some(cluster);
-        }
-        (generations.own, false) < (last.generation, last.is_lost)
-    }
+/// Whether a new client must allow for Sentinels or a Redis Cluster that have just got their names: their server is not
+/// initialised, or another client has made it outwait an old one. With few Sentinels, each failover does that, too.
+fn may_be_new_deployment(marked: &Marked, way: &WayToServer) -> bool {
+    let is_failover = way.fence == Fence::FewSentinels && marked.run.promotion.is_some();
+    way.has_named_fence
+        && marked
+            .recovery()
+            .is_none_or(|it| it.settings.protected_until > marked.time && !is_failover)
 }

@@ -264,7 +264,9 @@ async fn an_earlier_release_of_the_owner_does_not_stop_its_reclaim() {
 async fn the_old_server_grants_nothing_beside_a_reclaimed_lock() {
     let (old, new) = (RedisServer::start(), RedisServer::start());
     let (near, far) = (FaultProxy::in_front_of(&old).await, FaultProxy::in_front_of(&old).await);
-    let (holder, rival) = (connect(near.url(), 4).await, connect(far.url(), 4).await);
+    // Without that statement, a holder reclaims nothing once it has noticed the move.
+    let [near_url, far_url] = [&near, &far].map(|it| it.url() + "?failover=fenced");
+    let (holder, rival) = (connect(near_url, 4).await, connect(far_url, 4).await);
     let grant = holder.acquire("r", held()).await.unwrap();
     assert_contended(&rival.acquire("r", held()).await);
 

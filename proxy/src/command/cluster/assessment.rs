@@ -38,7 +38,9 @@ pub(super) struct AssessedServer {
     pub(super) unfenced_url: Option<String>,
     /// For how long its address may lead to an old server; `None` if its URL rules that out.
     pub(super) stale_time: Option<Duration>,
-    /// Whether DNS can move its address.
+    /// By how much its pause is longer if it must outlast such a server.
+    pub(super) added_wait: Duration,
+    /// Whether DNS or Sentinels can move its address.
     pub(super) has_name: bool,
     /// Whether its URL has `pause`.
     pub(super) has_pause: bool,
@@ -196,8 +198,8 @@ impl Deployment {
     }
 
     /// The pause that also outlasts an old server, and when it applies.
-    fn longer_pause(&self, stale_time: Duration, condition: &str) -> String {
-        format!("for {} instead if {condition}", shown(self.pause() + stale_time))
+    fn longer_pause(&self, server: &AssessedServer, condition: &str) -> String {
+        format!("for {} instead if {condition}", shown(self.pause() + server.added_wait))
     }
 
     /// Each kind of deployment returns the number of servers that may fail.
@@ -224,13 +226,13 @@ impl Deployment {
                            --wait 5m` follows each";
             said.ends.push(in_turn.to_owned());
         }
-        let stale_times: Vec<_> =
-            self.servers.iter().filter_map(AssessedServer::outwaited).collect();
-        if let Some(stale_time) = stale_times.iter().min().filter(|_| stale_times.len() > tolerated)
+        let movable = self.servers.iter().filter_map(|it| Some((it.outwaited()?, it)));
+        if let Some((stale_time, server)) = movable.clone().min_by_key(|(time, _)| *time)
+            && movable.count() > tolerated
             && !self.has_short_wait()
         {
-            said.pauses.push(self.longer_pause(*stale_time, "their addresses may have moved"));
-            let limit = old_server_note(*stale_time);
+            said.pauses.push(self.longer_pause(server, "their addresses may have moved"));
+            let limit = old_server_note(stale_time);
             said.needs.push(format!(
                 "servers in different zones. If a majority is replaced together, {limit}"
             ));

@@ -12,7 +12,7 @@ use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
 use everlock_testkit::simulated::{Data, Server};
 use everlock_testkit::workload::single::{
-    DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, STALE_TIME, refusal,
+    DISCOVERY, Incident, LOOK_UP_RETRY, MAX_LEASE, PAUSE, init_options, refusal,
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -24,18 +24,31 @@ use crate::servers::{MARKER, Servers};
 
 /// The pause is longer by this many milliseconds if a new proxy initialises the server.
 const OLD_DISCOVERY: u64 = 7_500;
+/// An empty server behind a balancer has run for so many milliseconds. Even an idle proxy has heard from the old one since.
+const STANDBY_AGE: u64 = 9_000;
 /// The milliseconds between two look-ups of a proxy that only renews and releases.
 const LOOK_UP_INTERVAL: u64 = 2 * DISCOVERY;
 
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
+/// The server that takes over in a promotion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replacement {
+    /// A replica, behind the IP address of a load balancer.
+    Replica,
+    /// An empty server, to which the node's name moves.
+    EmptyBehindName,
+    /// An empty server that has run for some seconds, behind the IP address of a load balancer.
+    EmptyBehindBalancer,
+    /// A server of a new cluster, to which the name moves after the old server has stopped.
+    Voting,
+}
+
 pub(crate) struct Single {
     notes: Arc<Notes>,
     is_fenced: bool,
     has_init: bool,
-    /// See [`Plan::moves_name`].
-    moves_name: bool,
-    /// Whether a pause may have to outlast an old server.
-    may_outwait: bool,
+    replacement: Replacement,
+    /// See [`Plan::added_wait`].
+    added_wait: u64,
     servers: Arc<Servers>,
     /// An old primary that still runs, although no address leads to it.
     deposed: Mutex<Option<Arc<Server>>>,
@@ -47,8 +60,8 @@ impl Single {
             notes: Arc::clone(&servers.notes),
             is_fenced: plan.is_fenced,
             has_init: plan.has_init(),
-            moves_name: plan.moves_name(),
-            may_outwait: plan.has(Incident::Promotion) && !plan.is_fenced,
+            replacement: plan.replacement(),
+            added_wait: plan.added_wait(),
             servers: Arc::clone(servers),
             deposed: Mutex::default(),
         }
@@ -113,14 +126,15 @@ impl Single {
 
     /// The longest pause, in milliseconds.
     const fn pause(&self) -> u64 {
-        PAUSE + if self.may_outwait { STALE_TIME } else { 0 }
+        PAUSE + self.added_wait
     }
 
     fn lost(&self, from: u64, back: u64, has_reclaims: bool) {
         let until = self.notes.now()
             + (self.pause() + if self.has_init { OLD_DISCOVERY } else { 0 }) * 1_000;
         // Behind a host name, a proxy that starts in the outage makes no reclaims.
-        let has_reclaims = has_reclaims && !(self.moves_name && self.has_init);
+        let has_name = self.replacement == Replacement::EmptyBehindName;
+        let has_reclaims = has_reclaims && !(has_name && self.has_init);
         self.notes.record(Event::DataLost { from, back, until, has_reclaims });
     }
 
@@ -157,16 +171,14 @@ impl Single {
     async fn promote(&self, length: u64, dice: &Dice, newcomer: impl Future) {
         self.end_old_primary();
         let old = self.primary();
-        let new = if self.moves_name {
-            self.notes.count("name moves to an empty server");
-            old.successor(Data::default(), |it| it.machine += 1)
-        } else {
-            old.successor(old.snapshot(), |it| it.is_promoted = true)
-        };
+        let new = self.successor(&old).await;
         sleep(dice.mostly_short(1, 500)).await;
         let from = self.notes.now();
         if self.is_fenced {
             self.notes.count("promotion with a fence");
+            old.kill();
+            self.announce(&new, || dice.millis(0, length / 5)).await;
+        } else if self.replacement == Replacement::Voting {
             old.kill();
             self.announce(&new, || dice.millis(0, length / 5)).await;
         } else if dice.one_in(3) {
@@ -178,7 +190,7 @@ impl Single {
             return self.lost(from, from + DISCOVERY * 1_000, false);
         } else {
             self.notes.count("promotion with two primaries");
-            if self.moves_name {
+            if self.replacement == Replacement::EmptyBehindName {
                 self.servers.set(0, Arc::clone(&new));
                 newcomer.await;
             }
@@ -189,6 +201,31 @@ impl Single {
             old.kill();
         }
         self.lost(from, self.notes.now(), self.is_fenced);
+    }
+
+    /// Starts the server that takes over from the `old` one.
+    async fn successor(&self, old: &Server) -> Arc<Server> {
+        let elsewhere = || old.successor(Data::default(), |it| it.machine += 1);
+        match self.replacement {
+            Replacement::Replica => old.successor(old.snapshot(), |it| it.is_promoted = true),
+            Replacement::EmptyBehindName => {
+                self.notes.count("name moves to an empty server");
+                elsewhere()
+            }
+            Replacement::EmptyBehindBalancer => {
+                self.notes.count("balancer moves to an empty server");
+                let standby = elsewhere();
+                sleep(Duration::from_millis(STANDBY_AGE)).await;
+                standby
+            }
+            Replacement::Voting => {
+                self.notes.count("name moves to a server that votes");
+                let new = elsewhere();
+                let operator = self.servers.operator(vec![Arc::clone(&new)]);
+                operator.init_with(init_options(MAX_LEASE)).await.unwrap();
+                new
+            }
+        }
     }
 
     /// One proxy finds the old primary for `length`. Then its look-ups fail until long after the pause, while it keeps

@@ -4,8 +4,9 @@
 
 use everlock_testkit::Dice;
 use everlock_testkit::workload::Verb;
-use everlock_testkit::workload::single::{Incident, MAX_LEASE, STALE_TIME};
+use everlock_testkit::workload::single::{Incident, MAX_LEASE, STALE_TIME, STALE_TIME_OF_NAME};
 
+use super::Replacement;
 use crate::plan::{Fault, Harm, LONGEST_LEASE, Link, Plan};
 
 const LENGTH: u64 = 52_000;
@@ -34,7 +35,7 @@ impl Plan {
         let incidents: Vec<_> = (0..[1, 1, 1, 2, 3][dice.index(5)]).map(incident).collect();
         let is_promotion = |it: &Fault| it.harm == Harm::Incident(Incident::Promotion);
         let has_long_pause = !plan.is_fenced && incidents.iter().any(is_promotion);
-        plan.length = LENGTH + if has_long_pause { STALE_TIME } else { 0 };
+        plan.length = LENGTH + if has_long_pause { STALE_TIME_OF_NAME } else { 0 };
         let mut busy = vec![0, plan.length - 4_000];
         busy.extend(incidents.iter().map(|fault| fault.at.saturating_sub(dice.below(500))));
         busy.sort_unstable();
@@ -67,8 +68,11 @@ impl Plan {
     }
 
     /// Whether the URL of a single node has `init`. Proxies can then start at any time.
-    pub(crate) const fn has_init(&self) -> bool {
-        self.nodes.len() == 1 && !self.seed.is_multiple_of(3)
+    pub(crate) fn has_init(&self) -> bool {
+        // Only a client that has used the old server can notice these two.
+        let needs_memory =
+            matches!(self.replacement(), Replacement::EmptyBehindBalancer | Replacement::Voting);
+        self.nodes.len() == 1 && !self.seed.is_multiple_of(3) && !needs_memory
     }
 
     /// The parameters of the nodes' URLs.
@@ -80,9 +84,29 @@ impl Plan {
         [fence, init, aof, stale].into_iter().flatten().collect::<Vec<_>>().join("&")
     }
 
-    /// Whether the name of a single node moves to an empty server in place of each promotion. The old server runs on.
+    /// The server that takes over in each promotion of a single node.
+    pub(crate) fn replacement(&self) -> Replacement {
+        match self.seed % 8 {
+            _ if self.is_fenced || !self.has(Incident::Promotion) => Replacement::Replica,
+            0..3 => Replacement::EmptyBehindName,
+            3 => Replacement::EmptyBehindBalancer,
+            4 => Replacement::Voting,
+            _ => Replacement::Replica,
+        }
+    }
+
+    /// Whether the name of a single node moves to another machine in place of each promotion.
     pub(crate) fn moves_name(&self) -> bool {
-        self.has(Incident::Promotion) && !self.is_fenced && self.seed % 8 < 3
+        matches!(self.replacement(), Replacement::EmptyBehindName | Replacement::Voting)
+    }
+
+    /// By how much a pause of a single node may be longer, since it must outlast an old server.
+    pub(crate) fn added_wait(&self) -> u64 {
+        match self.has(Incident::Promotion) && !self.is_fenced {
+            true if self.moves_name() => STALE_TIME_OF_NAME,
+            true => STALE_TIME,
+            false => 0,
+        }
     }
 
     /// Whether the URLs have host names. On a single node, a new process then knows less than the others.

@@ -99,14 +99,14 @@ async fn a_job_ends_before_the_server_that_its_name_has_left_grants_its_lock() {
     assert_eq!(everlock(&line, &[]).await.0, 0);
     assert_eq!(job.wait_exit(Duration::from_secs(3)).await.code(), Some(76));
     assert!(job.stderr().contains("the address may have moved"), "{}", job.stderr());
-    assert!((150..=183).contains(&pause(&new.url(), &[]).await));
+    assert!((183..=213).contains(&pause(&new.url(), &[]).await));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn behind_a_host_name_only_a_client_that_knows_the_server_gives_a_restart_the_short_pause() {
     let dns = TestDns::new(Duration::ZERO);
     for (query, is_known, expected) in
-        [("init=30s", true, 32), ("init=30s", false, 190), ("init=30s&failover=fenced", false, 40)]
+        [("init=30s", true, 32), ("init=30s", false, 220), ("init=30s&failover=fenced", false, 40)]
     {
         let server = RedisServer::start();
         let url = named(&server, query).await;

@@ -186,6 +186,11 @@ async fn one_sentinel_that_promotes_three_replicas_begins_no_pause() {
     assert_healed([new, old], &history).await;
 }
 
+/// URLs with which the pause after a move stays short.
+fn briefly_stale(names: &[FaultProxy]) -> Vec<String> {
+    names.iter().map(|name| name.url() + "?stale=2s").collect()
+}
+
 fn move_to(names: &[FaultProxy], servers: &RedisCluster) {
     for (name, server) in names.iter().zip(servers.servers()) {
         name.move_to(server);
@@ -206,7 +211,7 @@ async fn an_idle_client_follows_three_names_to_empty_servers() {
     let (old, new, history) = (RedisCluster::start(3), RedisCluster::start(3), History::default());
     let names = names_of(old.servers()).await;
     operate("init", &urls_of(&names), &LIMITS).await;
-    let side = Side::start(&urls_of(&names), &history).await;
+    let side = Side::start(&briefly_stale(&names), &history).await;
     move_to(&names, &new);
     until_taken_over(&new, &side.active, &history).await;
     history.until_served(&side.idle).await;
@@ -218,7 +223,7 @@ async fn old_servers_wait_if_three_names_lead_to_them_again() {
     let (old, new, history) = (RedisCluster::start(3), RedisCluster::start(3), History::default());
     let names = names_of(old.servers()).await;
     operate("init", &urls_of(&names), &LIMITS).await;
-    let urls: Vec<_> = names.iter().map(|name| name.url() + "?stale=2s").collect();
+    let urls = briefly_stale(&names);
     let (holder, rival) = (proxy(&urls).await, proxy(&urls).await);
     move_to(&names, &new);
     names.iter().for_each(FaultProxy::reset_connections);
@@ -235,7 +240,8 @@ async fn no_client_rebuilds_a_node_from_two_replaced_servers() {
     let (old, new, history) = (RedisCluster::start(3), RedisCluster::start(3), History::default());
     let (names, stale_names) = (names_of(old.servers()).await, names_of(old.servers()).await);
     operate("init", &urls_of(&names), &LIMITS).await;
-    let (holder, stale) = (proxy(&urls_of(&names)).await, proxy(&urls_of(&stale_names)).await);
+    let (holder, stale) =
+        (proxy(&briefly_stale(&names)).await, proxy(&briefly_stale(&stale_names)).await);
     join_all(stale_names.iter().map(|name| name.door(Door::Closed))).await;
     move_to(&names, &new);
     names.iter().for_each(FaultProxy::reset_connections);

@@ -20,8 +20,8 @@ pub const PAUSE: u64 = 5_000 + DISCOVERY + RECOVERY_WAIT;
 pub const STALE_TIME: u64 = 25_000;
 /// The longest time for which clients are led to two servers. It has a margin for clocks that drift.
 pub const LONGEST_SPLIT: u64 = STALE_TIME - 1_000;
-/// The same beside clients of 0.9.0, which know no stale time.
-pub const LONGEST_MIXED_SPLIT: u64 = RECOVERY_WAIT - MAX_LEASE - 1_000;
+/// For how long look-ups may find an old server behind a host name, where clients may use a previous answer of DNS.
+pub const STALE_TIME_OF_NAME: u64 = STALE_TIME + STALE_TIME / 5;
 /// The longest time for which the server refuses new connections.
 const LONGEST_REFUSAL: u64 = 12_000;
 /// A client learns within this time that the server takes connections again.

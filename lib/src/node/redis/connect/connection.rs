@@ -6,7 +6,6 @@
 pub(crate) mod facts;
 mod sections;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -24,6 +23,7 @@ use crate::environment::Environment;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::{errors, values};
 use crate::node::redis::scripts;
+use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 
 #[derive(Clone)]
@@ -31,9 +31,10 @@ pub(crate) struct Connection {
     redis: MultiplexedConnection,
     pub(crate) listener: Listener,
     pub(crate) renewal: Option<LoginRenewal>,
-    /// See [`Link::addresses`].
-    pub(crate) addresses: Option<Arc<[SocketAddr]>>,
+    pub(crate) place: Place,
     pub(crate) run_id: Arc<str>,
+    /// For how long the server had run when the connection was opened.
+    pub(crate) uptime: Duration,
     /// The keys of the node that uses this clone.
     pub(crate) keys: Keys,
     /// Whether the node that uses this clone is a slot of a Redis Cluster.
@@ -43,6 +44,13 @@ pub(crate) struct Connection {
     pub(crate) known: Arc<KnownFacts>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) allows_eviction: bool,
+}
+
+/// The result of a look-up. The default is no server, since none has an empty run id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FoundServer {
+    pub(crate) run_id: Arc<str>,
+    pub(crate) place: Place,
 }
 
 /// Further commands for the first write of a connection, and the clock that times them.
@@ -118,7 +126,7 @@ impl Connection {
 
     /// Reads this `section` of `INFO`, or the whole answer.
     async fn identify(link: Link, section: Option<&str>) -> Result<Self, Fault> {
-        let Link { mut redis, listener, renewal, naming, addresses } = link;
+        let Link { mut redis, listener, renewal, naming, place } = link;
         let (mut other, mut info) = (redis.clone(), redis::cmd("INFO"));
         // A server that forbids names still works.
         let named = async { other.send_packed_command(&naming?).await.ok() };
@@ -140,8 +148,9 @@ impl Connection {
             redis,
             listener,
             renewal,
-            addresses,
+            place,
             run_id,
+            uptime: Duration::from_secs(info.number("uptime_in_seconds")),
             keys: Keys::default(),
             is_slot: false,
             has_failed: Arc::default(),
@@ -149,6 +158,10 @@ impl Connection {
             clock: Arc::new(SystemClock),
             allows_eviction: false,
         })
+    }
+
+    pub(crate) fn server(&self) -> FoundServer {
+        FoundServer { run_id: Arc::clone(&self.run_id), place: self.place }
     }
 
     /// Makes this the connection of the node with these keys.

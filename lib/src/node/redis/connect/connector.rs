@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use redis::Pipeline;
 
-use super::connection::{Connection, FirstAnswers, FirstQuestions};
+use super::connection::{Connection, FirstAnswers, FirstQuestions, FoundServer};
 use super::link::Connect;
 use crate::node::redis::codec::values;
 use crate::node::redis::dns::delay::timeout_beside_dns;
@@ -28,8 +28,8 @@ pub(crate) trait SharedRoute: Send + Sync {
     /// The connection to the node's present server.
     fn connect(&self) -> BoxFuture<'static, Result<Connection, Fault>>;
 
-    /// The run id of the node's present server.
-    fn run_id(&self) -> BoxFuture<'static, Result<Arc<str>, Fault>>;
+    /// The node's present server.
+    fn server(&self) -> BoxFuture<'static, Result<FoundServer, Fault>>;
 }
 
 pub(crate) struct Connector {

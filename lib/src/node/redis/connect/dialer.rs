@@ -4,19 +4,22 @@
 //! parse all of the system's certificates for each connection, and has no others if the system has none.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::{FutureExt, select_ok};
+use futures_util::future::FutureExt;
 use redis::aio::MultiplexedConnection;
+use redis::io::AsyncDNSResolver;
 use redis::io::tcp::TcpSettings;
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ErrorKind, IntoConnectionInfo, ProtocolVersion,
-    RedisConnectionInfo, RedisError, RedisResult,
+    RedisConnectionInfo, RedisError, RedisFuture, RedisResult,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use super::addresses::first_that_answers;
 use super::certificates::ClientCertificates;
 use super::feed::{Feed, Heard};
 use super::handshake::Handshakes;
@@ -30,6 +33,7 @@ use crate::node::redis::access::{Address, ServerAccess};
 use crate::node::redis::codec::errors;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::dns::resolver::Resolver;
+use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The writes that a connection to a Redis Cluster can queue. It is enough for the sessions of all slots together, since
@@ -39,6 +43,22 @@ const SHARED_QUEUE: usize = 1 << 16;
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// A connection or a socket, and the address of its peer. A Unix socket has none.
+type WithPeer<T> = (T, Option<SocketAddr>);
+
+/// Makes the redis crate connect to this address, whatever the name.
+struct Chosen(SocketAddr);
+
+impl AsyncDNSResolver for Chosen {
+    fn resolve<'a, 'b: 'a>(
+        &'a self,
+        _host: &'b str,
+        _port: u16,
+    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
+        std::future::ready(Ok(Box::new(std::iter::once(self.0)) as Box<_>)).boxed()
+    }
+}
 
 #[derive(Clone)]
 pub(crate) struct Dialer {
@@ -91,15 +111,10 @@ impl Dialer {
     }
 
     pub(crate) async fn open(&self, address: &Address) -> Result<Link, Fault> {
-        let own = Self { resolver: self.resolver.for_one_connection(), ..self.clone() };
-        own.open_once(address).await
-    }
-
-    async fn open_once(&self, address: &Address) -> Result<Link, Fault> {
         let credentials = self.login.credentials().await?;
         let opened = self.resp3(address, credentials.as_ref()).await?;
         let naming = Some(naming(opened.is_some().then_some(3)));
-        let (mut redis, listener) = match opened {
+        let ((mut redis, peer), listener) = match opened {
             Some(opened) => opened,
             None => (self.resp2(address, credentials.as_ref()).await?, self.listener(address)),
         };
@@ -109,7 +124,7 @@ impl Dialer {
             selected.map_err(|error| errors::of_command("SELECT", &error))?;
         }
         let renewal = self.login.renewal(&redis, credentials);
-        Ok(Link { redis, listener, renewal, naming, addresses: self.resolver.last_answer() })
+        Ok(Link { redis, listener, renewal, naming, place: Place { address: peer, deployment: 0 } })
     }
 
     /// With RESP3, a connection can have subscriptions and send other commands. `None` if RESP2 must be used.
@@ -117,7 +132,7 @@ impl Dialer {
         &self,
         address: &Address,
         credentials: Option<&Credentials>,
-    ) -> Result<Option<(MultiplexedConnection, Listener)>, Fault> {
+    ) -> Result<Option<(WithPeer<MultiplexedConnection>, Listener)>, Fault> {
         if self.is_resp2.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -137,13 +152,14 @@ impl Dialer {
             });
         }
         match self.connect(address, settings, config).await {
-            Ok(redis) => Ok(Some((redis, listener))),
+            Ok(opened) => Ok(Some((opened, listener))),
             Err(error) if lacks_resp3(&error, credentials.is_some()) => {
                 self.is_resp2.store(true, Ordering::Relaxed);
                 Ok(None)
             }
             Err(error) if error.is_connection_dropped() && !error.is_connection_refusal() => {
-                let refusal = Box::pin(self.probe.refusal(|| self.socket(address))).await;
+                let socket = async || Ok(self.socket(address).await?.0);
+                let refusal = Box::pin(self.probe.refusal(socket)).await;
                 Err(refusal.unwrap_or_else(|| self.explained("HELLO", &error, credentials)))
             }
             Err(error) => Err(self.explained("HELLO", &error, credentials)),
@@ -154,15 +170,15 @@ impl Dialer {
         &self,
         address: &Address,
         credentials: Option<&Credentials>,
-    ) -> Result<MultiplexedConnection, Fault> {
+    ) -> Result<WithPeer<MultiplexedConnection>, Fault> {
         let (settings, config) = (RedisConnectionInfo::default(), AsyncConnectionConfig::new());
         let connected = self.connect(address, settings, config).await;
-        let mut redis = connected.map_err(|error| errors::of_connect(&error))?;
+        let (mut redis, peer) = connected.map_err(|error| errors::of_connect(&error))?;
         if let Some(credentials) = credentials {
             let answer = auth(credentials).exec_async(&mut redis).await;
             answer.map_err(|error| self.explained("AUTH", &error, Some(credentials)))?;
         }
-        Ok(redis)
+        Ok((redis, peer))
     }
 
     fn listener(&self, address: &Address) -> Listener {
@@ -177,7 +193,7 @@ impl Dialer {
     /// Opens a connection for subscriptions. Problems are not reported, since the other connections have them, too.
     pub(crate) async fn feed(&self, address: &Address) -> Option<Feed> {
         let credentials = self.login.credentials().await.ok()?;
-        let mut feed = Feed::over(self.socket(address).await.ok()?);
+        let mut feed = Feed::over(self.socket(address).await.ok()?.0);
         if let Some(credentials) = &credentials {
             feed.send(auth(credentials));
         }
@@ -195,45 +211,68 @@ impl Dialer {
         address: &Address,
         settings: RedisConnectionInfo,
         config: AsyncConnectionConfig,
-    ) -> RedisResult<MultiplexedConnection> {
+    ) -> RedisResult<WithPeer<MultiplexedConnection>> {
         let settings = settings.set_skip_set_lib_name();
         let config = config.set_connection_timeout(None).set_response_timeout(None);
         let config =
             if self.is_cluster { config.set_pipeline_buffer_size(SHARED_QUEUE) } else { config };
         if self.tls.is_some() {
-            let socket = self.socket(address).await?;
+            let (socket, peer) = self.socket(address).await?;
             let (redis, driver) =
                 MultiplexedConnection::new_with_config(&settings, socket, config).await?;
             // It ends with the last clone of the connection.
             tokio::spawn(driver);
-            return Ok(redis);
+            return Ok((redis, peer));
         }
-        let address = match address.clone() {
+        let named = match address.clone() {
             Address::Tcp(host, port) => ConnectionAddr::Tcp(host, port),
             Address::Unix(path) => ConnectionAddr::Unix(path),
         };
-        let info = address.into_connection_info()?.set_redis_settings(settings);
+        let info = named.into_connection_info()?.set_redis_settings(settings);
         let client = Client::open(info.set_tcp_settings(TcpSettings::default().set_nodelay(true)))?;
-        let config = config.set_dns_resolver(self.resolver.clone());
-        client.get_multiplexed_async_connection_with_config(&config).await
+        let Address::Tcp(host, port) = address else {
+            return Ok((client.get_multiplexed_async_connection_with_config(&config).await?, None));
+        };
+        // Only a connection that the redis crate has opened itself closes at once when it is dropped.
+        let open = async |peer| {
+            let config = config.clone().set_dns_resolver(Chosen(peer));
+            match client.get_multiplexed_async_connection_with_config(&config).await {
+                Err(error) if has_reached_no_server(&error) => Err(error),
+                answered => Ok(answered),
+            }
+        };
+        let (answered, peer) = self.reach(host, *port, open).await?;
+        Ok((answered?, peer))
     }
 
-    async fn socket(&self, address: &Address) -> io::Result<Box<dyn Socket>> {
+    /// Calls `open` with the addresses of a host, until it succeeds for one of them.
+    async fn reach<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
+        &self,
+        host: &str,
+        port: u16,
+        open: impl Fn(SocketAddr) -> F,
+    ) -> Result<WithPeer<T>, E> {
+        let found = self.resolver.addresses(host, port).await?;
+        let (peer, opened) =
+            first_that_answers(&found, self.resolver.last_good(host), open).await?;
+        self.resolver.note_good(host, peer.ip());
+        Ok((opened, Some(peer)))
+    }
+
+    async fn socket(&self, address: &Address) -> io::Result<WithPeer<Box<dyn Socket>>> {
         let (host, port) = match address {
             Address::Tcp(host, port) => (host.as_str(), *port),
             #[cfg(unix)]
             Address::Unix(path) => {
-                return Ok(Box::new(tokio::net::UnixStream::connect(path).await?));
+                return Ok((Box::new(tokio::net::UnixStream::connect(path).await?), None));
             }
             #[cfg(not(unix))]
             Address::Unix(_) => return Err(io::ErrorKind::Unsupported.into()),
         };
-        // All at once, since some addresses of a name may not answer.
-        let found = self.resolver.addresses(host, port).await?;
-        let (socket, _) = select_ok(found.iter().map(|it| TcpStream::connect(*it).boxed())).await?;
+        let (socket, peer) = self.reach(host, port, TcpStream::connect).await?;
         socket.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
-        Ok(Box::new(Box::pin(tls.connect(host, socket)).await?))
+        let Some(tls) = &self.tls else { return Ok((Box::new(socket), peer)) };
+        Ok((Box::new(Box::pin(tls.connect(host, socket)).await?), peer))
     }
 
     /// The fault of a connection's first command, with causes that the server can't name.
@@ -261,6 +300,11 @@ impl Dialer {
         };
         Fault::unsent(fault.kind, format!("{}; {hint}", fault.detail))
     }
+}
+
+/// Whether nothing has accepted the connection, so that another address may do better.
+fn has_reached_no_server(error: &RedisError) -> bool {
+    error.is_connection_refusal() || error.is_io_error() && !error.is_connection_dropped()
 }
 
 /// Whether this answer to `HELLO` means that the server does not have the command or the protocol.

@@ -1,6 +1,5 @@
 //! A new connection, opened by the library, a pool or the application.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -10,6 +9,7 @@ use redis::{Cmd, RedisResult};
 use super::listener::Listener;
 use super::login::LoginRenewal;
 use crate::node::redis::codec::errors;
+use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::Fault;
 
 /// Opens a new connection to the server that a node's address leads to at present.
@@ -24,8 +24,7 @@ pub(crate) struct Link {
     pub(crate) renewal: Option<LoginRenewal>,
     /// The command that gives it its [name](super::name). `None` if the connection is the application's.
     pub(crate) naming: Option<Cmd>,
-    /// The answer of DNS that has led to the server. `None` if the library has not asked for it.
-    pub(crate) addresses: Option<Arc<[SocketAddr]>>,
+    pub(crate) place: Place,
 }
 
 /// Opens connections with a function of the application. They can't subscribe.
@@ -35,7 +34,13 @@ where
 {
     let link = |connected: RedisResult<MultiplexedConnection>| {
         let redis = connected.map_err(|error| errors::of_connect(&error))?;
-        Ok(Link { redis, listener: Listener::none(), renewal: None, naming: None, addresses: None })
+        Ok(Link {
+            redis,
+            listener: Listener::none(),
+            renewal: None,
+            naming: None,
+            place: Place::default(),
+        })
     };
     Arc::new(move || connect().map(link).boxed())
 }

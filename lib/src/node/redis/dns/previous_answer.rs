@@ -3,7 +3,7 @@
 //! A single node counts for only 2 s after the start of a look-up, and a dead name server delays each answer by 5 s.
 //!
 //! Invariant: an answer is used for at most a fifth of the stale time after its call began, by a clock that also counts
-//! the time in which the machine is suspended. So its age is a small part of the time that a successor waits for.
+//! the time in which the machine is suspended. A successor waits for that age, too.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,8 +15,6 @@ use crate::clock::{Clock, Moment, SystemClock};
 
 /// A call that takes longer is slow. A look-up waits this long for a new answer, unless the last call was slow.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
-/// An answer may be used for this part of the stale time.
-const PART_OF_STALE_TIME: u32 = 5;
 /// While calls are slow, this many begin within the life of an answer.
 const CALLS_IN_A_LIFE: u32 = 6;
 
@@ -39,8 +37,8 @@ struct State {
 }
 
 impl PreviousAnswer {
-    pub(crate) fn within(stale_time: Duration) -> Self {
-        let life = stale_time / PART_OF_STALE_TIME;
+    /// For answers that may be used for this `life`.
+    pub(crate) fn within(life: Duration) -> Self {
         Self(Arc::new(Mutex::new(State { life, ..State::default() })))
     }
 

@@ -13,11 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use redis::RedisFuture;
-use redis::io::AsyncDNSResolver;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -43,25 +40,20 @@ pub(crate) struct Resolver {
     call: Resolve,
     names: Arc<Mutex<HashMap<String, Arc<Name>>>>,
     previous: PreviousAnswer,
-    /// The last answer that this resolver or a clone has given.
-    last: Arc<Mutex<Option<Answer>>>,
 }
 
 struct Name {
     calls: Arc<Semaphore>,
     /// Whether the last answer came from a slow call. A repetition would then be no faster.
     is_slow: AtomicBool,
+    /// The address of the last connection.
+    last_good: Mutex<Option<IpAddr>>,
 }
 
 impl Resolver {
     pub(crate) fn new() -> Self {
         let call: Resolve = |host, port| Ok((host, port).to_socket_addrs()?.collect());
-        Self {
-            call,
-            names: Arc::default(),
-            previous: PreviousAnswer::default(),
-            last: Arc::default(),
-        }
+        Self { call, names: Arc::default(), previous: PreviousAnswer::default() }
     }
 
     /// For a resolver that is only asked for one name.
@@ -69,16 +61,16 @@ impl Resolver {
         Self { previous, ..self }
     }
 
-    /// A clone with its own [last answer](Self::last_answer).
-    pub(crate) fn for_one_connection(&self) -> Self {
-        Self { last: Arc::default(), ..self.clone() }
+    /// The address at which the last connection has reached this host.
+    pub(crate) fn last_good(&self, host: &str) -> Option<IpAddr> {
+        *self.names.lock().get(host)?.last_good.lock()
     }
 
-    /// The last addresses that a name has led to. They are sorted, since name servers rotate them.
-    pub(crate) fn last_answer(&self) -> Option<Answer> {
-        let mut addresses = self.last.lock().as_deref()?.to_vec();
-        addresses.sort_unstable();
-        Some(addresses.into())
+    /// Notes the address at which a connection has reached this host.
+    pub(crate) fn note_good(&self, host: &str, address: IpAddr) {
+        if let Some(name) = self.names.lock().get(host) {
+            *name.last_good.lock() = Some(address);
+        }
     }
 
     /// The addresses of a host, which may be an IP address itself. There is at least one.
@@ -87,9 +79,7 @@ impl Resolver {
             return Ok([(address, port).into()].into());
         }
         let _wait = DnsWait::begin();
-        let answer = self.answer(host, port).await?;
-        *self.last.lock() = Some(Arc::clone(&answer));
-        Ok(answer)
+        self.answer(host, port).await
     }
 
     async fn answer(&self, host: &str, port: u16) -> io::Result<Answer> {
@@ -141,7 +131,11 @@ impl Resolver {
         if names.len() > MANY_NAMES {
             names.retain(|_, name| name.calls.available_permits() < MOST_CALLS);
         }
-        let new = || Name { calls: Arc::new(Semaphore::new(MOST_CALLS)), is_slow: false.into() };
+        let new = || Name {
+            calls: Arc::new(Semaphore::new(MOST_CALLS)),
+            is_slow: false.into(),
+            last_good: None.into(),
+        };
         Arc::clone(names.entry(host.to_owned()).or_insert_with(|| Arc::new(new())))
     }
 
@@ -164,20 +158,6 @@ impl Resolver {
             answer
         });
         async move { Ok((thread.await??, stopwatch.time())) }
-    }
-}
-
-impl AsyncDNSResolver for Resolver {
-    fn resolve<'a, 'b: 'a>(
-        &'a self,
-        host: &'b str,
-        port: u16,
-    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
-        let found = async move {
-            let addresses = self.addresses(host, port).await?;
-            Ok(Box::new((0..addresses.len()).map(move |index| addresses[index])) as Box<_>)
-        };
-        found.boxed()
     }
 }
 
@@ -223,7 +203,8 @@ mod tests {
         let answers = async |resolver: &Resolver| {
             timeout(2 * PATIENCE, resolver.addresses("redis-1", 7)).await.is_ok()
         };
-        let previous = [150, 150, 150, 1].map(|it| PreviousAnswer::within(Duration::from_secs(it)));
+        let previous = [30_000, 30_000, 30_000, 200]
+            .map(|it| PreviousAnswer::within(Duration::from_millis(it)));
         let resolvers = previous.clone().map(|it| Resolver { call, ..Resolver::new() }.using(it));
         assert_eq!(join_all(resolvers.iter().map(answers)).await, [true; 4]);
         IS_SLOW.store(true, Ordering::Relaxed);

@@ -5,6 +5,7 @@
 //! client was idle or suspended.
 
 mod init;
+mod newcomer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,9 +103,7 @@ impl Checker {
         if admission.cluster().is_none() {
             return Ok(Check { facts, admission, state: None });
         }
-        let Marked { run, stored, .. } = &found.marked;
-        let has_returned =
-            stored.as_ref().is_some_and(|it| self.lineage.succession().has_returned(it, run));
+        let has_returned = self.lineage.succession().has_returned(&found.marked);
         let mut found = match loss {
             Some(loss) => {
                 let is_untrusted =
@@ -127,12 +126,13 @@ impl Checker {
         }
         // Another client may have begun a wait that is too short for what this one has seen.
         self.lineage.see(&self.connection, &found.marked);
-        found = marker::apply(&mut self.connection, found, &self.lineage.outwaiting(Change::READ))
-            .await?;
-        let state = marker::raise(&mut self.connection, found).await?;
-        if let Marked { stored: Some(stored), run, .. } = &state.marked {
-            self.lineage.succession().note_generation(stored, run);
+        let longer = self.lineage.outwaiting(Change::READ, &self.connection);
+        found = marker::apply(&mut self.connection, found, &longer).await?;
+        if let Some(guard) = self.lineage.objection(&self.connection, &found.marked) {
+            found = marker::apply(&mut self.connection, found, &guard).await?;
         }
+        let state = marker::raise(&mut self.connection, found).await?;
+        self.lineage.succession().admit(&state.marked, self.connection.clock.now());
         self.context.set_cluster(self.node, state.marked.stored.as_ref());
         Ok(Check { facts, admission, state: Some(state) })
     }
@@ -198,6 +198,7 @@ impl Checker {
         if let Some(problem) = problem.filter(|_| !connection.allows_eviction) {
             return Ok(Err(problem));
         }
+        let found = Box::pin(self.let_others_go_first(found)).await?;
         let found = Box::pin(self.apply_init(found)).await?;
         Ok(found.and_then(|found| self.lack_of_wait(&found.marked).map_or(Ok(found), Err)))
     }
@@ -243,8 +244,8 @@ impl Checker {
         };
         let is_restored = matches!(change, Change::Restore(_));
         self.lineage.see(&self.connection, &found.marked);
-        let found =
-            marker::apply(&mut self.connection, found, &self.lineage.outwaiting(change)).await?;
+        let change = self.lineage.outwaiting(change, &self.connection);
+        let found = marker::apply(&mut self.connection, found, &change).await?;
         if is_restored {
             until_tokens_fit(&found.marked).await;
         }

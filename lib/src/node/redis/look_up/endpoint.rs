@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::moves::Moves;
 use super::sentinel::Sentinels;
 use crate::names::NodeId;
+use crate::node::redis::access::Addressing;
 use crate::node::redis::connect::connector::SharedRoute;
 use crate::node::redis::connect::link::Connect;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
@@ -26,8 +27,7 @@ pub(crate) struct Endpoint {
     /// Whether the node's own connections are known to use TLS.
     pub(crate) has_tls: bool,
     pub(crate) statements: Statements,
-    /// Whether DNS can't move the address.
-    pub(crate) has_fixed_address: bool,
+    pub(crate) addressing: Addressing,
     pub(crate) previous_answer: PreviousAnswer,
     pub(crate) moves: Moves,
     /// The node's task listens for their failovers.
@@ -46,7 +46,7 @@ impl Endpoint {
             can_subscribe: true,
             has_tls: false,
             statements: Statements::default(),
-            has_fixed_address: false,
+            addressing: Addressing::Name,
             previous_answer: PreviousAnswer::default(),
             moves,
             sentinels: None,

@@ -30,9 +30,11 @@ use super::LookUp;
 use super::moves::Signals;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
+use crate::node::redis::connect::connection::FoundServer;
 use crate::node::redis::dns::delay::DnsDelay;
 use crate::protocol::confirmation::{ServerConfirmation, SuccessorTerms};
 use crate::protocol::members::settings::SHORT_DISCOVERY;
+use crate::protocol::members::succession::visit::Visit;
 use crate::protocol::op::Op;
 use crate::protocol::vote::look_up_faults;
 use crate::protocol::vote::look_up_faults::{is_slow_dns, slow_dns};
@@ -62,8 +64,8 @@ pub(crate) async fn until_moved(look_up: LookUp, run_id: Arc<str>, signals: &mut
     loop {
         signals.next().await;
         for tried in 1..=SIGNAL_TRIES {
-            match look_up.run_id().await {
-                Ok(found) if found != run_id => return moved(),
+            match look_up.server().await {
+                Ok(found) if found.run_id != run_id => return moved(),
                 Ok(_) => break,
                 Err(_) => tokio::time::sleep(SIGNAL_INTERVAL * tried).await,
             }
@@ -96,11 +98,11 @@ impl Dns {
 pub(crate) enum LookUpProgress {
     /// It has waited for DNS for too long. This is the rest of it.
     Slow(BoxFuture<'static, Self>),
-    Ended(Result<Arc<str>, Fault>, Dns),
+    Ended(Result<FoundServer, Fault>, Dns),
 }
 
 fn run(look_up: &LookUp) -> BoxFuture<'static, LookUpProgress> {
-    let (delay, found, time) = (DnsDelay::default(), look_up.run_id(), look_up.timeout());
+    let (delay, found, time) = (DnsDelay::default(), look_up.server(), look_up.timeout());
     let measured = delay.clone();
     let mut found = async move { measured.measure(found).await }.boxed();
     let first_part = async move {
@@ -118,7 +120,8 @@ fn run(look_up: &LookUp) -> BoxFuture<'static, LookUpProgress> {
 /// Decides when to look up the address of one connection, and keeps the results.
 pub(crate) struct LookUpSchedule {
     look_up: LookUp,
-    run_id: Arc<str>,
+    /// The server of the connection, at the place where the last look-up has found it.
+    server: FoundServer,
     confirmation: ServerConfirmation,
     waking: Arc<Waking>,
     started: Moment,
@@ -138,13 +141,13 @@ impl LookUpSchedule {
     pub(crate) fn new(
         look_up: LookUp,
         waking: Arc<Waking>,
-        run_id: Arc<str>,
+        server: FoundServer,
         (started, dns): (Moment, Dns),
     ) -> Self {
         let failure = (dns == Dns::Slow).then(slow_dns);
         Self {
             look_up,
-            run_id,
+            server,
             confirmation: ServerConfirmation {
                 is_failing: failure.is_some(),
                 ..ServerConfirmation::new(started)
@@ -238,18 +241,19 @@ impl LookUpSchedule {
     /// Handles the result of a look-up. An error means that the connection must end.
     pub(crate) fn ended(
         &mut self,
-        run_id: Result<Arc<str>, Fault>,
+        found: Result<FoundServer, Fault>,
         dns: Dns,
         now: Moment,
     ) -> Result<(), Fault> {
         // After a slow look-up, the next one will be slow, too. So requests don't wait for it.
-        self.failure = run_id.as_ref().err().cloned().or_else(|| (dns == Dns::Slow).then(slow_dns));
+        self.failure = found.as_ref().err().cloned().or_else(|| (dns == Dns::Slow).then(slow_dns));
         self.confirmation.is_failing = self.failure.is_some();
         self.has_name |= dns != Dns::NotUsed;
-        if let Ok(run_id) = run_id {
-            if run_id != self.run_id {
+        if let Ok(found) = found {
+            if found.run_id != self.server.run_id {
                 return Err(moved());
             }
+            self.server = found;
             // The start counts, not the end. A look-up reaches S1 at 0 s, the address moves at 0.1 s, and the reply
             // arrives at 1.5 s. S2 relies on S1 granting nothing after 2.1 s. Counted from the reply, S1 would go on
             // granting locks until 3.5 s.
@@ -264,6 +268,12 @@ impl LookUpSchedule {
     pub(crate) fn follow(&mut self, terms: SuccessorTerms, replicates: bool) {
         (self.confirmation.terms, self.confirmation.replicates) = (terms, replicates);
         self.waking.publish(Some(self.confirmation));
+    }
+
+    /// What the look-ups have shown of the server, whose marker was last read at `read_at`.
+    pub(crate) fn visit(&self, read_at: Moment) -> Visit {
+        let FoundServer { run_id, place } = self.server.clone();
+        Visit { run_id, place, found_at: self.confirmation.found_at, read_at }
     }
 
     pub(crate) const fn has_reclaims(&self) -> bool {
@@ -283,7 +293,7 @@ impl LookUpSchedule {
     /// The confirmation with the latest word of the other nodes.
     fn with_peers(&self) -> ServerConfirmation {
         let agreed = self.failure.as_ref().and_then(|_| self.waking.peers_agreed.lock().clone());
-        let peers_agreed_at = agreed.filter(|(id, _)| *id == self.run_id).map(|(_, at)| at);
+        let peers_agreed_at = agreed.filter(|(id, _)| *id == self.server.run_id).map(|(_, at)| at);
         ServerConfirmation { peers_agreed_at, ..self.confirmation }
     }
 
@@ -365,8 +375,9 @@ mod tests {
         ] {
             let look_up =
                 LookUp::new(Arc::new(|| std::future::pending().boxed()), None, RETRY_AFTER);
-            let mut it =
-                LookUpSchedule::new(look_up, Arc::default(), "S1".into(), (at(0), Dns::NotUsed));
+            let server = FoundServer { run_id: "S1".into(), ..FoundServer::default() };
+            let began = (at(0), Dns::NotUsed);
+            let mut it = LookUpSchedule::new(look_up, Arc::default(), server.clone(), began);
             let (discovery_time, recovery_wait) = (SHORT_DISCOVERY, Duration::from_secs(wait));
             it.follow(
                 SuccessorTerms {
@@ -378,7 +389,7 @@ mod tests {
                 false,
             );
             it.uses = uses;
-            it.ended(Ok("S1".into()), Dns::NotUsed, at(took)).unwrap();
+            it.ended(Ok(server), Dns::NotUsed, at(took)).unwrap();
             let begins = (took..20_000).find(|millis| {
                 it.tick(at(*millis), false, Duration::ZERO);
                 !it.running.is_terminated()

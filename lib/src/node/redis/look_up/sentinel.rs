@@ -27,6 +27,7 @@ use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
 use crate::node::redis::dns::delay::{DnsDelay, timeout_beside_dns};
+use crate::protocol::members::succession::deployment::Deployments;
 use crate::protocol::vote::look_up_faults::of_sentinels;
 use crate::protocol::vote::{Fault, FaultKind, majority};
 
@@ -59,6 +60,7 @@ pub(crate) struct Sentinels {
     asker: Asker,
     /// That of the last look-up that has succeeded.
     coverage: Mutex<Option<Coverage>>,
+    deployments: Mutex<Deployments>,
 }
 
 struct Sentinel {
@@ -80,16 +82,16 @@ impl Sentinels {
             Ok(Arc::new(Sentinel { address, dialer, credentials }))
         };
         let all = sentinels.into_iter().map(sentinel).collect::<Result<_, String>>()?;
-        Ok(Self { all, name, asker, coverage: Mutex::default() })
+        Ok(Self { all, name, asker, coverage: Mutex::default(), deployments: Mutex::default() })
     }
 
-    /// Asks all Sentinels at once.
-    pub(crate) async fn primary(&self) -> Result<Address, Fault> {
+    /// Asks all Sentinels at once. Returns the address of the primary, and the number of their deployment.
+    pub(crate) async fn primary(&self) -> Result<(Address, u64), Fault> {
         // A Sentinel whose name is still being resolved after the answer must not give the primary more time.
         DnsDelay::default().measure(self.ask_all()).await
     }
 
-    async fn ask_all(&self) -> Result<Address, Fault> {
+    async fn ask_all(&self) -> Result<(Address, u64), Fault> {
         let mut answers = FuturesUnordered::new();
         for sentinel in &self.all {
             let (sentinel, name) = (Arc::clone(sentinel), self.name.clone());
@@ -131,7 +133,10 @@ impl Sentinels {
                         answers.count(),
                     ));
                 }
-                return Ok(primary.clone());
+                return Ok((
+                    primary.clone(),
+                    self.deployments.lock().note(views.ids_behind(primary)),
+                ));
             }
         }
         Err(failure(&views, &faults, self.needs_majority(&views)))
@@ -226,7 +231,7 @@ impl Sentinel {
     }
 
     async fn view(&self, name: &str) -> Result<View, Fault> {
-        let mut redis = self.dialer.resp2(&self.address, self.credentials.as_ref()).await?;
+        let (mut redis, _) = self.dialer.resp2(&self.address, self.credentials.as_ref()).await?;
         let commands = View::commands(name);
         let answers = redis.send_packed_commands(&commands, 0, commands.len()).await;
         answers.and_then(View::read).map_err(|error| {

@@ -25,8 +25,8 @@ use self::topology::Topology;
 use super::endpoint::Endpoint;
 use crate::clock::Clock;
 use crate::names::NodeId;
-use crate::node::redis::access::Address;
-use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::access::{Address, Addressing};
+use crate::node::redis::connect::connection::{Connection, FoundServer};
 use crate::node::redis::connect::connector::{LOOK_UP_AGE, SharedRoute};
 use crate::node::redis::connect::dialer::Dialer;
 use crate::protocol::members::admission::ServerFacts;
@@ -39,6 +39,7 @@ pub(crate) struct HashSlots {
     id: NodeId,
     prefix: String,
     statements: Statements,
+    addressing: Addressing,
     topology: Topology,
     /// The layout that the client's nodes were opened with.
     layout: OnceLock<Layout>,
@@ -69,6 +70,7 @@ impl HashSlots {
             id: NodeId::new(addresses.join(",")),
             prefix,
             statements,
+            addressing: Addressing::announced_by(seeds.iter()),
             topology: Topology::new(seeds, dialer, clock, node_timeout),
             layout: OnceLock::new(),
             is_same_layout: Recent::new(clock),
@@ -145,6 +147,7 @@ impl HashSlots {
             prefix: format!("{}{tag}", self.prefix),
             route: Some(Arc::new(slot)),
             statements: self.statements,
+            addressing: self.addressing,
             ..endpoint
         }
     }
@@ -191,24 +194,28 @@ impl SharedRoute for HashSlot {
     fn connect(&self) -> BoxFuture<'static, Result<Connection, Fault>> {
         let slot = self.clone();
         let connected = async move {
-            let mut connection = slot.primary().await?.connection().await?;
-            connection.is_slot = true;
+            let (primary, deployment) = (slot.primary().await?, slot.slots.topology.deployment());
+            let mut connection = primary.connection().await?;
+            (connection.is_slot, connection.place.deployment) = (true, deployment);
             Ok(connection)
         };
         connected.boxed()
     }
 
-    fn run_id(&self) -> BoxFuture<'static, Result<Arc<str>, Fault>> {
+    fn server(&self) -> BoxFuture<'static, Result<FoundServer, Fault>> {
         let Self { slots, number } = self.clone();
         let found = async move {
             let primary = slots.look_up().await?.then(|| slots.topology.primary(number).ok());
-            let Some(primary) = primary.flatten() else { return Ok(Arc::default()) };
+            let Some(primary) = primary.flatten() else { return Ok(FoundServer::default()) };
+            let deployment = slots.topology.deployment();
             // No other server would report that the only primary was replaced.
             if slots.map().primaries().len() == 1 {
                 primary.look_up().await?;
             }
-            // No server has an empty run id, so a session without a connection to that primary ends.
-            Ok(primary.present().map_or_default(|connection| connection.run_id))
+            // A session without a connection to that primary ends.
+            let mut found = primary.present().map_or_default(|connection| connection.server());
+            found.place.deployment = deployment;
+            Ok(found)
         };
         found.boxed()
     }

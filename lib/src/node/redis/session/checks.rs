@@ -69,6 +69,7 @@ impl Session<'_> {
         let Check { facts: Facts { server: facts, changes, .. }, admission, state } = check;
         self.task.hints.lock().checked.clone_from(&state);
         let took = state.as_ref().map_or_default(Checked::round_trip);
+        let reading = state.as_ref().map(|it| (it.marked.time, [it.sent, it.received]));
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
         if state.is_some() {
@@ -126,6 +127,9 @@ impl Session<'_> {
         if is_due {
             environment.maintenance_due.notify_one();
         }
+        if let Some((time, moments)) = reading {
+            self.note_reading(time, moments);
+        }
     }
 
     /// The problems that an operator should know of.
@@ -137,6 +141,7 @@ impl Session<'_> {
         let texts = [
             facts.aof_warning().filter(|_| lineage.statements.trusts_aof),
             self.task.previous_answer.warning(),
+            self.task.clock_watch.warning(self.now()),
             state.and_then(Marked::eviction_problem),
             lineage.reclaim_refusal(environment).filter(|_| has_reclaims),
         ];
@@ -173,6 +178,10 @@ impl Session<'_> {
                 let why = "it answers, but too few other nodes do";
                 Some(Fault::unsent(FaultKind::UnknownCluster, why))
             }
+            // Someone may initialise it at any moment, and only a check compares it with the last server.
+            Some(Admission::Uninitialised) if takes_lock && self.is_unchecked() => {
+                Some(Fault::unsent(FaultKind::UnknownCluster, "it is not initialised yet"))
+            }
             _ if reclaim_refusal.is_some() => reclaim_refusal,
             _ if self.look_ups.covers(&request.op, self.last_sent_at) => None,
             _ if request.op.can_grant() => self.look_ups.refusal(self.last_sent_at),
@@ -186,6 +195,11 @@ impl Session<'_> {
             _ if matches!(request.op, Op::Ping) => self.look_ups.refusal_of_ping(self.last_sent_at),
             _ => None,
         }
+    }
+
+    /// Whether the client has used another server for this node, and no check has admitted this one yet.
+    pub(super) fn is_unchecked(&self) -> bool {
+        self.task.lineage.succession().is_unchecked(&self.connection.run_id)
     }
 
     /// The fault if this is a reclaim that must not count.

@@ -41,6 +41,8 @@ pub(crate) async fn run(task: &mut NodeTask) {
     task.status.change(|status| status.connection = None);
     let (mut last_fault, mut dns) = (None, Dns::NotUsed);
     let (mut back_off, mut signals) = (Duration::ZERO, task.moves.watch());
+    // The last connection, while it may still work.
+    let mut earlier = None;
     loop {
         // The process may be paused after it has looked up the address.
         let started = task.context.environment.clock.now();
@@ -51,10 +53,13 @@ pub(crate) async fn run(task: &mut NodeTask) {
             Ok((connection, first)) => {
                 task.data.count_session();
                 let connection = connection.for_client(&task.context.environment);
+                let time = task.connector.timeout();
+                task.lineage.arrive(&connection, started, earlier.take(), time).await;
                 let connected = Some(Ok(connection.clone()));
                 task.status.change(|status| status.connection = connected);
                 let began = (started, std::mem::take(&mut dns));
-                let ended = serve(task, (connection, first), began, &mut signals).await;
+                let ended = serve(task, (connection.clone(), first), began, &mut signals).await;
+                earlier = Some(connection).filter(|it| ended.is_err() && !it.has_failed());
                 // Otherwise the first check has failed, and will probably fail again.
                 if !matches!(task.status.read().admission, Some(Admission::Unreachable(_))) {
                     back_off = Duration::ZERO;

@@ -23,6 +23,7 @@ use crate::node::redis::look_up::LookUp;
 use crate::node::redis::look_up::moves::Moves;
 use crate::node::redis::look_up::waking::Waking;
 use crate::node::subscribers::Subscribers;
+use crate::protocol::members::clock_watch::ClockWatch;
 use crate::protocol::op::Op;
 use crate::protocol::vote::Fault;
 use crate::protocol::vote::look_up_faults::is_slow_dns;
@@ -47,6 +48,7 @@ pub(crate) struct NodeTask {
     pub(crate) longest_back_off: Duration,
     pub(crate) back_off: BackOff,
     pub(crate) lineage: Arc<Lineage>,
+    pub(crate) clock_watch: ClockWatch,
     pub(crate) previous_answer: PreviousAnswer,
     pub(crate) waking: Arc<Waking>,
     pub(crate) hints: Arc<Mutex<Hints>>,

@@ -230,10 +230,11 @@ impl Session<'_> {
         let reclaims = |request: &QueuedOp| matches!(request.op, Op::Reclaim { .. });
         if let Some(&Reading { marker: Some(stored), run, time, .. }) = reading
             && (self.voting.is_none() || requests.iter().any(reclaims))
+            && !self.is_unchecked()
         {
             let marked = Marked { time, run: run.clone(), stored: Some(stored.clone()) };
             self.task.lineage.see(&self.connection, &marked);
-            self.task.lineage.succession().note_generation(stored, run);
+            self.task.lineage.succession().admit(&marked, self.now());
         }
     }
 
@@ -242,6 +243,7 @@ impl Session<'_> {
         if let Some(fault) = self.reclaim_refusal(op) {
             *vote = Vote::Failed(Fault { maybe_done: true, ..fault });
         }
+        self.withhold(op, vote, now);
         if is_late && self.look_ups.covers(op, now) {
             self.look_ups.limit(vote, now);
             return false;
@@ -307,6 +309,7 @@ impl Session<'_> {
         let (time, answers, unread) = match &answers[..] {
             [time, answers @ .., marker] if highest_time.is_some() => {
                 let time = self.marker.read(time, marker, now);
+                let time = time.inspect(|time| self.note_reading(*time, [sent_at, now]));
                 (time, answers, self.marker.marker.is_none().then_some(marker))
             }
             [answers @ .., marker] if answered.ends_with_marker => (None, answers, Some(marker)),

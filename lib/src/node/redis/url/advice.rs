@@ -24,11 +24,13 @@ pub fn not_initialised(urls: &[String]) -> String {
         format!("add `{}{init}` to the URL", if url.contains('?') { '&' } else { '?' })
     };
     let seconds = |more: Duration| (init.pause() + more).as_secs_f64().ceil();
-    let (short, long) = (seconds(Duration::ZERO), seconds(target.statements.stale_time));
-    let pause = match (target.is_fenced(), target.has_fixed_address()) {
-        (true, _) => format!("{short} s"),
-        (false, true) => format!("{short} s, or {long} s with a replica"),
-        (false, false) => format!("{long} s"),
+    let (short, long) = (seconds(Duration::ZERO), seconds(target.added_wait()));
+    let pause = match (target.statements.is_fenced, target.has_host_name()) {
+        (false, true) => format!("{long} s"),
+        (false, false) if !target.has_sentinels() => {
+            format!("{short} s, or {long} s with a replica")
+        }
+        _ => format!("{short} s"),
     };
     let secrets =
         if new_url.contains("PASS") { ", with your login in place of the capitals" } else { "" };

@@ -30,13 +30,13 @@ impl Target {
         provider: Option<&Provider>,
         asker: Asker,
     ) -> Result<Located, String> {
-        let (id, has_fixed_address) = (self.id(), self.has_fixed_address());
+        let (id, addressing) = (self.id(), self.addressing());
         let Self { servers, access, prefix, statements, .. } = self;
         let login = Login::new(&access, provider, &id);
         let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
         let endpoint = match servers {
             NamedServers::One(address) => {
-                let previous_answer = PreviousAnswer::within(statements.stale_time);
+                let previous_answer = PreviousAnswer::within(statements.answer_life());
                 let connect = dialer.using(previous_answer.clone()).connect_to(&address);
                 Endpoint { previous_answer, ..Endpoint::new(id, connect) }
             }
@@ -53,7 +53,7 @@ impl Target {
             }
         };
         let has_tls = access.encryption != Encryption::None;
-        Ok(Located::Node(Endpoint { prefix, has_tls, statements, has_fixed_address, ..endpoint }))
+        Ok(Located::Node(Endpoint { prefix, has_tls, statements, addressing, ..endpoint }))
     }
 }
 
@@ -80,7 +80,13 @@ fn through(sentinels: Sentinels, id: NodeId, dialer: Dialer) -> Endpoint {
     let asked = Arc::clone(&sentinels);
     let connect = move || {
         let (dialer, sentinels) = (dialer.clone(), Arc::clone(&asked));
-        async move { dialer.open(&sentinels.primary().await?).await }.boxed()
+        let opening = async move {
+            let (primary, deployment) = sentinels.primary().await?;
+            let mut link = dialer.open(&primary).await?;
+            link.place.deployment = deployment;
+            Ok(link)
+        };
+        opening.boxed()
     };
     Endpoint { sentinels: Some(sentinels), ..Endpoint::new(id, Arc::new(connect)) }
 }

@@ -15,7 +15,7 @@ pub(super) const AOF: &str = "the URL's aof is not known: it takes trusted, if t
 pub(super) const REPLICA: &str = "the URL's replica is not known: it takes unchecked, if you have tested that everlock notices \
      a failover of this server";
 pub(super) const IN_A_CLUSTER: &str =
-    "stale and aof have no effect in a Redis Cluster: remove them from the URL";
+    "aof has no effect in a Redis Cluster: remove it from the URL";
 
 pub(super) fn read(all: &HashMap<String, String>) -> Result<Statements, &'static str> {
     let has = |name: &str, word: &str, problem| match all.get(name) {
@@ -36,7 +36,6 @@ pub(super) fn read(all: &HashMap<String, String>) -> Result<Statements, &'static
 }
 
 /// Refuses what has no effect in a Redis Cluster.
-pub(super) fn for_cluster(statements: Statements) -> Result<(), &'static str> {
-    let is_unused = statements.trusts_aof || statements.stale_time != DEFAULT_STALE_TIME;
-    if is_unused { Err(IN_A_CLUSTER) } else { Ok(()) }
+pub(super) const fn for_cluster(statements: Statements) -> Result<(), &'static str> {
+    if statements.trusts_aof { Err(IN_A_CLUSTER) } else { Ok(()) }
 }

@@ -172,7 +172,6 @@ fn each_mistake_has_its_own_error() {
         ("redis://a?stale=25h", statements::STALE),
         ("redis://a?aof=yes", statements::AOF),
         ("redis://a?replica=", statements::REPLICA),
-        ("redis+cluster://a?stale=5s", statements::IN_A_CLUSTER),
         ("redis+cluster://a?aof=trusted", statements::IN_A_CLUSTER),
     ] {
         assert_eq!(address(url), Err(problem.to_owned()), "{url}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::clock_behind::{allow_for_clock, shows_clock_behind};
 use super::old_server::OldServer;
 use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
-use super::{Cause, ClusterInfo, DataLoss, HEADROOM, MarkerCommand, NotVoting};
+use super::{Cause, ClusterInfo, DataLoss, HEADROOM, Marker, MarkerCommand, NotVoting};
 use crate::protocol::clocks::Baseline;
 use crate::protocol::members::generation::{Generations, generation_at};
 use crate::protocol::members::settings::{ClusterSettings, SHORT_DISCOVERY, TOKEN_LEAD};
@@ -45,6 +45,10 @@ pub(crate) enum Change {
     Renew { generation: u64 },
     /// Like [`Change::Renew`], for a server that was replaced, and that its node's address leads to again.
     Returned { generation: u64 },
+    /// Like [`Change::Returned`], for a server that would vote before the leases of its predecessor end. All servers of
+    /// its cluster with a generation below `first_valid` count as replaced, since they lack those locks, too. Otherwise
+    /// a client could rebuild this one from them.
+    Outlast { generation: u64, leases_end: WallTime, first_valid: u64 },
     /// Gives a server that has lost data its new generation.
     Number { position: usize, generation: u64 },
     /// Adds the generations and settings that other nodes know. Unless a quorum of voting nodes has these
@@ -154,10 +158,15 @@ impl Change {
                 marker.cause = Some(Cause::Restarted);
             }
             (Self::Returned { generation: seen }, Some(recovery)) if Some(seen) == generation => {
-                recovery.lose(run, now);
-                recovery.promotion = run.promotion.clone().or_else(|| Some(RETURNED.into()));
-                marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
-                marker.cause = Some(Cause::Restarted);
+                lose_to_rival(marker, recovery, run, now, lead);
+            }
+            (Self::Outlast { generation: seen, leases_end, first_valid }, Some(recovery))
+                if seen == recovery.generations.own =>
+            {
+                lose_to_rival(marker, recovery, run, now, lead);
+                recovery.learn(&vec![first_valid; marker.cluster.nodes]);
+                let protected_until = &mut recovery.settings.protected_until;
+                *protected_until = leases_end.max(*protected_until);
             }
             (Self::Finish { id, known, floor_base }, Some(recovery))
                 if recovery.is_claimed(id, now) =>
@@ -246,6 +255,20 @@ impl Change {
             _ => {}
         }
     }
+}
+
+/// Records that a server lacks the locks of another one, which may still run. Its tokens were at most `lead` ahead.
+fn lose_to_rival(
+    marker: &mut Marker,
+    recovery: &mut Recovery,
+    run: &ServerRun,
+    now: WallTime,
+    lead: Duration,
+) {
+    recovery.lose(run, now);
+    recovery.promotion = run.promotion.clone().or_else(|| Some(RETURNED.into()));
+    marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
+    marker.cause = Some(Cause::Restarted);
 }
 
 /// Begins the wait of a single node in the same write that records an eviction. The server is the same, so reclaims

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! That end is stored as `protected_until`, which delays each wait of any node. A new field would
-//! avoid that, but 0.9.0 would ignore it, whereas it obeys, keeps and restores this one.
+//! avoid that, but 0.10.0 would drop it, whereas it obeys, keeps and restores this one.
 //!
 //! Invariant: the end of those leases is stored in the settings. Clients of each release compute all waits from these,
 //! and restore them after a flush. So a further loss of data does not shorten the wait.
@@ -28,6 +28,7 @@ use crate::time::WallTime;
 pub(crate) struct OldServer {
     /// When the client first saw the present server without a vote, by that server's clock.
     pub(crate) since: WallTime,
+    /// For how long look-ups may find the old server, also by a previous answer of DNS.
     pub(crate) stale_time: Duration,
     /// Whether the client has seen the change itself. Otherwise it only can't rule one out, and it leaves a wait alone
     /// that another client has begun.

@@ -78,13 +78,13 @@ impl Deployment {
             "a restart, a failover, an eviction or a loss of data"
         };
         said.pauses.push(format!("for {} after {after}", shown(self.pause())));
-        if let Some(stale_time) = server.outwaited().filter(|_| !self.has_short_wait()) {
+        if server.outwaited().is_some() && !self.has_short_wait() {
             let condition = if server.replicates || server.has_sentinels {
                 "it has failed over or restarted, since an old primary may still grant locks"
             } else {
                 "its name may have moved: the name has another address, or only new clients notice the loss"
             };
-            said.pauses.push(self.longer_pause(stale_time, condition));
+            said.pauses.push(self.longer_pause(server, condition));
         }
     }
 

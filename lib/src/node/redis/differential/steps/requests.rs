@@ -162,6 +162,11 @@ impl Steps {
             C::Activate => Change::Activate { nonce: "nonce".to_owned(), position, settings },
             C::Renew => Change::Renew { generation: 0 },
             C::Returned => Change::Returned { generation: 0 },
+            C::Outlast => Change::Outlast {
+                generation: 0,
+                leases_end: crate::clock::WallTime::default(),
+                first_valid: 1,
+            },
             C::Number => Change::Number { position, generation },
             C::Announce => Change::Announce { known, settings, were_lost: self.dice.one_in(2) },
             C::Wait => Change::Wait { generation, wait: MAX_LEASE, floor_base },

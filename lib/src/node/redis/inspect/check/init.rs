@@ -64,7 +64,7 @@ impl Checker {
             (cluster, init.settings(address_hash(&self.id), now))
         });
         self.lineage.see(&self.connection, &found.marked);
-        let change = self.lineage.outwaiting(init.change(cluster, settings));
+        let change = self.lineage.outwaiting(init.change(cluster, settings), &self.connection);
         let found = marker::apply(&mut self.connection, found, &change).await?;
         if found.marked.marker().is_some_and(|marker| marker.cluster.id == id) {
             let wait = found.marked.recovery().map(|it| it.wait_left(found.marked.time));

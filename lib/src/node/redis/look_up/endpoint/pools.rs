@@ -21,6 +21,7 @@ use crate::node::redis::codec::errors;
 use crate::node::redis::connect::feed::Feed;
 use crate::node::redis::connect::link::Link;
 use crate::node::redis::connect::listener::Listener;
+use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 use crate::runtime::callbacks::on_blocking_thread;
 use crate::runtime::scope::Scope;
@@ -77,7 +78,7 @@ where
             async move { pooled.for_reading().await.ok().map(feed) }.boxed()
         };
         let listener = Listener::second_connection(Box::new(open), false);
-        Link { redis, listener, renewal: None, naming: None, addresses: None }
+        Link { redis, listener, renewal: None, naming: None, place: Place::default() }
     }
 
     /// The application may hold all connections while it waits for a lock, so a full pool is no reason to wait.

@@ -72,6 +72,11 @@ impl View {
         })
     }
 
+    /// Its own id, and those of the others that it knows.
+    fn ids(&self) -> impl Iterator<Item = &str> {
+        self.id.iter().chain(&self.others).map(String::as_str)
+    }
+
     /// Whether both are from one Sentinel. Without an id, the others that it knows tell it apart from each of them.
     fn has_same_source(&self, other: &Self) -> bool {
         if self.id.is_some() && other.id.is_some() {
@@ -106,12 +111,16 @@ impl Views {
         self.listed
     }
 
+    /// The ids of the Sentinels that name this primary, and of those that they know. Other answers may come from a
+    /// deployment to which only some names have moved so far.
+    pub(super) fn ids_behind(&self, primary: &Address) -> impl Iterator<Item = &str> {
+        self.answered.iter().filter(move |it| it.primary == *primary).flat_map(View::ids)
+    }
+
     /// The number of Sentinels that there are at least.
     pub(super) fn all(&self) -> usize {
-        let views = self.answered.iter();
-        let known: HashSet<_> =
-            views.clone().flat_map(|it| it.id.iter().chain(&it.others)).collect();
-        let of_each = views.map(|view| view.quorum.max(1 + view.others.len()));
+        let known: HashSet<_> = self.answered.iter().flat_map(View::ids).collect();
+        let of_each = self.answered.iter().map(|view| view.quorum.max(1 + view.others.len()));
         of_each.fold(self.listed.max(known.len()), usize::max)
     }
 
@@ -218,6 +227,12 @@ mod tests {
         ] {
             assert_eq!(forgetful.agreed().or(forgetful.latest()), None);
         }
+    }
+
+    #[test]
+    fn only_the_sentinels_that_name_the_primary_are_its_deployment() {
+        let (views, named) = (views(3, [view("ab", 1, 2), view("x", 0, 1)]), primary(1));
+        assert_eq!(views.ids_behind(&named).collect::<String>(), "ab");
     }
 
     #[test]

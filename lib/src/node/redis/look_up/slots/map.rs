@@ -24,7 +24,7 @@ pub(crate) struct SlotMap {
     primaries: Vec<ClusterServer>,
     /// The slots, each range with the index of its primary.
     ranges: Vec<(RangeInclusive<u16>, usize)>,
-    replicas: Vec<Address>,
+    replicas: Vec<ClusterServer>,
 }
 
 impl SlotMap {
@@ -51,7 +51,7 @@ impl SlotMap {
             if known.is_none() {
                 map.primaries.push(primary);
                 let replicas = replicas.iter().filter_map(|replica| server(replica, asked));
-                map.replicas.extend(replicas.map(|replica| replica.address));
+                map.replicas.extend(replicas);
             }
         }
         Some(map)
@@ -81,7 +81,12 @@ impl SlotMap {
 
     /// The addresses of all primaries and replicas.
     pub(super) fn addresses(&self) -> impl Iterator<Item = &Address> {
-        self.primaries.iter().map(|primary| &primary.address).chain(&self.replicas)
+        self.primaries.iter().chain(&self.replicas).map(|server| &server.address)
+    }
+
+    /// The ids of all primaries and replicas.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
+        self.primaries.iter().chain(&self.replicas).map(|server| server.id.as_str())
     }
 
     /// Whether both maps have the same primary for each slot.

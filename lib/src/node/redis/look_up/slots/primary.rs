@@ -82,7 +82,7 @@ impl SharedPrimary {
 
     /// Gives up the shared connection if the address leads to another server now.
     pub(super) async fn look_up(&self) -> Result<(), Fault> {
-        let run_id = self.look_up.run_id().await?;
+        let run_id = self.look_up.server().await?.run_id;
         self.connection.lock().take_if(|connection| connection.run_id != run_id);
         Ok(())
     }

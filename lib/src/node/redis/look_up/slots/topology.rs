@@ -20,6 +20,7 @@ use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::look_up::LookUp;
 use crate::node::redis::look_up::moves::Moves;
+use crate::protocol::members::succession::deployment::Deployments;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// While nodes fail to connect, the map is read again after this time.
@@ -48,6 +49,7 @@ struct KnownTopology {
     seed: usize,
     /// The nodes to tell when their slots move.
     watchers: Vec<(u16, Moves)>,
+    deployments: Deployments,
 }
 
 impl Topology {
@@ -63,6 +65,11 @@ impl Topology {
 
     pub(super) fn map(&self) -> Arc<SlotMap> {
         Arc::clone(&self.known.lock().map)
+    }
+
+    /// The number of the Redis Cluster that has given the last map.
+    pub(super) fn deployment(&self) -> u64 {
+        self.known.lock().deployments.present()
     }
 
     /// Signals each change of the slot's primary.
@@ -178,6 +185,7 @@ impl Topology {
     fn set(&self, map: SlotMap) {
         let mut known = self.known.lock();
         known.primaries.retain(|(server, _)| map.primaries().contains(server));
+        known.deployments.note(map.ids());
         let old = std::mem::replace(&mut known.map, Arc::new(map));
         for (slot, moves) in &known.watchers {
             if old.server(*slot) != known.map.server(*slot) {
