@@ -2,7 +2,7 @@
 """Runs a release and the current version on the same nodes, and upgrades them while locks are held.
 
     testing/releases/beside.py            the last release
-    testing/releases/beside.py b389d16
+    testing/releases/beside.py 98128623
     testing/releases/beside.py path/to/everlock
 
 Clients of both versions compete for one lock all the time. The script checks that there is one holder at a time,
@@ -21,7 +21,7 @@ from pathlib import Path
 import scenario
 from services import ROOT, TARGET, Json, Proxy, World, build, expect, program_of, until
 
-LAST_RELEASE = "7ef81d63"
+LAST_RELEASE = "98128623"
 MAX_LEASE = 60_000
 
 
@@ -75,8 +75,6 @@ def main() -> None:
     release, current = program_of(args.release), args.current or build(ROOT, TARGET)
     with World(args.nodes) as world:
         old, facts = scenario.write(world, release, MAX_LEASE)
-        # The last node was guarded. Format 3 has rebuilt it.
-        voting = 5 if world.has_rebuilds() else 4
         rivals = Rivals(facts["apiKey"])
         rivals.add(old[0], "old")
         print(world.run(current, "cluster", "upgrade", "--dry-run"))
@@ -93,9 +91,9 @@ def main() -> None:
             expect(401, new.lock("acquire", key, {"key": "any"}))
         print(f"ok: {len(facts['revoked'])} deleted API keys are refused")
         nodes = json.loads(world.run(current, "cluster", "status", "--json"))
-        if [(node["maxLease"], node["votes"]) for node in nodes] != [(MAX_LEASE, at < voting) for at in range(args.nodes)]:
-            raise AssertionError(f"the maximum lease or the guard of the last node has changed: {nodes}")
-        print("ok: the maximum lease and the guard are kept")
+        if [(node["maxLease"], node["votes"]) for node in nodes] != [(MAX_LEASE, True)] * args.nodes:
+            raise AssertionError(f"the maximum lease has changed, or a node does not vote: {nodes}")
+        print("ok: the maximum lease is kept, and all nodes vote")
         scenario.attempt([new], facts, 35)
         check_usage(world, new, facts)
 
@@ -120,12 +118,12 @@ def check_locks(proxy: Proxy, facts: Json) -> None:
 
 
 def check_requests(proxy: Proxy, facts: Json) -> None:
-    for request in facts.get("requests", []):
+    for request in facts["requests"]:
         answer = expect(request["status"], proxy.lock(request["verb"], facts["apiKey"], request["body"]))
         is_lower = "above" in request and answer["fencingToken"] <= request["above"]
         if is_lower or answer != answer | request["fields"]:
             raise AssertionError(f"{request} got {answer}")
-    print(f"ok: {len(facts.get('requests', []))} requests about other kinds of locks got the right responses")
+    print(f"ok: {len(facts['requests'])} requests about other kinds of locks got the right responses")
 
 
 def check_usage(world: World, proxy: Proxy, facts: Json) -> None:

@@ -9,7 +9,6 @@ write it. facts.json has what later versions must find, and the time and the run
 
 import argparse
 import json
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -49,9 +48,7 @@ def go_on_by_hand(world: World, program: Path, facts: Json) -> None:
     for node in world.nodes:
         node.command("DEL", "everlock~marker")
     facts |= {"held": [], "released": []}
-    # Until 0.9.0, this command took all empty servers for new.
-    new = ["--new"] if "--new" in subprocess.check_output([program, "cluster", "init", "--help"], text=True) else []
-    world.run(program, "cluster", "init", *new, "--max-lease", f"{MAX_LEASE}ms")
+    world.initialise(program, MAX_LEASE)
     world.polar.confirms = True
     proxy, billed = Proxy(program, world), world.polar.billed()
     facts["licensedKey"] = proxy.request("POST", "/api-key", licenceKey=facts["licence"]["key"])[1]["apiKey"]

@@ -10,7 +10,7 @@ from services import LICENCE, Json, Proxy, World, expect, until
 
 def write(world: World, program: Path, max_lease: int) -> tuple[list[Proxy], Json]:
     """Returns two running proxies, and the facts that later versions must find. Times are in milliseconds."""
-    world.run(program, "cluster", "init", "--max-lease", f"{max_lease}ms")
+    world.initialise(program, max_lease)
     if world.has_rebuilds():
         world.run(program, "cluster", "set", "--recovery-wait", f"{max_lease - 1000}ms")
     proxies = [Proxy(program, world), Proxy(program, world)]

@@ -226,6 +226,11 @@ class World(ExitStack):
             raise RuntimeError(f"everlock {' '.join(args)}: {done.stdout}{done.stderr}")
         return (done.stdout + done.stderr).strip()
 
+    def initialise(self, program: Path, max_lease: int) -> None:
+        """Prepares the nodes without a pause. The releases before 0.10.0 have no flag for that."""
+        new = ["--new"] if "--new" in self.run(program, "cluster", "init", "--help") else []
+        self.run(program, "cluster", "init", *new, "--max-lease", f"{max_lease}ms")
+
     def has_format_1(self) -> bool:
         return bool(self.nodes[0].command("TYPE", "everlock~marker") == b"hash")
 

@@ -99,6 +99,18 @@ async fn the_data_of_7ef81d63_is_whole_in_format_4() {
 }
 
 #[tokio::test]
+async fn the_data_of_98128623_is_whole() {
+    let (nodes, facts) = start("98128623");
+    check_data(&nodes, &facts, 5).await;
+}
+
+#[tokio::test]
+async fn the_data_of_98128623_is_whole_in_format_4() {
+    let node = RedisCluster::start(1);
+    check_data(&node, &load("98128623-one-node", &node), 1).await;
+}
+
+#[tokio::test]
 async fn the_data_of_5d5406dc_is_whole_after_most_nodes_were_rebuilt_in_turn() {
     let (nodes, facts) = start("5d5406dc");
     let released = facts.missed_release.as_deref().unwrap();
