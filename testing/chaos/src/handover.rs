@@ -65,7 +65,7 @@ pub(crate) async fn run(options: RunOptions, names: u64) -> ExitCode {
             unavailable: AtomicU64::new(0),
         };
         failures.extend(pass.run(names, &nodes).await);
-        if is_named && pass.with_step.into_inner() == 0 && options.programs.has_this_version() {
+        if is_named && pass.with_step.into_inner() == 0 {
             failures.push("no acquire returned a `step`".to_owned());
         }
     }

@@ -1,19 +1,16 @@
 //! Chooses the programs and the SDK of a run, so that it can test another version, alone or beside this one.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Args;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Programs {
-    /// The `everlock` program for all proxies and commands, in place of this version
+    /// The `everlock` program for all proxies and commands, in place of the one beside this program
     #[arg(long, value_parser = Program::parse)]
     program: Option<Program>,
-    /// An optimised `everlock` of this version, in place of the one beside this program. Unlike --program, it relaxes no check
-    #[arg(long, value_name = "PROGRAM", value_parser = Program::parse, conflicts_with = "program")]
-    optimised: Option<Program>,
     /// The `everlock` program of another version, for some of the proxies
     #[arg(long, value_name = "PROGRAM", value_parser = Program::parse)]
     mixed_with: Option<Program>,
@@ -32,31 +29,12 @@ impl Programs {
     /// The program of one of `count` proxies. The last ones run the other version.
     pub(crate) fn of_proxy(&self, number: usize, count: usize) -> PathBuf {
         let is_other = number > 0 && number + usize::from(self.mixed_proxies) >= count;
-        let program = self.mixed_with.as_ref().filter(|_| is_other).or(self.replacement());
+        let program = self.mixed_with.as_ref().filter(|_| is_other).or(self.program.as_ref());
         program.map_or_else(|| this_program().with_file_name("everlock"), |it| it.path.clone())
     }
 
-    /// Whether this is the program of another version, which may not know the stale time.
-    pub(crate) fn is_other(&self, path: &Path) -> bool {
-        self.mixed_with.iter().chain(&self.program).any(|it| it.path == path)
-    }
-
-    /// Whether any proxy runs such a program.
-    pub(crate) const fn has_other(&self) -> bool {
-        self.mixed_with.is_some() || self.program.is_some()
-    }
-
-    fn replacement(&self) -> Option<&Program> {
-        self.program.as_ref().or(self.optimised.as_ref())
-    }
-
-    /// Whether any proxy runs the version that was built with this program.
-    pub(crate) const fn has_this_version(&self) -> bool {
-        self.program.is_none()
-    }
-
     pub(crate) fn announce(&self) {
-        if let Some(program) = self.replacement() {
+        if let Some(program) = &self.program {
             println!("chaos: the program is {}", program.path.display());
         }
         if let Some(other) = &self.mixed_with {

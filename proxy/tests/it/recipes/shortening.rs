@@ -147,8 +147,7 @@ async fn follow(recipe: &Recipe, has_replica: bool) {
     let first_sentinel = servers.sentinels()[0].addr().to_string();
     let before = bare.replace(&servers.addresses(), &first_sentinel) + &scaled("?init=300s");
     let earlier = last_release().unwrap_or_else(|| BINARY.to_owned());
-    let new = if last_release().is_some() { "" } else { "--new" };
-    let line = format!("cluster init {new} --node {before}");
+    let line = format!("cluster init --new --node {before}");
     let mut init = ProcessUnderTest::spawn(&earlier, &words(&line), &[]);
     assert!(init.wait_exit(SOON).await.success(), "{}", init.output());
 

@@ -46,7 +46,6 @@ pub(super) struct Deployment {
 pub(super) struct Proxy {
     pub(super) program: PathBuf,
     /// Whether its URL has the short stale time of a run.
-    has_stale_time: bool,
     port: ReservedPort,
     /// One for each node.
     pub(super) links: Vec<FaultProxy>,
@@ -78,17 +77,9 @@ impl Deployment {
             }
             let (program, port) =
                 (options.programs.of_proxy(number, PROXIES), ReservedPort::take());
-            let has_stale_time = count == 1 && !options.programs.is_other(&program);
-            let process =
-                start_proxy(&program, port.addr(), &urls(&links, is_fenced, has_stale_time));
+            let process = start_proxy(&program, port.addr(), &urls(&links, is_fenced));
             probes.watch(process.pid(), Target::Proxy(number));
-            proxies.push(Proxy {
-                program,
-                has_stale_time,
-                port,
-                links,
-                process: Mutex::new(process),
-            });
+            proxies.push(Proxy { program, port, links, process: Mutex::new(process) });
         }
         let addresses: Vec<_> = proxies.iter().map(|proxy| proxy.port.addr()).collect();
         for address in &addresses {
@@ -144,7 +135,7 @@ impl Deployment {
         *process = start_proxy(
             &proxy.program,
             proxy.port.addr(),
-            &urls(&proxy.links, self.is_fenced.load(Ordering::Relaxed), proxy.has_stale_time),
+            &urls(&proxy.links, self.is_fenced.load(Ordering::Relaxed)),
         );
         self.probes.watch(process.pid(), Target::Proxy(number));
         until_listening(proxy.port.addr()).await;
@@ -206,11 +197,11 @@ fn start_servers(nodes: usize) -> RedisCluster {
     })
 }
 
-fn urls(links: &[FaultProxy], is_fenced: bool, has_stale_time: bool) -> Vec<String> {
-    let query = match (is_fenced, has_stale_time) {
+fn urls(links: &[FaultProxy], is_fenced: bool) -> Vec<String> {
+    let query = match (is_fenced, links.len()) {
         (true, _) => "?failover=fenced".to_owned(),
-        (false, true) => format!("?stale={STALE_TIME}ms"),
-        (false, false) => String::new(),
+        (false, 1) => format!("?stale={STALE_TIME}ms"),
+        (false, _) => String::new(),
     };
     links.iter().map(|link| link.url() + &query).collect()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use everlock_testkit::history::Event;
 use everlock_testkit::workload::single::{
-    DISCOVERY, Incident, LONGEST_MIXED_SPLIT, LOOK_UP_RETRY, PAUSE, STALE_TIME, refusal,
+    DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, STALE_TIME, refusal,
 };
 use everlock_testkit::{Dice, RedisServer};
 use futures_util::future::join_all;
@@ -187,8 +187,6 @@ impl Run {
     /// A replica takes over. Without a fence, the old primary takes writes until the last address has moved, or until
     /// the next incident if all move at once.
     async fn promote(&self, length: Duration, at_once: bool, dice: &Dice) {
-        let longest = Duration::from_millis(LONGEST_MIXED_SPLIT);
-        let length = if self.options.programs.has_other() { length.min(longest) } else { length };
         self.deployment.has_replicated.store(true, Ordering::Relaxed);
         let (old, replica) = (self.position(), self.spare().await);
         let mut console = Console::open(replica).await;
