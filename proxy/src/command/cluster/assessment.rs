@@ -165,7 +165,7 @@ impl Deployment {
             let urls =
                 ". Clients with another init in their URL don't start after that: write init=30s";
             said.change.push(format!(
-                "if no lease is above 30s, and no 0.9.0 uses the servers, shorten the pause: \
+                "if no lease is above 30s, shorten the pause: \
                  `everlock cluster set --max-lease 30s`{}",
                 if self.servers.len() == 1 { urls } else { "" }
             ));

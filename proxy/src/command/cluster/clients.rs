@@ -33,7 +33,7 @@ impl Clients {
     /// Such as `  everlock 0.10.0: 3, from 10.0.0.5, 10.0.0.6`.
     pub(super) fn text(&self) -> String {
         let version = self.version.as_deref().map(|it| format!("everlock {}", printable::line(it)));
-        let name = version.as_deref().unwrap_or("0.9.0 or another program");
+        let name = version.as_deref().unwrap_or("other programs");
         let hosts: Vec<_> =
             self.hosts.iter().take(MOST_HOSTS).map(|it| printable::line(it)).collect();
         let more = Some(self.hosts.len() - hosts.len()).filter(|more| *more > 0);

@@ -191,17 +191,16 @@ async fn a_pause_in_the_night() {
 }
 
 #[tokio::test]
-async fn one_client_of_an_older_version() {
+async fn connections_without_a_name_are_other_programs() {
     let site = Site::start(3, "5m").await;
     let _holder = site.hanging_job("").await;
     let ours = format!("  everlock {}: ", env!("CARGO_PKG_VERSION"));
     let question = "Who runs which version?";
-    let is_uniform = async || !site.ask(question).await.contains("0.9.0");
+    let is_uniform = async || !site.ask(question).await.contains("other programs");
     assert!(eventually(SOON, is_uniform).await && site.ask(question).await.contains(&ours));
-    // The connections of 0.9.0 have no name.
-    let _old =
+    let _unnamed =
         site.nodes.servers().iter().map(|it| TcpStream::connect(it.addr())).collect::<Vec<_>>();
-    site.ask_until(question, "  0.9.0 or another program: 3, from 127.0.0.1\n").await;
+    site.ask_until(question, "  other programs: 3, from 127.0.0.1\n").await;
 }
 
 #[tokio::test]
@@ -218,13 +217,13 @@ async fn connections_have_names_with_resp2_and_work_where_names_and_lists_are_fo
 }
 
 #[tokio::test]
-async fn a_proxy_with_api_keys_is_not_taken_for_an_older_version() {
+async fn a_proxy_with_api_keys_is_not_taken_for_another_program() {
     let site = Site::start(1, "5m").await;
     let secrets = site.dir.path().join("secrets");
     std::fs::write(&secrets, "0123456789abcdef".repeat(4)).unwrap();
     let flags = ["--auth", "keys", "--api-key-secret-file", secrets.to_str().unwrap()];
     let _proxy = Proxy::over_urls(&site.nodes.urls(), &flags).await.ready().await;
     let question = "Who runs which version?";
-    let is_uniform = async || !site.ask(question).await.contains("0.9.0 or another program");
+    let is_uniform = async || !site.ask(question).await.contains("other programs");
     assert!(eventually(SOON, is_uniform).await);
 }

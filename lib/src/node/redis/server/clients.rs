@@ -13,7 +13,7 @@ use crate::node::redis::connect::name::PRODUCT;
     allow(unnameable_types, reason = "no public signature has it")
 )]
 pub struct Connected {
-    /// The version of everlock; `None` without a name, as with 0.9.0 and most other programs.
+    /// The version of everlock; `None` without a name, as with most other programs.
     pub version: Option<String>,
     /// The client's address without its port, or the path of the server's socket.
     pub host: String,
