@@ -1,8 +1,8 @@
 //! The model of a permit from before an upgrade, which has no entry yet.
 //!
-//! The permit is a lock of its own, and so is its *sign*. Each is on a quorum, but not always on the same one. The holder may
-//! go on renewing both, as a client of 0.9.0 does, and never looks at an entry. The upgrade reads the nodes, gives the permit
-//! an entry, and marks the sign. It may end after any step. A rival asks for the write lock or for a conflicting entry.
+//! The permit is a lock of its own, and so is its *sign*. Each is on a quorum, but not always on the same one. Nobody renews
+//! them any more. The upgrade reads the nodes, gives the permit an entry, and marks the sign. It may end after any step. A
+//! rival asks for the write lock or for a conflicting entry.
 
 use stateright::{Model, Property};
 
@@ -25,12 +25,8 @@ pub struct Config {
 rules! {
     /// A node refuses the rival while it has a sign without a mark.
     refuses_unconverted,
-    /// A renewal of the sign removes the mark.
-    renewal_unmarks,
     /// The upgrade converts the permits that it has read on a quorum, and not only those of each node.
     reads_quorum,
-    /// An entry lasts as long as the node's sign, and not only as long as the permit.
-    entry_outlasts_sign,
 }
 
 /// The ticks at which the keys of one node end.
@@ -45,20 +41,11 @@ struct Node {
     read: Option<u8>,
 }
 
-/// A renewal that is under way: the end that it asks for, and the nodes that have extended each key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Renewal {
-    until: u8,
-    permit: [bool; NODES],
-    sign: [bool; NODES],
-}
-
 /// A state of the model.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     now: u8,
     nodes: [Node; NODES],
-    renewal: Option<Renewal>,
 }
 
 /// A step.
@@ -66,12 +53,6 @@ pub struct State {
 pub enum Action {
     /// Time passes.
     Tick,
-    /// The holder sends its renewal.
-    Renew,
-    /// A node extends the permit.
-    ExtendPermit(usize),
-    /// A node extends the sign.
-    ExtendSign(usize),
     /// The upgrade reads a node.
     Read(usize),
     /// The upgrade converts the permit on a node.
@@ -85,11 +66,9 @@ fn is_quorum(nodes: impl IntoIterator<Item = bool>) -> bool {
 }
 
 impl State {
-    /// Whether the holder may rely on its permit. A renewal by name counts also if it ends after the first lease.
-    fn is_held(&self) -> bool {
-        let counts =
-            |it: Renewal| is_quorum(it.permit) && is_quorum(it.sign) && self.now < it.until;
-        self.now < LEASE || self.renewal.is_some_and(counts)
+    /// Whether the holder may rely on its permit.
+    const fn is_held(&self) -> bool {
+        self.now < LEASE
     }
 
     fn has_rival(&self) -> bool {
@@ -109,8 +88,7 @@ impl Config {
         if permit > 0 {
             // The entry would conflict with the rival's lock.
             (!node.has_rival).then_some(())?;
-            let sign = if self.rules.entry_outlasts_sign { node.sign } else { 0 };
-            node.entry = node.entry.max(permit).max(sign);
+            node.entry = node.entry.max(permit);
         }
         node.is_marked = node.sign > now;
         Some(())
@@ -133,14 +111,7 @@ impl Model for Config {
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         actions.extend((state.now < END).then_some(Action::Tick));
-        actions.extend((state.renewal.is_none() && state.now < LEASE).then_some(Action::Renew));
-        let of_node = [
-            Action::ExtendPermit,
-            Action::ExtendSign,
-            Action::Read,
-            Action::Convert,
-            Action::Grant,
-        ];
+        let of_node = [Action::Read, Action::Convert, Action::Grant];
         actions.extend(of_node.into_iter().flat_map(|action| (0..NODES).map(action)));
     }
 
@@ -148,20 +119,6 @@ impl Model for Config {
         let (mut state, now) = (last.clone(), last.now);
         match action {
             Action::Tick => state.now += 1,
-            Action::Renew => {
-                state.renewal = Some(Renewal { until: now + LEASE, ..Renewal::default() });
-            }
-            Action::ExtendPermit(index) => {
-                let (node, renewal) = (&mut state.nodes[index], state.renewal.as_mut()?);
-                (node.permit > now && !renewal.permit[index]).then_some(())?;
-                (node.permit, renewal.permit[index]) = (node.permit.max(renewal.until), true);
-            }
-            Action::ExtendSign(index) => {
-                let (node, renewal) = (&mut state.nodes[index], state.renewal.as_mut()?);
-                (node.sign > now && !renewal.sign[index]).then_some(())?;
-                (node.sign, renewal.sign[index]) = (node.sign.max(renewal.until), true);
-                node.is_marked &= !self.rules.renewal_unmarks;
-            }
             Action::Read(index) => {
                 let node = &mut state.nodes[index];
                 node.read = node.read.or(Some(if node.permit > now { node.permit } else { 0 }));
@@ -181,10 +138,8 @@ impl Model for Config {
         vec![
             Property::always(EXCLUSIVE, |_, state: &State| !(state.is_held() && state.has_rival())),
             Property::sometimes("the rival holds the lock", |_, state: &State| state.has_rival()),
-            Property::sometimes("a renewal counts after a conversion", |_, state: &State| {
-                state.now >= LEASE
-                    && state.is_held()
-                    && state.nodes.iter().all(|node| node.entry > 0)
+            Property::sometimes("all nodes have the entry of a held permit", |_, state: &State| {
+                state.is_held() && state.nodes.iter().all(|node| node.entry > state.now)
             }),
         ]
     }

@@ -3,7 +3,7 @@
 //! In format 2, the marker has no settings and no generations, a guard is only a time, and tokens may be ahead of the clocks
 //! by the maximum lease. The set of tokens may lack the names of held locks, which a rebuild needs. The step has three parts:
 //!
-//! 1. [`switch`] writes an *unfinished* marker. Clients refuse that, but those of 0.9.0 keep using the node.
+//! 1. [`switch`] writes an *unfinished* marker. Clients refuse that, so an interrupted upgrade is safe.
 //! 2. [`index`] adds the names of all held locks.
 //! 3. [`finish`] lets clients use the node.
 //!
@@ -30,7 +30,7 @@ const INDEX: &str = include_str!("format2/index.lua");
 const STATE: usize = 18;
 /// A marker is replaced within this time after it was read, or read again.
 const ALLOWANCE: Duration = Duration::from_secs(2);
-/// Clients of 0.9.0 may write the marker at the same time.
+/// Another upgrade may write the marker at the same time.
 const MAX_TRIES: usize = 8;
 
 /// Reads a marker of format 2.

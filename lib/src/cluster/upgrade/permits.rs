@@ -1,13 +1,14 @@
 //! Gives permits of format 2 their entries. Nodes of the current format may have such permits, too.
 //!
-//! Each of them is a lock of its own, with the suffix `~permit` and its number. Its holder also renews the *sign*: a lock
-//! whose owner is the number of permits. Nodes refuse writers and new entries while they have the sign, until this step has
+//! Each of them is a lock of its own, with the suffix `~permit` and its number. Its holder has also renewed the *sign*: a
+//! lock whose owner is the number of permits. Nodes refuse writers and new entries while they have the sign, until this step has
 //! [marked it](crate::protocol::stored::unconverted).
 //!
-//! The old keys stay, since a guard of 0.9.0 may still renew them. That removes the mark, so the name then waits for it.
+//! No program that may run beside this one renews the old keys, so they end with their leases.
 //!
-//! Invariant: a node's sign is marked only if the node has an entry, for as long as the sign lasts, of each permit that any
-//! node of a voting quorum has. A permit and its sign may be on different quorums. `testing/model/src/permits.rs` explores this.
+//! Invariant: a node's sign is marked only if the node has an entry of each permit that any node of a voting quorum has,
+//! for its longest lease there. A permit and its sign may be on different quorums. `testing/model/src/permits.rs` explores
+//! this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +27,7 @@ use crate::protocol::vote::{Fault, FaultKind};
 const CONVERT: &str = include_str!("permits/convert.lua");
 /// The highest number of permits, which is also that of readers.
 const MOST_PERMITS: u16 = 100;
-/// A renewal, or a writer of 0.9.0 that waits, may be in the way.
+/// A plain lock of the same name may be in the way for a moment.
 const MAX_TRIES: usize = 5;
 const BACK_OFF: Duration = Duration::from_millis(100);
 
@@ -52,13 +53,13 @@ struct NameOnNode {
 /// The fault of a node that [has unconverted permits](Member::has_unconverted).
 pub(super) fn left() -> Fault {
     let why = "some of its readers or permits of format 2 are not converted yet: try again, while most nodes \
-               vote and no writer waits for those locks";
+               vote and no plain lock has the same name";
     Fault::unsent(FaultKind::Unsuitable, why)
 }
 
 /// Converts the permits of all names. No node of a quorum may have format 2 any more, so that none are added.
 pub(super) async fn convert(members: &mut [Member<'_>], quorum: usize) {
-    let found = each(members, async |_, connection| names(connection).await).await;
+    let found = each(members, async |connection| names(connection).await).await;
     for name in found.into_iter().flatten().flatten().collect::<BTreeSet<_>>() {
         let mut done = convert_name(members, &name, quorum).await;
         for _ in 1..MAX_TRIES {
@@ -73,16 +74,16 @@ pub(super) async fn convert(members: &mut [Member<'_>], quorum: usize) {
     }
 }
 
-/// Takes a step on each member that has not failed, with its index.
+/// Takes a step on each member that has not failed.
 async fn each<T>(
     members: &mut [Member<'_>],
-    step: impl AsyncFn(usize, &mut Connection) -> Result<T, Fault>,
+    step: impl AsyncFn(&mut Connection) -> Result<T, Fault>,
 ) -> Vec<Option<T>> {
-    let all = members.iter_mut().enumerate().map(async |(index, member)| {
+    let all = members.iter_mut().map(async |member| {
         if member.fault.is_some() {
             return None;
         }
-        step(index, &mut member.server.0).await.map_err(|fault| member.fault = Some(fault)).ok()
+        step(&mut member.server.0).await.map_err(|fault| member.fault = Some(fault)).ok()
     });
     join_all(all).await
 }
@@ -93,16 +94,15 @@ async fn convert_name(
     name: &Resource,
     quorum: usize,
 ) -> Vec<Option<bool>> {
-    let seen = each(members, async |_, connection| read(connection, name).await).await;
+    let seen = each(members, async |connection| read(connection, name).await).await;
     let voters = members.iter().zip(&seen).filter(|(member, seen)| member.votes && seen.is_some());
-    let may_mark = voters.count() >= quorum;
+    let may_mark = if voters.count() >= quorum { "mark" } else { "" };
     let lease = seen.iter().flatten().map(|it| it.lease).max().unwrap_or_default().to_string();
     let entries = entries(&seen.iter().flatten().collect::<Vec<_>>());
-    each(members, async |index, connection| {
+    each(members, async |connection| {
         let keys = ["", "~holders", "~slots", SUFFIX].map(|suffix| key(connection, name, suffix));
         let tokens = connection.keys.tokens().to_owned();
-        let sign = seen[index].as_ref().and_then(|it| it.sign.as_deref()).filter(|_| may_mark);
-        let args = [sign.unwrap_or_default(), &lease].into_iter();
+        let args = [may_mark, &lease].into_iter();
         let args: Vec<_> = args.chain(entries.iter().flatten().map(String::as_str)).collect();
         call(connection, CONVERT, &[&keys[0], &keys[1], &keys[2], &tokens, &keys[3]], &args).await
     })

@@ -1,7 +1,7 @@
 //! Decides whether an upgrade may begin, and which nodes it leaves out.
 //!
 //! Invariant: an upgrade begins only if it can reach a quorum of one cluster, and no node has a newer format.
-//! Otherwise it would take nodes from the old clients without giving the new ones a quorum.
+//! Otherwise neither the old release nor the new one would have a quorum afterwards.
 
 use super::stored::Stored;
 use crate::error::ConfigError;

@@ -86,7 +86,7 @@ impl Cluster {
         let readings = each(nodes, async |_, found| {
             let Some(server) = &mut found.server else { return Ok(None) };
             let reading = TextMarker::of(server).await?;
-            // Clients may have been given further tokens since the survey.
+            // A client that the operator has failed to stop may have been given further tokens since the survey.
             (found.time, found.highest) = (reading.marked.time, None);
             if let Some(old) = &reading.old {
                 found.highest = Some(server.highest_token(format2::most(old, found.time)).await?);

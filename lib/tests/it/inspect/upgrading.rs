@@ -57,7 +57,7 @@ async fn clients_refuse_format_2_until_an_upgrade_has_indexed_its_locks() {
     full_turn(&client(&cluster, MAX_LEASE).await, "r").await;
 }
 
-/// Clients of 0.9.0 write such a marker on a node that an upgrade has left out.
+/// An interrupted upgrade leaves such a marker, and the stored data of earlier releases may have one.
 #[tokio::test]
 async fn a_marker_without_its_index_is_refused_and_finished() {
     let cluster = RedisCluster::start(3);

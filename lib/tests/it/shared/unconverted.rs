@@ -3,8 +3,8 @@
 use super::permits;
 use crate::support::prelude::*;
 
-/// Stores the permit 1 of 2 for the owner `old` on some servers, and its sign on others, as a client of 0.9.0 renews them.
-fn renew(cluster: &RedisCluster, with_permit: [usize; 2], with_sign: [usize; 2]) {
+/// Stores the permit 1 of 2 for the owner `old` on some servers, and its sign on others, as a holder in format 2 has left them.
+fn store(cluster: &RedisCluster, with_permit: [usize; 2], with_sign: [usize; 2]) {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros();
     for (nodes, key, owner) in [(with_permit, "r~permit1", "old"), (with_sign, "r~permits", "2")] {
         for node in nodes {
@@ -26,7 +26,7 @@ async fn upgrade(cluster: &RedisCluster) -> bool {
 #[tokio::test]
 async fn a_name_waits_for_the_conversion_and_then_counts_the_permit() {
     let (cluster, client) = real(3).await;
-    renew(&cluster, [0, 1], [1, 2]);
+    store(&cluster, [0, 1], [1, 2]);
     refuses_writers(&client).await;
     assert_contended(&client.acquire("r", permits(2)).await);
     assert!(client.drained(SETTLED).await && upgrade(&cluster).await);
@@ -47,29 +47,14 @@ async fn a_name_waits_for_the_conversion_and_then_counts_the_permit() {
 }
 
 #[tokio::test]
-async fn a_holder_that_renews_its_old_keys_keeps_rivals_out_without_an_entry() {
-    let (cluster, client) = real(3).await;
-    renew(&cluster, [0, 1], [0, 1]);
-    assert!(upgrade(&cluster).await);
-    assert!(cluster[0].get("r~permit1").is_some(), "the holder needs its key");
-    renew(&cluster, [0, 1], [0, 1]);
-    // The entry ends.
-    for server in cluster.servers() {
-        server.command(&["DEL", "r"]);
-    }
-    refuses_writers(&client).await;
-    assert_contended(&client.acquire("r", once().shared()).await);
-}
-
-#[tokio::test]
 async fn a_permit_that_can_not_get_its_entry_is_reported_and_still_counts() {
     let (cluster, client) = real(3).await;
-    // A writer of 0.9.0 has the key while it waits for old permits.
-    let waiting = client.acquire("r", once()).await.unwrap();
-    held_everywhere(&cluster, &waiting).await;
-    renew(&cluster, [0, 1], [0, 1]);
+    // In format 2, a permit does not exclude a plain lock.
+    let plain = client.acquire("r", once()).await.unwrap();
+    held_everywhere(&cluster, &plain).await;
+    store(&cluster, [0, 1], [0, 1]);
     assert!(!upgrade(&cluster).await);
-    client.release(&waiting).await.unwrap();
+    client.release(&plain).await.unwrap();
     refuses_writers(&client).await;
     assert!(client.drained(SETTLED).await && upgrade(&cluster).await);
     assert_eq!(client.status("r").await.unwrap().permits_held, 1);

@@ -15,16 +15,6 @@ fn a_name_with_unconverted_permits_must_refuse_rivals() {
 }
 
 #[test]
-fn a_renewal_without_the_entry_must_remove_the_mark() {
-    breaks(|rules| rules.renewal_unmarks = false);
-}
-
-#[test]
 fn a_node_needs_entries_for_the_permits_of_a_quorum() {
     breaks(|rules| rules.reads_quorum = false);
-}
-
-#[test]
-fn an_entry_must_last_as_long_as_the_sign() {
-    breaks(|rules| rules.entry_outlasts_sign = false);
 }

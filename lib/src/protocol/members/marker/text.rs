@@ -10,7 +10,7 @@ use crate::protocol::clocks::{Baseline, ClockRecord};
 use crate::protocol::token::FencingToken;
 use crate::time::{WallTime, millis_ceil};
 
-/// The first word of a prepared marker. Clients of 0.9.0 initialise nodes with the same one.
+/// The first word of a prepared marker. Clients of 0.10.0 initialise nodes with the same one.
 const PREPARED: &str = "2";
 /// Stands for a missing value.
 pub(super) const NONE: &str = "-";
