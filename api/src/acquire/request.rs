@@ -158,7 +158,6 @@ impl AcquireRequest {
         let max_lease = millis(max_lease);
         let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
         let with_max_wait = |invalid| Invalid { max_wait: Some(millis(max_wait)), ..invalid };
-        // Released clients recognise this error by the first word of its message.
         let wait = integer("wait", self.wait, 0..=millis(max_wait)).map_err(with_max_wait)?;
         let retries = integer("retryAttempts", self.retry_attempts, 0..=MAX_RETRIES.into())?;
         let delays = 0..=millis(MAX_DELAY);

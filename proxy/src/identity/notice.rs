@@ -1,6 +1,6 @@
 //! A member of the set of deleted API keys that is no key, but a value for a subject.
 //!
-//! It has the length of a key's id, so proxies of earlier releases copy it between nodes, and otherwise ignore it.
+//! It has the length of a key's id, so it is read and copied between nodes like one. Stored data has it in this form.
 //! An id that happens to begin like a notice does no harm, since it has no subject that exists.
 
 use super::api_key::{KeyId, Subject};

@@ -260,7 +260,7 @@ fn certificate_problem(error: &RedisError) -> Option<&'static str> {
 
 /// A text that changes whenever the server may have lost data, by a restart or a failover. `None` for a replica.
 ///
-/// It begins with the run id, which is all that proxies of release 0.2.0 compare.
+/// The marks on the nodes begin with it, so proxies of 0.10.0 must get the same text.
 fn history(server: &InfoDict, replication: &InfoDict) -> Option<String> {
     let field = |name| replication.get::<String>(name).unwrap_or_default();
     // The replication id also changes when the first replica attaches, which loses nothing.

@@ -343,7 +343,7 @@ mod tests {
             assert_eq!(nodes[0].command(&["HGET", KEY, field]), "10", "{field}");
         }
 
-        // A proxy of release 0.1.0 still counts, and one of release 0.2.0 deletes a field.
+        // Stored data may have an original that is above its copy, and a copy without its original.
         for node in nodes.servers() {
             node.command(&["HSET", KEY, UNDATED[0], "11"]);
             node.command(&["HDEL", KEY, UNDATED[1]]);

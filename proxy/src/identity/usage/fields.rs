@@ -2,8 +2,8 @@
 //!
 //! - `c:<day>:<counter>`: the attempts of one counter on one day.
 //! - `c:<day>`: the sum of all days until then.
-//! - `c:<16 hex digits>`: the attempts of a counter of release 0.1.0. Proxies of release 0.2.0 mistake its
-//!   first digits for a day, and delete it. So the script copies it to `u:<16 hex digits>`, and only the copy counts.
+//! - `c:<16 hex digits>`: the attempts of a counter of release 0.1.0. The script copies it to `u:<16 hex digits>`, and
+//!   only the copy counts, as in 0.10.0. Stored data may have the original, the copy or both.
 //! - `u:<counter>`, and all other fields that begin with `c:`: attempts without a day. They are never summed up.
 //!
 //! Invariant: each attempt counts in exactly one field.

@@ -5,7 +5,7 @@
 //! name, under which another proxy may have granted or renewed the lock alone. Only an acquire shows that a name is free:
 //! a node that has lost its data reports a free lock, but does not vote.
 //!
-//! A proxy can't take the customer's name alone yet, since this release and 0.9.0 can hold a lock under the user's name
+//! A proxy can't take the customer's name alone yet, since this release and 0.10.0 can hold a lock under the user's name
 //! alone: an extension succeeds if the user's name is held, even if another owner has the customer's name, and an API key
 //! with the `user_id` can get that name alone while neither Polar nor the nodes have named the `customer_id`. (The nodes
 //! keep both identities with the licence's usage, for proxies that start while Polar is down.) So it takes two releases to

@@ -146,7 +146,7 @@ async fn locks_of_earlier_releases_stay_held() {
     assert_eq!(customer.try_acquire("k", "rival").await.status, 409, "it has both names now");
     assert_eq!(all.old.release("k", "u").await.status, 200);
 
-    // Proxies of earlier releases see the locks of this one.
+    // A proxy that knows only one of the identities sees the lock, too.
     let second = all.old.post("/lock/acquire", &body("v", &json!({}))).await;
     assert!(second.json["fencingToken"].as_u64() > first.json["fencingToken"].as_u64());
     for rival in [&user, &customer] {
