@@ -7,7 +7,15 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import everlock.*;
+import io.opentelemetry.api.common.AttributeKey;
+import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.StatusCode;
+import io.opentelemetry.api.trace.Tracer;
+import io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter;
+import io.opentelemetry.sdk.trace.SdkTracerProvider;
+import io.opentelemetry.sdk.trace.export.SimpleSpanProcessor;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
 import java.util.Scanner;
@@ -26,21 +34,22 @@ import org.redisson.config.Config;
 
 /** Calls the examples that need no Spring. The arguments are the URLs of a proxy and of a server for Redisson. */
 class Methods {
+    // block java/4
+    // block java/5
+    // block java/6
     // block java/7
-    // block java/8
-    // block java/10
+    // block java/9
     // block java/11
     // block java/12
-    // block java/13
-    // block java/14
-    // block java/18
-    // block java/19
-    // block java/20
+    // block java/10
+    // block java/8
     // block java/21
-    // block leader-election/4
+    // block java/22
+    // block java/23
+    // block recipes/14
 
     ThreadLock lockOf(Everlock locks, long order) {
-        // block switching-to-everlock/3
+        // block switching/3
         return lock;
     }
 
@@ -50,6 +59,7 @@ class Methods {
         examples.theReportNeedsItsLock();
         examples.busy();
         examples.onAProxy(locks);
+        examples.withSpans(urls[0]);
         examples.besideRedisson(locks, urls[1]);
     }
 
@@ -84,6 +94,18 @@ class Methods {
             assertHeld(locks, "leader");
             Thread.currentThread().interrupt();
         }));
+    }
+
+    void withSpans(String url) throws Exception {
+        var exporter = InMemorySpanExporter.create();
+        Tracer tracer = SdkTracerProvider.builder().addSpanProcessor(SimpleSpanProcessor.create(exporter)).build().get("a");
+        Everlock locks = Everlock.builder().urls(url).onEvent(traceLocks(tracer)).build();
+        try (Held held = locks.mutex("traced").acquire()) {
+            assertHeld(locks, "traced");
+        }
+        var spans = exporter.getFinishedSpanItems().stream()
+                .map(span -> span.getName() + ": " + span.getAttributes().get(AttributeKey.stringKey("lock.outcome")));
+        assertEquals(List.of("lock wait: acquired", "lock wait: refused", "lock hold: released"), spans.toList());
     }
 
     void besideRedisson(Everlock locks, String url) {

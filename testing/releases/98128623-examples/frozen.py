@@ -7,7 +7,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 # The hash of the names and hashes in list.txt. It never changes.
-RELEASED = "482471633d74"
+RELEASED = "c15a8f774782"
 # Fewer words would be in the changelog by chance.
 MIN_WORDS = 5
 
@@ -52,8 +52,8 @@ def each_change_has_an_upgrade_step() -> None:
     listed = "".join(f"{name} {digest}\n" for name, (digest, _) in LIST.items())
     assert hash_of(listed) == RELEASED, "the names or hashes in list.txt have changed: undo that, and use changes.txt"
     unknown = (BLOCKS.keys() | CHANGES.keys()) - LIST.keys()
-    assert not unknown, f"0.9.0 has no such blocks, so remove them: {sorted(unknown)}"
-    later, _ = (ROOT / "CHANGELOG.md").read_text().split("\n## 0.9.0 ")
+    assert not unknown, f"0.10.0 has no such blocks, so remove them: {sorted(unknown)}"
+    later, _ = (ROOT / "CHANGELOG.md").read_text().split("\n## 0.10.0 ")
     problems = []
     for name, (released, _) in LIST.items():
         digest = hash_of(BLOCKS[name]) if name in BLOCKS else "removed"
@@ -64,7 +64,7 @@ def each_change_has_an_upgrade_step() -> None:
                 f"changes.txt: {name} {digest} WORDS OF THAT STEP"
             )
         elif words is not None and (len(words.split()) < MIN_WORDS or words not in " ".join(later.split())):
-            problems.append(f"{name}: changes.txt must quote at least {MIN_WORDS} words of CHANGELOG.md above 0.9.0")
+            problems.append(f"{name}: changes.txt must quote at least {MIN_WORDS} words of CHANGELOG.md above 0.10.0")
     assert not problems, "\n".join(problems)
 
 

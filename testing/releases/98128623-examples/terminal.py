@@ -27,11 +27,15 @@ INHERITED = ("JAVA_HOME", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "TMPDIR")
 Step = tuple[str, list[str]]
 
 
+def with_more_fields(line: str) -> str:
+    """Lets the JSON in a line of output have more fields than the page shows."""
+    return re.sub("…+", "…", re.sub(r'(?<=[{,])(?=")|(?=})', "…", line.replace(",…}", "}")))
+
+
 def steps(name: str, replaced: dict[str, str] | None = None) -> list[Step]:
-    """The commands of a block. A response in JSON may have more fields than the page shows."""
+    """The commands of a block."""
     found: list[Step] = MANUAL.commands(f"```console\n{block(name, replaced)}```")
-    gaps = r'(?<=[{,])(?=")|(?=})'
-    return [(command, [re.sub("…+", "…", re.sub(gaps, "…", line)) for line in shown]) for command, shown in found]
+    return [(command, [with_more_fields(line) for line in shown]) for command, shown in found]
 
 
 class Terminal:

@@ -11,13 +11,13 @@ URL = "redis://127.0.0.1:6379?init=test&prefix=test:"
 
 
 def test_the_readme(capsys):
-    # block python/1
     # block python/2
     # block python/3
     # block python/4
     # block python/5
-    # block python/7
+    # block python/6
     # block python/8
+    # block python/9
     report_again()
     report()
     report()
@@ -29,7 +29,7 @@ def test_fastapi():
     import asyncio
 
     locks = everlock.Client(URL)
-    # block python/9
+    # block python/10
     sent = []
 
     async def receive():
@@ -60,14 +60,14 @@ def test_django():
     with connection.schema_editor() as editor:
         editor.create_model(Account)
     locks, number = everlock.Client(URL), Account.objects.create().pk
-    # block python/6
+    # block python/7
     assert [deposit(None, number).status_code for _ in range(2)] == [200, 200]
     assert Account.objects.get().balance == 2
 
 
 def test_the_leader_leads_again_after_a_loss():
     locks, tokens = everlock.Client(URL), set()
-    # block leader-election/2
+    # block recipes/12
 
     def step(token):
         tokens.add(token)
@@ -82,8 +82,8 @@ def test_the_leader_leads_again_after_a_loss():
 def test_an_import_excludes_redis_py():
     import redis
 
-    # block switching-to-everlock/2
-    rival = redis.Redis.from_url("redis://127.0.0.1:7102").lock("import")
+    # block switching/2
+    rival = redis.Redis.from_url("redis://127.0.0.1:6379").lock("import")
     acquired = []
     import_all(["a.csv", "b.csv"], lambda _: acquired.append(rival.acquire(blocking=False)))
     assert acquired == [False, False]
@@ -100,6 +100,25 @@ def test_metrics():
         assert time.monotonic() < deadline
         time.sleep(0.05)
     assert REGISTRY.get_sample_value("lock_wait_seconds_count", {"outcome": "acquired"}) == 1
+
+
+def test_spans():
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+    from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+    exporter, provider = InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    # block python/11
+    trace.set_tracer_provider(provider)
+    with traced.lock("traced") as held:
+        token = held.token
+    deadline = time.monotonic() + 60
+    while len(exporter.get_finished_spans()) < 2:
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    spans = [(span.name, (span.attributes or {})["lock.token"]) for span in exporter.get_finished_spans()]
+    assert spans == [("lock wait", token), ("lock hold", token)]
 
 
 def test_a_client_of_the_http_api(capsys):

@@ -31,13 +31,13 @@ import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 
-// block java/9
 // block java/16
-// block java/17
+// block java/14
+// block java/20
 
 @Configuration
 class LockBeans {
-    // block java/4
+    // block java/17
 }
 
 @EnableScheduling
@@ -46,21 +46,7 @@ class Jobs {
     static final AtomicInteger RUNS = new AtomicInteger();
     final Runnable report = RUNS::incrementAndGet;
 
-    // block java/5
-}
-
-class Switched {
-    @Autowired JdbcTemplate database;
-
-    // block switching-to-everlock/6
-        long savings = database.queryForObject("SELECT savings FROM customers WHERE id = ?", Long.class, id);
-        database.update("UPDATE customers SET savings = ? WHERE id = ?", savings + amount, id);
-    }
-
-    @Bean
-    EverlockLockRegistry registry(Everlock locks) {
-        // block switching-to-everlock/5
-    }
+    // block java/18
 }
 
 @EnableAutoConfiguration
@@ -114,15 +100,11 @@ class Applications {
             try (Held held = context.getBean(Everlock.class).mutex("prefixed").acquire()) {
                 assertTrue(plainClient().status("staging:prefixed").isLocked());
             }
-        }
-        try (var context = start("plain", Switched.class)) {
-            sideBySide(() -> context.getBean(Switched.class).toSavings(1, 1));
-            assertEquals(CALLS, number(context, "SELECT savings FROM customers"));
             var lock = context.getBean(EverlockLockRegistry.class).obtain("order");
             lock.lock();
-            assertTrue(plainClient().status("shop:order").isLocked());
+            assertTrue(plainClient().status("staging:shop:order").isLocked());
             lock.unlock();
-            assertFalse(plainClient().status("shop:order").isLocked());
+            assertFalse(plainClient().status("staging:shop:order").isLocked());
         }
     }
 

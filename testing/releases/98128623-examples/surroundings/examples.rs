@@ -31,13 +31,13 @@ programs! {
         // block readme/5
     }
     one_node {
-        // block rust/1
+        // block rust/2
     }
     first_page {
         // block lib/1
     }
     without_a_runtime {
-        // block rust/4
+        // block rust/5
     }
     pool {
         // block lib/2
@@ -47,28 +47,22 @@ programs! {
             // block lib/5
         }
     }
-    test_of_the_guide {
-        // block rust/5
-    }
     test_of_the_first_page {
         // block lib/6
     }
     rslock {
-        // block switching-from-other-libraries/7
+        // block switching/12
     }
     standby {
-        // block leader-election/6
+        // block recipes/16
     }
     kubernetes {
-        // block leader-election/8
-    }
-    election {
-        // block leader_election.rs
+        // block recipes/17
     }
 }
 
 mod losing {
-    // block rust/2
+    // block rust/3
 
     pub(crate) async fn run(redlock: &Redlock) -> Result<(), Error> {
         import(redlock).await
@@ -76,30 +70,55 @@ mod losing {
 }
 
 mod hanging {
-    // block rust/3
+    // block rust/4
 
     pub(crate) async fn run(redlock: &Redlock) -> Result<(), Error> {
         import(redlock, &["a.csv", "b.csv"]).await
     }
 }
 
-mod upgrading {
-    // block rust-library/1
-
-    pub(crate) async fn run(redlock: &Redlock) -> Result<(), Error> {
-        refresh(redlock).await?;
-        let other = redlock.rw_lock("catalogue").read().await?;
-        refresh(redlock).await?;
-        other.release().await
-    }
-}
-
 mod renewing {
-    // block rust-library/2
+    // block rust/6
 
     pub(crate) async fn run(redlock: &Redlock, grant: &everlock::Grant) -> Result<(), Error> {
         let receipt = grant.receipt().expect("a single server gives receipts");
         renew(redlock, grant.owner(), Duration::from_secs(1), &receipt).await
+    }
+}
+
+mod tracing {
+    use std::sync::mpsc::{Sender, channel};
+    use std::time::{Duration, SystemTime};
+
+    use everlock::{LockEvent, LockEventKind, Redlock};
+    use opentelemetry::KeyValue;
+    use opentelemetry::trace::{Span as _, Status, Tracer, TracerProvider as _};
+    use opentelemetry_sdk::error::OTelSdkResult;
+    use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
+
+    // block metrics/2
+
+    #[derive(Debug)]
+    struct Names(Sender<String>);
+
+    impl SpanExporter for Names {
+        async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+            batch.iter().for_each(|span| self.0.send(span.name.to_string()).unwrap());
+            Ok(())
+        }
+    }
+
+    pub(crate) async fn run() -> Result<(), Box<dyn std::error::Error>> {
+        let (sender, names) = channel();
+        let provider = SdkTracerProvider::builder().with_simple_exporter(Names(sender)).build();
+        let tracer = provider.tracer("shop");
+        let builder = Redlock::builder().node_urls(std::env::args().skip(1));
+        let redlock = builder.on_event(move |event| record(&tracer, event)).connect().await?;
+        redlock.mutex("traced").lock().await?.release().await?;
+        for name in ["lock wait", "lock hold"] {
+            assert_eq!(names.recv_timeout(Duration::from_mins(1))?, name);
+        }
+        Ok(())
     }
 }
 
@@ -109,7 +128,7 @@ async fn functions() -> Result<(), Box<dyn Error>> {
     let redlock = Redlock::builder().node_urls(std::env::args().skip(1)).connect().await?;
     losing::run(&redlock).await?;
     hanging::run(&redlock).await?;
-    upgrading::run(&redlock).await?;
+    tracing::run().await?;
     let options = AcquireOptions::new().lease(Duration::from_secs(15));
     Ok(renewing::run(&redlock, &redlock.acquire("import", options).await?).await?)
 }

@@ -22,15 +22,15 @@ import (
 
 // block go/5
 
-// block leader-election/5
+// block recipes/15
 
-// block switching-from-other-libraries/1
+// block switching/4
 
-// block switching-from-other-libraries/2
+// block switching/5
 
-// block switching-from-other-libraries/3
+// block switching/6
 
-// block switching-from-other-libraries/4
+// block switching/7
 
 func is(t *testing.T, err, want error) {
 	t.Helper()
