@@ -180,7 +180,7 @@ spec:
         # Rebuilds the node if it has lost data, and ends when all nodes vote. Until then the pod is not ready, so
         # neither an update nor a drain stops another node.
         - name: rebuild
-          image: everlock:0.10.0
+          image: everlock:0.11.0
           args: [cluster, repair, --wait, 1h]
           envFrom:
             - configMapRef:

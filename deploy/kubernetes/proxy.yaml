@@ -103,7 +103,7 @@ spec:
         # wait until earlier leases have ended. Add --max-lease and --recovery-wait if you use
         # others than 5 minutes, also after `cluster set`.
         - name: init
-          image: everlock:0.10.0
+          image: everlock:0.11.0
           args: [cluster, init, --unattended, --wait, 5m]
           envFrom:
             - configMapRef:
@@ -127,7 +127,7 @@ spec:
               readOnly: true
       containers:
         - name: everlock
-          image: everlock:0.10.0
+          image: everlock:0.11.0
           args: [serve, --listen, "0.0.0.0:8080"]
           envFrom:
             - configMapRef:

@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>everlock</groupId>
   <artifactId>everlock</artifactId>
-  <version>0.10.0</version>
+  <version>0.11.0</version>
   <description>Distributed locks with fencing tokens through everlock's proxy, also for Spring and ShedLock.</description>
   <licenses>
     <license><name>MIT</name></license>
