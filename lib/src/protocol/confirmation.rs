@@ -96,7 +96,8 @@ impl ServerConfirmation {
     /// After a failover, that may be wrong. The replica S2 is promoted and begins its wait at 0 s, but A's DNS cache
     /// leads to S1 until 10 s. Then A's look-ups fail. With the whole wait, A would rely on S1 until 42 s, while B gets
     /// the lock from S2 at 32 s. So if the server `replicates`, only half of the wait counts: renewals after 12 s end
-    /// by 27 s. A successor usually waits for the stale time, too, but not if a client of 0.9.0 has begun its wait.
+    /// by 27 s. A successor usually waits for the stale time, too, but a new client or one of 0.10.0 may begin a wait
+    /// that is too short.
     ///
     /// On a quorum it is always half, since empty servers may replace those that are cut off. The other nodes must also
     /// agree, and only a look-up that has failed is a reason to ask them.
