@@ -8,7 +8,7 @@
 //! - [`PostgresServer`]: a real Postgres server, as storage that checks fencing tokens.
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
-//! - [`TestDns`]: host names for these servers, which resolve as slowly as with a dead name server.
+//! - [`TestDns`]: host names for these servers, which can move, have several addresses, or resolve slowly.
 //! - [`hosted`]: a relay that hides or changes fields of a server's `INFO`.
 //! - [`HaProxy`]: a real load balancer with the configuration of `deploy/`.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.

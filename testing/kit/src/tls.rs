@@ -40,10 +40,15 @@ impl TlsFiles {
 
     /// The same, but the certificate of the server is only for `localhost`.
     pub fn without_address() -> Self {
+        Self::for_name("localhost")
+    }
+
+    /// The same for another host name.
+    pub fn for_name(name: &str) -> Self {
         let files = Self::authority();
-        files.request("server", "localhost");
-        let extensions = "basicConstraints=critical,CA:FALSE\nsubjectAltName=DNS:localhost\n";
-        files.sign("server", "ca", extensions, &DAYS);
+        files.request("server", name);
+        let extensions = format!("basicConstraints=critical,CA:FALSE\nsubjectAltName=DNS:{name}\n");
+        files.sign("server", "ca", &extensions, &DAYS);
         files
     }
 

@@ -10,7 +10,7 @@
 mod door;
 mod lane;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -55,7 +55,8 @@ pub enum Door {
 /// was started.
 #[derive(Debug)]
 pub struct FaultProxy {
-    port: ReservedPort,
+    addr: SocketAddr,
+    _port: Option<ReservedPort>,
     switches: Arc<Switches>,
     server: JoinHandle<()>,
 }
@@ -84,6 +85,17 @@ impl FaultProxy {
     /// Listens on a free loopback port and forwards connections to `target`.
     pub async fn start(target: SocketAddr) -> Self {
         let port = ReservedPort::take();
+        Self::listen(port.addr(), Some(port), target).await
+    }
+
+    /// Listens at another loopback address, such as 127.0.0.2, on a port that the test has on 127.0.0.1. It stands for
+    /// another machine, to which a host name can move. Only Linux has such addresses by default.
+    pub async fn start_at(host: Ipv4Addr, port: u16, target: SocketAddr) -> Self {
+        assert!(host.is_loopback(), "{host} is no loopback address");
+        Self::listen((host, port).into(), None, target).await
+    }
+
+    async fn listen(addr: SocketAddr, port: Option<ReservedPort>, target: SocketAddr) -> Self {
         let switches = Arc::new(Switches {
             target: watch::Sender::new(target),
             requests: watch::Sender::default(),
@@ -96,8 +108,8 @@ impl FaultProxy {
             round_trips: parking_lot::Mutex::default(),
             accepted: AtomicU64::new(0),
         });
-        let server = tokio::spawn(door::serve(port.addr(), Arc::clone(&switches)));
-        let proxy = Self { port, switches, server };
+        let server = tokio::spawn(door::serve(addr, Arc::clone(&switches)));
+        let proxy = Self { addr, _port: port, switches, server };
         proxy.door(Door::Open).await;
         proxy
     }
@@ -114,17 +126,17 @@ impl FaultProxy {
 
     /// The proxy's address.
     pub fn addr(&self) -> SocketAddr {
-        self.port.addr()
+        self.addr
     }
 
-    /// The proxy's port on 127.0.0.1.
+    /// The proxy's port.
     pub fn port(&self) -> u16 {
-        self.port.port()
+        self.addr.port()
     }
 
     /// The URL of the proxy, for a Redis server without TLS.
     pub fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}/", self.port())
+        format!("redis://{}/", self.addr)
     }
 
     /// Sets the state of the direction from clients to the target.

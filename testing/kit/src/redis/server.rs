@@ -4,8 +4,10 @@
 //! The port stays reserved while the server is down, so it can restart on the same port.
 
 use std::fs::OpenOptions;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{env, fs, io, process};
@@ -39,7 +41,9 @@ pub(super) const BUS_OFFSET: u16 = 10_000;
 #[derive(Debug)]
 pub struct RedisServer {
     builder: RedisBuilder,
-    port: ReservedPort,
+    host: Ipv4Addr,
+    /// Servers at other loopback addresses may share it.
+    port: Arc<ReservedPort>,
     _bus_port: Option<ReservedPort>,
     dir: TempDir,
     process: Mutex<Option<Watched>>,
@@ -66,20 +70,42 @@ impl RedisServer {
             } else {
                 (ReservedPort::take(), None)
             };
-            let server = Self {
-                builder: builder.clone(),
-                port,
-                _bus_port: bus_port,
-                dir: TempDir::new("redis"),
-                process: Mutex::default(),
-                is_paused: AtomicBool::new(false),
-            };
+            let server = Self::new(builder.clone(), Ipv4Addr::LOCALHOST, Arc::new(port), bus_port);
             match server.launch() {
                 Ok(()) => return server,
                 Err(why) => log = why,
             }
         }
         panic!("redis-server does not start: {log}");
+    }
+
+    /// Starts an empty server with the same configuration and port at another loopback address, such as 127.0.0.2. It
+    /// stands for another machine, to which a host name can move. Only Linux has such addresses by default.
+    #[must_use]
+    pub fn twin_at(&self, host: Ipv4Addr) -> Self {
+        assert!(host.is_loopback() && host != self.host, "{host} is no other loopback address");
+        let builder = self.builder.clone().config("bind", &host.to_string());
+        let twin = Self::new(builder, host, Arc::clone(&self.port), None);
+        twin.restart();
+        twin
+    }
+
+    /// A server that does not run yet.
+    fn new(
+        builder: RedisBuilder,
+        host: Ipv4Addr,
+        port: Arc<ReservedPort>,
+        bus_port: Option<ReservedPort>,
+    ) -> Self {
+        Self {
+            builder,
+            host,
+            port,
+            _bus_port: bus_port,
+            dir: TempDir::new("redis"),
+            process: Mutex::default(),
+            is_paused: AtomicBool::new(false),
+        }
     }
 
     /// The URL for clients, with the password of the default user if there is one.
@@ -97,14 +123,14 @@ impl RedisServer {
         format!("{}{}/", self.builder.url_start("", Some((user, password))), self.addr())
     }
 
-    /// The port on 127.0.0.1. It does not change when the server restarts.
+    /// The port. It does not change when the server restarts.
     pub fn port(&self) -> u16 {
         self.port.port()
     }
 
     /// The address of the server.
-    pub fn addr(&self) -> std::net::SocketAddr {
-        self.port.addr()
+    pub fn addr(&self) -> SocketAddr {
+        (self.host, self.port()).into()
     }
 
     /// The directory with the data, the configuration and the log.

@@ -1,4 +1,4 @@
-//! C libraries that are preloaded into a process, to change its clock, to record its syncs or to delay its DNS.
+//! C libraries that are preloaded into a process, to change its clock, to record its syncs or to answer its DNS.
 //!
 //! They are compiled with `cc` on first use and stored next to the test program.
 
@@ -24,7 +24,7 @@ pub(crate) static CLOCK: Shim = Shim::new("clock", include_str!("clock.c"));
 /// Records in the directory `TESTKIT_SYNCED` how much of the append-only file is synced.
 pub(crate) static DISK: Shim = Shim::new("disk", include_str!("disk.c"));
 
-/// Resolves the names in `.test`, after the delay in the file `TESTKIT_DNS`.
+/// Resolves the names in `.test`, by the file `TESTKIT_DNS`.
 pub(crate) static DNS: Shim = Shim::new("dns", include_str!("dns.c"));
 
 impl Shim {
