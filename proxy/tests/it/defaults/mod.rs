@@ -1,6 +1,16 @@
 //! Hazard: an ordinary event gives a lock a second holder, although the URL has no word that accepts this.
 
+mod addresses;
+mod balancers;
+mod clock_jumps;
+mod deployments;
+mod lock;
 mod old_servers;
+mod planned_changes;
+mod restarts;
+mod site;
+mod stale_dns;
+mod successors;
 mod trust;
 
 use std::time::Duration;

@@ -1,16 +1,15 @@
 //! An address moves to another server, and the old one runs on.
 
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use everlock_testkit::{ProcessUnderTest, RedisServer, TestDns, eventually};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
+use super::site::OTHER_MACHINE;
 use super::{ask, everlock, pause, replica_of, succeeds};
 use crate::support::{BINARY, Proxy, SOON, words};
 
-const OTHER_MACHINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// The lease is the maximum lease, and one proxy stays on the old server for nearly all of the stale time.
 const LIMITS: &str = "init=4s&stale=10s";
 const LEASE: Duration = Duration::from_secs(4);
