@@ -11,8 +11,9 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
-/// The next address is tried if the last one has not answered within this time, as in RFC 8305.
-const NEXT_AFTER: Duration = Duration::from_millis(250);
+/// The other addresses are tried if the first one has not answered within this time. They are tried at once, since the
+/// whole attempt may have only a second, however many of them are dead.
+const OTHERS_AFTER: Duration = Duration::from_millis(250);
 
 /// The first of these addresses for which `open` succeeds, and its result. The error is that of the last one.
 pub(super) async fn first_that_answers<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
@@ -21,31 +22,30 @@ pub(super) async fn first_that_answers<T, E: From<io::Error>, F: Future<Output =
     open: impl Fn(SocketAddr) -> F,
 ) -> Result<(SocketAddr, T), E> {
     let preferred = addresses.iter().copied().find(|it| Some(it.ip()) == last_good);
-    let others = addresses.iter().copied().filter(|it| Some(*it) != preferred);
-    let mut left = preferred.into_iter().chain(others).collect::<Vec<_>>().into_iter();
-    let mut attempts = FuturesUnordered::new();
-    let mut failure = io::Error::other("the host has no address").into();
+    let first = preferred.or_else(|| addresses.first().copied());
+    let mut others: Vec<_> = addresses.iter().copied().filter(|it| Some(*it) != first).collect();
     let attempt = |address| {
         let opening = open(address);
         async move { (address, opening.await) }
     };
+    let mut attempts: FuturesUnordered<_> = first.map(attempt).into_iter().collect();
+    let mut failure = io::Error::other("the host has no address").into();
     let (address, opened) = loop {
-        attempts.extend(left.next().map(attempt));
-        let ended = tokio::select! {
+        tokio::select! {
             biased;
-            ended = attempts.next() => ended,
-            () = sleep(NEXT_AFTER), if left.len() > 0 => continue,
-        };
-        match ended {
-            Some((address, Ok(opened))) => break (address, opened),
-            Some((_, Err(error))) => failure = error,
-            None => return Err(failure),
+            ended = attempts.next() => match ended {
+                Some((address, Ok(opened))) => break (address, opened),
+                Some((_, Err(error))) => failure = error,
+                None => return Err(failure),
+            },
+            () = sleep(OTHERS_AFTER), if !others.is_empty() => {}
         }
+        attempts.extend(others.drain(..).map(attempt));
     };
     drop(attempts);
     // A server that restarts may have begun to listen between the two attempts.
     if let Some(preferred) = preferred.filter(|it| *it != address)
-        && let Ok(Ok(opened)) = timeout(NEXT_AFTER, open(preferred)).await
+        && let Ok(Ok(opened)) = timeout(OTHERS_AFTER, open(preferred)).await
     {
         return Ok((preferred, opened));
     }
@@ -85,8 +85,15 @@ mod tests {
         assert_eq!(chosen(2, "a").await, (Some(2), vec![2]));
         assert_eq!(chosen(9, "a").await, (Some(1), vec![1]));
         assert_eq!(chosen(2, "hhah").await, (Some(3), vec![2, 1, 3, 2]));
-        assert_eq!(chosen(2, "rar").await, (Some(1), vec![2, 1, 2]));
-        assert_eq!(chosen(2, "raa").await, (Some(2), vec![2, 1, 2]));
+        assert_eq!(chosen(2, "rahr").await, (Some(1), vec![2, 1, 3, 2]));
+        assert_eq!(chosen(2, "raha").await, (Some(2), vec![2, 1, 3, 2]));
         assert_eq!(chosen(2, "rrr").await, (None, vec![2, 1, 3]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn further_dead_addresses_add_no_delay() {
+        let began = tokio::time::Instant::now();
+        assert_eq!(chosen(9, "hha").await.0, Some(3));
+        assert!(began.elapsed() < 2 * OTHERS_AFTER);
     }
 }
