@@ -32,7 +32,7 @@ pub struct Pause {
     pub cause: Option<Cause>,
     /// Whether the node has a format in which holders reclaim their locks.
     pub has_reclaims: bool,
-    /// Whether this client refuses reclaims, since an old primary may still grant locks.
+    /// Whether this client or the node refuses reclaims, since an old primary may still grant locks.
     pub forbids_reclaims: bool,
     /// The number of all groups of nodes.
     pub all_groups: usize,
@@ -66,7 +66,7 @@ impl Pause {
             left: *left,
             cause: stored.marker.cause,
             has_reclaims: stored.has_reclaims(),
-            forbids_reclaims: node.forbids_reclaims(),
+            forbids_reclaims: node.forbids_reclaims() || stored.has_closed_reclaims(marked.time),
             all_groups: 1,
             groups: vec![waits.iter().map(|(_, node)| Arc::clone(node)).collect()],
         })

@@ -72,6 +72,11 @@ impl CachedMarker {
         })
     }
 
+    /// See [`StoredMarker::has_closed_reclaims`].
+    pub(crate) fn has_closed_reclaims(&self) -> bool {
+        self.marker.as_ref().is_some_and(|stored| stored.has_closed_reclaims(self.time))
+    }
+
     /// Whether a marker differs from this one in a way that the client must follow.
     pub(crate) fn is_news(&self, new: Option<&StoredMarker>) -> bool {
         self.marker.as_ref().zip(new).is_some_and(|(old, new)| {

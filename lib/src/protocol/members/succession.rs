@@ -44,6 +44,10 @@ const UNFENCED: &str = "holders can't keep their locks through this failover, si
 const MAY_HAVE_MOVED: &str = "holders can't keep their locks through this client, since the address may have moved \
     from a server that still grants them: add ?failover=fenced to the URL (with & after another parameter, and before \
     any #) if an old server always stops before its address moves";
+/// The same if only another client has seen that.
+pub(crate) const SEEN_TO_MOVE: &str = "holders can't keep their locks through this pause, since another client has \
+    seen the address move from a server that may still grant them: add ?failover=fenced to the URL (with & after \
+    another parameter, and before any #) if an old server always stops before its address moves";
 
 /// The warning for a URL with `pause`, if a stale address may lead to an old primary.
 pub(crate) const PAUSE_BESIDE_OLD_PRIMARY: &str = "this server has a replica or was one, and the URL has \

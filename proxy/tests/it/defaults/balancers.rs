@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::lock::{Lock, SECOND, keep_busy};
+use super::lock::{Lock, SECOND, USUAL_LEASE, keep_busy, until};
 use super::site::{Site, restart, servers, stop};
-use crate::support::{Proxy, SOON};
+use crate::support::{Answer, Proxy, SOON};
 
 const LEASE: Duration = Duration::from_secs(3);
 
@@ -92,4 +92,20 @@ async fn a_standby_that_ran_beside_the_old_server_is_no_restart_although_the_con
 #[tokio::test(flavor = "multi_thread")]
 async fn three_standbys_that_ran_beside_the_old_servers_are_no_restart_either() {
     standbys_have_run_for_long(3).await;
+}
+
+/// To these two clients, the standby looks like a server that has restarted.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_proxy_and_the_status_say_that_holders_lose_their_locks_to_a_standby() {
+    let (standby, old) = (RedisServer::start(), RedisServer::start());
+    let balancer = FaultProxy::in_front_of(&old).await;
+    let site = Site::new(vec![balancer.url()], USUAL_LEASE).with_init().initialised().await;
+    let running = site.running_proxy().await;
+    let (_busy, lock) = (keep_busy(&running), Lock::held("job", &running, USUAL_LEASE).await);
+    balancer.move_to(&standby);
+    let is_true = async || site.run("cluster status").await.1.contains("holders can't renew");
+    assert!(eventually(SOON, is_true).await, "{}", site.run("cluster status").await.1);
+    let new = site.proxy().await;
+    let names_cause = |answer: &Answer| answer.message().contains("has seen the address move");
+    until(&new, SOON, async || lock.renew(&new, USUAL_LEASE).await, names_cause).await;
 }

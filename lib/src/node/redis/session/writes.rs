@@ -25,6 +25,7 @@ use crate::node::redis::scripts::begin;
 use crate::node::{Purpose, ReplySender};
 use crate::protocol::members::marker::MAX_MAX_LEASE;
 use crate::protocol::members::marker::stored::{Marked, StoredMarker};
+use crate::protocol::members::succession::SEEN_TO_MOVE;
 use crate::protocol::node_state::Reading;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
@@ -242,6 +243,8 @@ impl Session<'_> {
     fn restrict(&self, op: &Op, vote: &mut Vote, is_late: bool, now: Moment) -> bool {
         if let Some(fault) = self.reclaim_refusal(op) {
             *vote = Vote::Failed(Fault { maybe_done: true, ..fault });
+        } else if matches!(op, Op::Reclaim { .. }) && self.marker.has_closed_reclaims() {
+            *vote = Vote::Failed(Fault::maybe_executed(FaultKind::FailedOver, SEEN_TO_MOVE));
         }
         self.withhold(op, vote, now);
         if is_late && self.look_ups.covers(op, now) {

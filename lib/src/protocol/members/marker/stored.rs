@@ -151,6 +151,13 @@ impl StoredMarker {
         matches!(phase, Some(Phase::VotesFrom { time, .. }) if now < time) && self.has_reclaims()
     }
 
+    /// Whether such a node takes no reclaims, since some client has seen a sign that an old server still grants locks.
+    pub(crate) fn has_closed_reclaims(&self, now: WallTime) -> bool {
+        let is_closed =
+            |it: &Recovery| it.reclaims_from.is_none() && now < it.settings.protected_until;
+        self.is_paused(now) && self.recovery.as_ref().is_some_and(is_closed)
+    }
+
     /// See [`ClusterSettings::has_reclaims`].
     pub(crate) fn has_reclaims(&self) -> bool {
         self.settings().is_some_and(ClusterSettings::has_reclaims)
