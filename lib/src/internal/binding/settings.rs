@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::faults::lasts;
 use crate::api::{Redlock, RedlockBuilder};
 use crate::config::NodeTls;
 use crate::config::scope::{GivenScope, Spelling};
@@ -79,8 +80,12 @@ impl ClientSettings {
         builder.prefix("").spelling(self.spelling).node_tls(tls).in_own_runtime()
     }
 
-    /// Replaces the advice for empty nodes by one that suits these URLs, and a user without the program.
+    /// Replaces the advice for empty nodes by one that suits these URLs, and a user without the program. A Redis
+    /// Cluster that is out of reach for a wrong setting is no outage.
     pub(super) fn explain(&self, error: ConfigError) -> ConfigError {
+        if matches!(error, ConfigError::Unreachable { .. }) && lasts(&error.to_fault()) {
+            return ConfigError::CannotInitialise { problem: error.to_string() };
+        }
         if error != ConfigError::NotInitialised {
             return error;
         }

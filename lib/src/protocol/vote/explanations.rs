@@ -59,7 +59,7 @@ impl Fault {
         self.needs_operator() || self.is_of_tls() || is_strange
     }
 
-    fn is_of_tls(&self) -> bool {
+    pub(crate) fn is_of_tls(&self) -> bool {
         ["peer certificate", "fatal alert", "without TLS"].iter().any(|it| self.detail.contains(it))
     }
 
