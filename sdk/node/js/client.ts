@@ -1,7 +1,7 @@
 /** The client: the HTTP client's class, with the addon in place of a proxy. */
 
 import { brand } from "../../typescript/src/brand.js";
-import { Everlock as Base, type Environment, variableOf } from "../../typescript/src/client.js";
+import { Everlock as Base, type Environment, checkRoutine, variableOf } from "../../typescript/src/client.js";
 import { ConfigurationError } from "../../typescript/src/errors.js";
 import type { Lock } from "../../typescript/src/lock.js";
 import { isGiven } from "../../typescript/src/names.js";
@@ -23,7 +23,7 @@ const inMemory = new Map<string, NativeClient>();
 /**
  * Locks on one Redis server, or on a quorum of independent ones. It connects at its first call.
  *
- * Create one client and use it everywhere. It needs no `close`: an idle client does not keep the process alive.
+ * Create one client and use it everywhere. An idle client needs no `close`, and does not keep the process alive.
  *
  * @example
  * ```ts
@@ -75,8 +75,9 @@ export class Everlock extends Base {
    *
    * A release that fails is not an error: it is reported to the client's `onReleaseFailure`.
    */
-  override withLock<T>(options: LockOptions, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
-    return super.withLock(options, (lock) => {
+  override async withLock<T>(options: LockOptions, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
+    checkRoutine(routine);
+    return await super.withLock(options, (lock) => {
       // Grants arrive in batches, and the routine of an earlier one may have blocked the event loop since.
       if (!lock.isHeld) {
         throw errorOf({ acquired: false, code: "unavailable", message: TOO_LATE }, lock.key);
@@ -100,10 +101,10 @@ function serviceOf(options: ClientOptions): Service {
   const settings = { prefix: prefixOf(options), isPatient: options.retry !== false && !isGiven(options.patienceMs), warnings };
   if (native.urls !== null) {
     checkPrefixVariable(options);
-    return nativeService({ ...settings, client: port().client(native, warnings) });
+    return nativeService({ ...settings, isInMemory: false, client: port().client(native, warnings) });
   }
   const scope = JSON.stringify([options.globalPrefix ?? "Evermind", options.globalPrefix === "" || (options.identity ?? "anonymous")]);
   const client = inMemory.get(scope) ?? port().client(native, warnings);
   inMemory.set(scope, client);
-  return nativeService({ ...settings, client });
+  return nativeService({ ...settings, isInMemory: true, client });
 }

@@ -7,6 +7,7 @@
  * - The port gives its number to no other lock until this one is released or collected.
  */
 
+import { AsyncResource } from "node:async_hooks";
 import { untilAborted } from "../../typescript/src/clock.js";
 import { EverlockError, InvalidRequestError, type LockLostError, NotHeldError, UnavailableError } from "../../typescript/src/errors.js";
 import { describe } from "../../typescript/src/names.js";
@@ -60,6 +61,8 @@ export class NativeHold implements Acquisition, Holder {
   readonly #options: LockOptions;
   readonly #onReleaseFailure: OnReleaseFailure;
   readonly #staysUntil: number;
+  /** The asynchronous context of the call that has acquired the lock. */
+  readonly #context = new AsyncResource("EverlockLock", { requireManualDestroy: true });
   /** Most locks are released without a look at their signal, which is costly. */
   #lost: AbortController | undefined;
   #loss: LockLostError | undefined;
@@ -214,10 +217,9 @@ export class NativeHold implements Acquisition, Holder {
 
   /** Makes a call that the end of the lock cancels, and so does this signal. */
   #change<T>(operation: Change, millis: number, signal?: AbortSignal): Promise<Outcome<T>> {
-    const call = this.#port.change<T>(this.#number, operation, millis);
-    (this.#calls ??= new Set()).add(call.number);
-    const outcome = signal === undefined ? call.outcome : this.#port.cancellable(call, signal);
-    return outcome.finally(() => this.#calls?.delete(call.number));
+    const { number, outcome } = this.#port.cancellable(signal, () => this.#port.change<T>(this.#number, operation, millis));
+    (this.#calls ??= new Set()).add(number);
+    return outcome.finally(() => this.#calls?.delete(number));
   }
 
   #convert({ permit, ...fields }: Converted): Granted {
@@ -284,11 +286,15 @@ export class NativeHold implements Acquisition, Holder {
   #check(): void {
     const cause = this.#isEnded ? null : this.#port.native.loss(this.#number);
     if (cause !== null) {
-      this.loseFor(cause);
+      this.#loseFor(cause);
     }
   }
 
-  loseFor(cause: LossCause): void {
+  onLoss(cause: LossCause): void {
+    this.#context.runInAsyncScope(() => this.#loseFor(cause));
+  }
+
+  #loseFor(cause: LossCause): void {
     if (cause === "expired" && this.#options.renew === false) {
       this.#lose("its lease ended");
     } else {
@@ -307,6 +313,9 @@ export class NativeHold implements Acquisition, Holder {
   }
 
   #end(): void {
+    if (!this.#isEnded) {
+      this.#context.emitDestroy();
+    }
     this.#isEnded = true;
     this.#calls?.forEach((call) => this.#port.native.cancel(call));
     this.#onEnd?.();

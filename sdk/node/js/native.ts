@@ -6,7 +6,7 @@ export interface NativeClient {
 }
 
 /** The calls of a client. */
-export type Operation = "acquire" | "lock" | "extend" | "release" | "status" | "list" | "revoke" | "settle";
+export type Operation = "acquire" | "lock" | "extend" | "release" | "status" | "list" | "revoke" | "settle" | "close";
 
 /** The calls of a lock. */
 export type Change = "extend" | "setTimeLimit" | "upgrade" | "downgrade" | "release";
@@ -14,8 +14,10 @@ export type Change = "extend" | "setTimeLimit" | "upgrade" | "downgrade" | "rele
 /** Why a lock is lost. */
 export type LossCause = "expired" | "gone" | "revoked" | "time_limit" | "max_hold";
 
-/** The library, for one event loop. */
+/** The library, for one evaluation of this package. */
 export interface NativePort {
+  listen(wake: (() => void) | undefined, keepsAlive: boolean): void;
+  wake(): void;
   client(number: number, options: string): NativeClient;
   call(number: number, client: NativeClient, operation: Operation, body: string): void;
   change(number: number, lock: number, operation: Change, millis: number): void;
@@ -24,10 +26,9 @@ export interface NativePort {
   remaining(lock: number): number;
   loss(lock: number): LossCause | null;
   disown(lock: number): void;
-  finish(): void;
 }
 
 /** What the addon exports. */
 export interface Addon {
-  readonly Port: new (wake: () => void) => NativePort;
+  readonly Port: new () => NativePort;
 }

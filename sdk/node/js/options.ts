@@ -56,8 +56,8 @@ export const OPTIONS: Synonyms<ClientOptions> = {
 /** A hundred years, which is the addon's longest wait. JSON has no `Infinity`. */
 export const FOREVER: number = 100 * 365 * 86_400_000;
 
-/** Other commas belong to a password, or to the hosts of one URL. */
-const BETWEEN_URLS = /[,\s]+(?=[a-z+]+:\/\/)/i;
+/** Other commas belong to a password, or to the hosts of one URL. Without its first part, a search would begin again at each space. */
+const BETWEEN_URLS = /(?<![,\s])[,\s]+(?=[a-z+]+:\/\/)/i;
 const MEMORY = "memory://";
 const EXAMPLE = "redis://127.0.0.1:6379?init=30s";
 const OWN_CONNECTIONS = "The client opens its own connections";
@@ -99,7 +99,7 @@ function isUrls(value: unknown): value is Urls {
 
 /** The fields of `Options` in `src/client.rs`. For locks in memory, `urls` is null. */
 export function nativeOptions(options: ClientOptions): { readonly urls: string[] | null } {
-  const { globalPrefix, identity, nodeTimeoutMs, certFile, keyFile, onWarning, onReleaseFailure } = options;
+  const { globalPrefix, identity, nodeTimeoutMs, certFile, keyFile } = options;
   const patienceMs = options.patienceMs === Infinity ? FOREVER : options.patienceMs;
   const urls = urlsOf(options.endpoint);
   for (const [name, value] of Object.entries({ nodeTimeoutMs, patienceMs })) {
@@ -110,11 +110,6 @@ export function nativeOptions(options: ClientOptions): { readonly urls: string[]
   for (const [name, value] of Object.entries({ globalPrefix, identity })) {
     if (isGiven(value) && typeof value !== "string") {
       throw new ConfigurationError(`${name} is ${describe(value)}: it takes a string`);
-    }
-  }
-  for (const [name, value] of Object.entries({ onWarning, onReleaseFailure })) {
-    if (isGiven(value) && typeof value !== "function") {
-      throw new ConfigurationError(`${name} is ${describe(value)}: it takes a function`);
     }
   }
   for (const [name, form] of Object.entries(IN_THE_URL)) {

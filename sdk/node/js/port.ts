@@ -1,13 +1,14 @@
 /**
- * The connection of this event loop to the library's thread: it numbers the calls, and hands out their outcomes.
+ * The connection of this module to the library's thread: it numbers the calls, and hands out their outcomes.
  *
  * Invariants:
  * - The process stays alive while a call is under way, and for nothing else.
- * - An exit waits for the releases, also for those that a later listener of `exit` begins.
+ * - Without a call or a held lock, the addon refers to nothing here. So Jest and development servers, which evaluate
+ *   a package again and again, can collect this one. Warnings then wait for the next call.
+ * - It uses no timer, since tests replace those.
  */
 
-import { setInterval } from "node:timers";
-import { MAX_DELAY } from "../../typescript/src/clock.js";
+import { onAbort } from "../../typescript/src/abort.js";
 import { ConfigurationError } from "../../typescript/src/errors.js";
 import type { Warnings } from "../../typescript/src/warnings.js";
 import { loadAddon } from "./load.js";
@@ -26,7 +27,7 @@ export type Outcome<T> = readonly [kind: "done", call: number, body: T] | readon
 type Event =
   | Outcome<never>
   | readonly [kind: "lost", lock: number, cause: LossCause | null]
-  | readonly [kind: "warning", client: number, text: string];
+  | readonly [kind: "warning", client: number, warning: readonly [text: string, ageInSeconds: number]];
 
 /** A call in progress. Its outcome never rejects. */
 export interface Call<T> {
@@ -49,8 +50,14 @@ interface Entry {
 
 /** What hears of the loss of a lock. */
 export interface Holder {
-  loseFor(cause: LossCause): void;
+  onLoss(cause: LossCause): void;
 }
+
+/** What the addon keeps alive, so that it can deliver its events. Each level includes those below it. */
+const KEEPS = { nothing: 0, module: 1, process: 2 } as const;
+
+/** From this age on, in seconds, a warning says when it arose. */
+const STALE_AFTER = 5;
 
 let shared: Port | undefined;
 
@@ -61,20 +68,13 @@ export function port(): Port {
 
 /** See {@link port}. */
 export class Port {
-  readonly native: NativePort = new (loadAddon().Port)(() => this.#collect());
+  readonly native: NativePort = new (loadAddon().Port)();
   readonly #entries = new Numbers<Entry>();
   readonly #collected = new FinalizationRegistry<number>((client) => this.#entries.delete(client));
-  readonly #keepAlive = setInterval(() => {}, MAX_DELAY).unref();
-  /** The number of calls that are under way. */
+  /** The number of calls that are under way, and that of the locks that are held. */
   #calls = 0;
-  #isExiting = false;
-
-  constructor() {
-    process.on("exit", () => {
-      this.#isExiting = true;
-      this.native.finish();
-    });
-  }
+  #holders = 0;
+  #keeps: number = KEEPS.nothing;
 
   /** Throws a {@link ConfigurationError} if the library refuses these options. */
   client(options: object, warnings: Warnings): NativeClient {
@@ -109,29 +109,67 @@ export class Port {
     await Promise.all(this.#entries.values().map(({ operation, outcome }) => operation === "release" && outcome));
   }
 
-  /** Waits for a call that this signal cancels. It rejects with the signal's reason, unless the call has succeeded anyway. */
-  async cancellable<T>({ number, outcome }: Call<T>, signal: AbortSignal): Promise<Outcome<T>> {
-    const cancel = (): void => this.native.cancel(number);
-    signal.addEventListener("abort", cancel);
-    const ended = await outcome;
-    signal.removeEventListener("abort", cancel);
-    if (ended[0] === "failed") {
-      signal.throwIfAborted();
+  /**
+   * Begins a call that this signal cancels. Its outcome rejects with the signal's reason, unless the call has succeeded
+   * anyway. The signal is used before anything is sent, so no exception leaves a call behind.
+   */
+  cancellable<T>(signal: AbortSignal | undefined, begin: () => Call<T>): Call<T> {
+    if (signal === undefined) {
+      return begin();
     }
-    return ended;
+    signal.throwIfAborted();
+    let call: Call<T>;
+    const stopListening = onAbort(signal, () => this.native.cancel(call.number));
+    try {
+      call = begin();
+    } catch (error) {
+      stopListening();
+      throw error;
+    }
+    const outcome = call.outcome.then((ended) => {
+      stopListening();
+      if (ended[0] === "failed") {
+        signal.throwIfAborted();
+      }
+      return ended;
+    });
+    return { number: call.number, outcome };
   }
 
   /** Keeps the holder of a lock, and tells it of a loss. Without a holder, it keeps only the number. */
   watch(lock: number, holder: Holder | undefined): void {
     const entry = this.#entries.get(lock);
     if (entry !== undefined) {
+      this.#holders += Number(holder !== undefined) - Number(entry.holder !== undefined);
       entry.holder = holder;
+      if (this.#calls === 0) {
+        this.#adjust();
+      }
     }
   }
 
   /** Frees the number of a lock. */
   forget(lock: number): void {
+    this.watch(lock, undefined);
     this.#entries.delete(lock);
+  }
+
+  #needs(): number {
+    if (this.#calls > 0) {
+      return KEEPS.process;
+    }
+    return this.#holders > 0 ? KEEPS.module : KEEPS.nothing;
+  }
+
+  /** A change is costly, and the next call often follows at once. So the addon keeps less only after a turn without events. */
+  #adjust(mayLower: boolean = false): void {
+    const needs = this.#needs();
+    if (needs > this.#keeps || (needs < this.#keeps && mayLower)) {
+      this.native.listen(needs === KEEPS.nothing ? undefined : () => this.#collect(), needs === KEEPS.process);
+      this.#keeps = needs;
+    } else if (needs < this.#keeps) {
+      this.native.wake();
+    }
   }
 
   #add(number: number, operation: Entry["operation"]): Entry {
@@ -141,31 +179,26 @@ export class Port {
   }
 
   #begun<T>(number: number, operation: Operation | Change): Call<T> {
-    if (this.#isExiting) {
-      this.native.finish();
-    } else if (this.#calls === 0) {
-      this.#keepAlive.ref();
-    }
     this.#calls += 1;
+    this.#adjust();
     const entry = this.#add(number, operation);
     entry.outcome = new Promise((resolve) => (entry.resolve = resolve));
     return { number, outcome: entry.outcome };
   }
 
   #collect(): void {
-    for (const event of JSON.parse(this.native.collect()) as Event[]) {
+    const events = JSON.parse(this.native.collect()) as Event[];
+    for (const event of events) {
       const entry = this.#entries.get(event[1]);
       if (event[0] === "lost") {
-        entry?.holder?.loseFor(event[2] ?? "gone");
+        entry?.holder?.onLoss(event[2] ?? "gone");
       } else if (event[0] === "warning") {
-        reportLater(entry?.warnings?.deref(), event[2]);
+        reportLater(entry?.warnings?.deref(), ...event[2]);
       } else if (entry !== undefined) {
         this.#end(entry, event);
       }
     }
-    if (this.#calls === 0) {
-      this.#keepAlive.unref();
-    }
+    this.#adjust(events.length === 0);
   }
 
   #end(entry: Entry, outcome: Outcome<never>): void {
@@ -178,7 +211,7 @@ export class Port {
   }
 }
 
-/** If `onWarning` throws, the rest of the batch must not be lost. */
-function reportLater(warnings: Warnings | undefined, text: string): void {
-  queueMicrotask(() => warnings?.report(text));
+/** The hook must not see a lock whose loss is further on in the same batch. */
+function reportLater(warnings: Warnings | undefined, text: string, age: number): void {
+  void Promise.resolve().then(() => warnings?.report(age < STALE_AFTER ? text : `${age} s ago: ${text}`));
 }

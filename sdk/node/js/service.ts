@@ -22,6 +22,8 @@ type Locked = readonly [uuid: string, token: number, attempts: number, lease: nu
 /** What a client adds to its requests. */
 export interface Settings {
   readonly client: NativeClient;
+  /** Such a client is shared, and its locks would end with its connections. */
+  readonly isInMemory: boolean;
   /** It is empty, or ends with a colon. */
   readonly prefix: string;
   /** Whether a wait outlasts outages, unless it has a number of retries. */
@@ -45,11 +47,7 @@ export function nativeService(settings: Settings): Service {
   function wait<T>(operation: "acquire" | "lock", options: LockOptions, defaultNote?: string): Promise<Outcome<T>> {
     const { key, also, uuid, signal } = options;
     const request = requestOf(options, settings, defaultNote);
-    const send = (): Call<T> => {
-      signal?.throwIfAborted();
-      const call = port().call<T>(client, operation, request);
-      return signal === undefined ? call : { number: call.number, outcome: port().cancellable(call, signal) };
-    };
+    const send = (): Call<T> => port().cancellable(signal, () => port().call<T>(client, operation, request));
     if (!isGiven(uuid)) {
       return send().outcome;
     }
@@ -70,6 +68,11 @@ export function nativeService(settings: Settings): Service {
       }
     }
     return new NativeHold(source, outcome[1], lockedOf(bodyOf(outcome, options.key), options, prefix), options, onReleaseFailure);
+  }
+
+  async function afterReleases(operation: "settle" | "close"): Promise<void> {
+    await Promise.all([port().releases(), releases.settled()]);
+    await port().call(client, operation, {}).outcome;
   }
 
   return {
@@ -95,10 +98,8 @@ export function nativeService(settings: Settings): Service {
       const request = { key: prefix + options.key, acquisition: options.acquisition };
       return ask<RevokeResponse>("revoke", request, options);
     },
-    async settled() {
-      await Promise.all([port().releases(), releases.settled()]);
-      await port().call(client, "settle", {}).outcome;
-    },
+    settled: () => afterReleases("settle"),
+    close: () => afterReleases(settings.isInMemory ? "settle" : "close"),
   };
 }
 
@@ -109,12 +110,11 @@ function withPrefix(options: HeldLock, prefix: string): HeldLock {
 /** The fields of the HTTP API, and those of `Extras` in `src/acquire.rs`. */
 function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }: Settings, defaultNote: string | undefined): object {
   const { key, also, uuid, wait, retryAttempts, maxHold, timeLimit } = options;
-  const note = options.note ?? defaultNote;
   const request = {
     key: prefix + key,
     also: also?.map((other) => prefix + other),
     uuid: isGiven(uuid) ? ownerOf(options) : undefined,
-    note: isGiven(note) ? String(note) : undefined,
+    note: options.note ?? defaultNote,
     lease: options.lease,
     leaseUpTo: options.leaseUpTo,
     wait: wait !== undefined && wait > FOREVER ? FOREVER : wait,

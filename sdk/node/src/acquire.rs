@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::internal::binding::Connection;
+use everlock::internal::binding::{Connection, is_misconfigured};
 use everlock::internal::prelude::*;
 use everlock::internal::{AttemptCounter, CallState, Caller, Locks, Minimum, Spec, Want};
 use everlock::{Error, Grant, Guard, OwnerId, Redlock, Resource};
@@ -16,6 +16,7 @@ use crate::client::max_lease;
 use crate::lock::Uncollected;
 use crate::outcome::{Failure, Outcome, Success, parse, retry_after, text};
 use crate::queue::{Event, Queue};
+use crate::session::Session;
 
 /// A hundred years, which JavaScript sends for a wait without a limit.
 const MAX_WAIT: Duration = Duration::from_hours(24 * 365 * 100);
@@ -71,15 +72,21 @@ impl<'a> Request<'a> {
 }
 
 /// Acquires a lock that nothing renews.
-pub(crate) async fn acquire(connection: &Arc<Connection>, body: &str) -> Outcome {
-    let Request { redlock, locks, spec, config, extras } = Request::read(connection, body).await?;
+pub(crate) async fn acquire(session: &Arc<Session>, body: &str) -> Outcome {
+    let Request { redlock, locks, spec, config, extras } =
+        Request::read(&session.connection, body).await?;
     let state = CallState::new(AttemptCounter::default(), config.place.clone());
     let grant = match redlock.acquire_tentatively(locks, spec, state).await {
         Ok(locks) => locks.take(),
         Err(error) => return Err(refused(config, error)),
     };
     // The caller's own owner may hold the lock from another call, too.
-    let mut unseen = Unseen { redlock: redlock.clone(), grant, is_released: extras.uuid.is_none() };
+    let mut unseen = Unseen {
+        redlock: redlock.clone(),
+        grant,
+        is_released: extras.uuid.is_none(),
+        _session: Arc::clone(session),
+    };
     Ok(Success::Timed(Box::new(move || {
         unseen.keep();
         let Unseen { redlock, grant, .. } = &unseen;
@@ -92,7 +99,7 @@ pub(crate) async fn acquire(connection: &Arc<Connection>, body: &str) -> Outcome
 
 /// Acquires a lock with a guard. It gets the number of this `call`.
 pub(crate) async fn lock(
-    connection: &Arc<Connection>,
+    session: Arc<Session>,
     body: &str,
     queue: Arc<Queue>,
     call: u32,
@@ -100,7 +107,7 @@ pub(crate) async fn lock(
     // The block and the box keep the request out of the future, which each level of the task copies.
     let (locking, config, has_own_uuid) = {
         let Request { redlock, locks, spec, config, extras } =
-            Request::read(connection, body).await?;
+            Request::read(&session.connection, body).await?;
         // A guard chooses its default lease, and covers a minimum hold by itself.
         let mut spec = spec.with_lease(extras.lease.map(duration));
         spec.minimum = Minimum::of(extras.min_hold.map_or_default(duration));
@@ -122,7 +129,7 @@ pub(crate) async fn lock(
     guard.on_lost(move |_| queue.push(Event::Lost(call)));
     let body = text(&locked(&guard, !config.also.is_empty()));
     // The caller's own owner may hold the lock from another call, too.
-    Ok(Success::Locked(Uncollected::new(guard, !has_own_uuid), body))
+    Ok(Success::Locked(Uncollected::new(guard, !has_own_uuid, session), body))
 }
 
 /// The type `Locked` of `js/service.ts`. JavaScript reads it in a third of the time that a whole response takes.
@@ -155,7 +162,7 @@ fn refused(mut config: AcquireConfig, error: Error) -> Failure {
         // As over HTTP, a program may send this `config` again.
         OwnerId::fresh().as_str().clone_into(&mut config.uuid);
     }
-    if matches!(error, Error::Config(_)) {
+    if matches!(error, Error::Config(_)) || is_misconfigured(&error) {
         return error.into();
     }
     let (code, message) = (Code::of(&error), error.to_string().into());
@@ -170,6 +177,7 @@ struct Unseen {
     grant: Grant,
     /// Whether dropping it releases the lock.
     is_released: bool,
+    _session: Arc<Session>,
 }
 
 impl Unseen {

@@ -1,4 +1,4 @@
-//! The calls and the locks of one event loop, by the numbers that JavaScript has given them.
+//! The calls and the locks of one port, by the numbers that JavaScript has given them.
 //!
 //! Invariant: only the library's thread drops a grant or a guard, since that may send commands.
 
@@ -24,10 +24,6 @@ use crate::tasks::{Orders, Task};
 
 /// How long an exit waits for the releases that are under way. Each client then has its own time to drain.
 const CALLS_END_WITHIN: Duration = Duration::from_secs(2);
-/// How long an exit waits in all, however many releases the listeners of `exit` begin one after another.
-const EXIT_WITHIN: Duration = Duration::from_secs(6);
-/// After that time, each further release still has this long, which is enough for a server that works.
-const LAST_CHANCE: Duration = Duration::from_millis(5);
 
 const TOO_LATE: &str =
     "the lock has ended before the event loop had time for it: choose a longer lease or time limit";
@@ -40,15 +36,13 @@ pub(crate) struct Calls {
     running: HashMap<u32, bool, RandomState>,
     locks: HashMap<u32, Lock, RandomState>,
     clients: Vec<Weak<Connection>>,
-    /// For how long the exit has waited so far. It is `None` before the exit.
-    exit_took: Option<Duration>,
 }
 
 impl Calls {
     pub(crate) fn new(runtime: Handle, queue: Arc<Queue>) -> Self {
         let (running, locks) = (HashMap::default(), HashMap::default());
         let orders = Orders::new(&runtime, Arc::clone(&queue));
-        Self { runtime, queue, orders, running, locks, clients: Vec::new(), exit_took: None }
+        Self { runtime, queue, orders, running, locks, clients: Vec::new() }
     }
 
     /// Remembers a client for the exit.
@@ -94,6 +88,17 @@ impl Calls {
         }
     }
 
+    /// See [`Self::disown`].
+    pub(crate) fn disown_all(&mut self) {
+        for (_, lock) in self.locks.drain() {
+            self.orders.give(move |_| lock.disown());
+        }
+    }
+
+    pub(crate) fn has_locks(&self) -> bool {
+        !self.locks.is_empty()
+    }
+
     /// All events, as a JSON array. Each is an array of its kind, its number and a value.
     pub(crate) fn collect(&mut self) -> String {
         let events = self.queue.take();
@@ -105,7 +110,9 @@ impl Calls {
                     Err(Failure(body)) => ("failed", number, body.to_string()),
                 },
                 Event::Lost(number) => ("lost", number, text(&self.lose(number).map(<&str>::from))),
-                Event::Warning(number, line) => ("warning", number, text(&line)),
+                Event::Warning(number, line, since) => {
+                    ("warning", number, text(&(line, since.elapsed().as_secs())))
+                }
             };
             let comma = if all.len() > 1 { "," } else { "" };
             let _ = write!(all, "{comma}[\"{kind}\",{number},{value}]");
@@ -157,29 +164,21 @@ impl Calls {
         self.orders.give(move |_| drop(value));
     }
 
-    /// Ends all waits, and blocks until the nodes have the releases. JavaScript gets no outcome of these calls.
-    pub(crate) fn finish(&mut self) {
+    /// Ends all waits, and drops the sender once the nodes have the releases. JavaScript gets no outcome of these calls.
+    pub(crate) fn finish(&mut self, is_first: bool, sender: mpsc::Sender<()>) {
         self.running.clear();
-        let (clients, is_first) = (self.clients.clone(), self.exit_took.is_none());
-        let (sender, finished) = mpsc::channel::<()>();
+        let clients = self.clients.clone();
         self.orders.give(move |tasks| {
             let finishing = finish(tasks.take_all(), Arc::clone(&tasks.queue), clients, is_first);
-            tokio::spawn(async move {
+            let earlier = tasks.finishing.take();
+            tasks.finishing = Some(tokio::spawn(async move {
                 finishing.await;
+                if let Some(earlier) = earlier {
+                    let _ = earlier.await;
+                }
                 drop(sender);
-            });
+            }));
         });
-        let (began, took) = (Instant::now(), self.exit_took.unwrap_or_default());
-        let _ = finished.recv_timeout(EXIT_WITHIN.saturating_sub(took).max(LAST_CHANCE));
-        self.exit_took = Some(took + began.elapsed());
-    }
-
-    /// The event loop has ended. The process may go on, but nothing works under these locks any more.
-    pub(crate) fn close(&mut self) {
-        for number in self.locks.keys().copied().collect::<Vec<_>>() {
-            self.disown(number);
-        }
-        self.finish();
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
 
 use everlock::Redlock;
 use everlock::internal::binding::{ClientSettings, Connection, File, warnings_to};
@@ -19,6 +21,8 @@ use tracing::Dispatch;
 
 use crate::outcome::parse;
 use crate::queue::{Event, Queue};
+use crate::replaced::{Slot, replace_with};
+use crate::session::Session;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -102,11 +106,14 @@ impl Observer for Warnings {
     }
 }
 
-/// A client, which connects at its first call. Its connections end when JavaScript collects it.
+/// A client, which connects at its first call, and again at the first call after `close`.
 #[napi]
 pub struct Client {
-    pub(crate) connection: Arc<Connection>,
-    runtime: Handle,
+    /// It is empty before these calls.
+    session: Rc<Slot>,
+    /// Its options, until its first call. A client in memory has none, since its session has its locks.
+    options: Option<String>,
+    new_session: Box<dyn Fn() -> Arc<Session>>,
 }
 
 impl Client {
@@ -118,20 +125,35 @@ impl Client {
         options: &str,
     ) -> Result<Self, String> {
         let settings = parse::<Options>(options).map_err(|invalid| invalid.message)?.settings()?;
-        let queue = Arc::clone(queue);
-        let warn = move |line| queue.push(Event::Warning(number, line));
-        let observer = Arc::new(Warnings(warnings_to(warn.clone()), TracingObserver::new()));
-        let connection =
-            Connection::new(Arc::new(settings), Arc::default(), observer, move |line| {
-                warn(line.to_owned());
-            });
-        Ok(Self { connection, runtime: runtime.clone() })
+        let options = settings.urls.is_some().then(|| options.to_owned());
+        let (settings, has_started) = (Arc::new(settings), Arc::<AtomicBool>::default());
+        let (runtime, queue) = (runtime.clone(), Arc::clone(queue));
+        let warn = move |line| queue.push(Event::Warning(number, line, Instant::now()));
+        let new_session = move || {
+            let observer = Arc::new(Warnings(warnings_to(warn.clone()), TracingObserver::new()));
+            let (settings, has_started) = (Arc::clone(&settings), Arc::clone(&has_started));
+            let warn = warn.clone();
+            let connection =
+                Connection::new(settings, has_started, observer, move |it| warn(it.to_owned()));
+            Session::new(connection, runtime.clone())
+        };
+        Ok(Self { session: Rc::default(), options, new_session: Box::new(new_session) })
     }
-}
 
-impl Drop for Client {
-    fn drop(&mut self) {
-        let connection = Arc::clone(&self.connection);
-        self.runtime.spawn(async move { connection.drain().await });
+    /// The present session. `on_new` gets the connection of a new one.
+    pub(crate) fn session(&mut self, on_new: impl FnOnce(&Arc<Connection>)) -> Arc<Session> {
+        if let Some(options) = self.options.take() {
+            replace_with(options, &self.session);
+        }
+        Arc::clone(self.session.borrow_mut().get_or_insert_with(|| {
+            let session = (self.new_session)();
+            on_new(&session.connection);
+            session
+        }))
+    }
+
+    /// Leaves the present session to the calls and locks that have it.
+    pub(crate) fn leave_session(&self) {
+        self.session.take();
     }
 }

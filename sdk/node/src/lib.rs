@@ -14,9 +14,12 @@
 mod acquire;
 mod calls;
 mod client;
+mod exit;
 mod lock;
 mod outcome;
 mod port;
 mod queue;
+mod replaced;
+mod session;
 mod steps;
 mod tasks;

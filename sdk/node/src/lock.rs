@@ -7,22 +7,26 @@ use everlock::internal::prelude::*;
 use everlock::{Error, Guard, Held};
 use tokio::sync::Mutex;
 
+use crate::session::Session;
+
 /// A guard that JavaScript has not collected yet. No work has run under it, so dropping it also ends its minimum hold.
 pub(crate) struct Uncollected {
     guard: Option<Guard>,
     /// Whether dropping it releases the lock. Otherwise that ends with its lease.
     is_released: bool,
+    session: Arc<Session>,
 }
 
 impl Uncollected {
-    pub(crate) fn new(guard: Guard, is_released: bool) -> Self {
-        Self { guard: Some(guard), is_released }
+    pub(crate) fn new(guard: Guard, is_released: bool, session: Arc<Session>) -> Self {
+        Self { guard: Some(guard), is_released, session }
     }
 
     /// Fails if the lock has ended while it waited for the event loop.
     pub(crate) fn collect(mut self) -> Result<Lock, Self> {
         let Some(guard) = self.guard.take_if(|guard| guard.is_valid()) else { return Err(self) };
-        Ok(Lock { held: guard.held(), guard: Arc::new(Mutex::new(Some(guard))) })
+        let (held, guard) = (guard.held(), Arc::new(Mutex::new(Some(guard))));
+        Ok(Lock { held, guard, _session: Arc::clone(&self.session) })
     }
 }
 
@@ -43,6 +47,7 @@ pub(crate) struct Lock {
     pub(crate) held: Held,
     /// It is empty after a release, and after a downgrade that has failed.
     guard: Arc<Mutex<Option<Guard>>>,
+    _session: Arc<Session>,
 }
 
 impl Lock {

@@ -1,5 +1,6 @@
 //! How a call has ended. Its JSON is the body that the HTTP API would send.
 
+use everlock::internal::binding::is_misconfigured;
 use everlock::internal::prelude::*;
 use everlock::{ConfigError, Error, Held};
 use everlock_api::{Code, Invalid, free_in, millis_up};
@@ -48,6 +49,24 @@ impl Failure {
     pub(crate) fn new(code: &str, message: &str) -> Self {
         Self(json!({ "code": code, "message": message }))
     }
+
+    /// The failure of a call of a lock. To its holder, a wrong setting is an outage, in which the renewals go on.
+    pub(crate) fn of_lock(error: Error) -> Self {
+        if let Error::Config(error) = error {
+            return error.into();
+        }
+        let mut failure = Self::new(Code::of(&error).name(), &error.to_string());
+        if let Some(millis) = retry_after(&error) {
+            failure.0["retryAfter"] = millis.into();
+        }
+        if let Some(holder) = error.holder() {
+            failure.0["holder"] = holder.into();
+        }
+        if let Error::StepOutdated { step } = error {
+            failure.0["step"] = step.to_string().into();
+        }
+        failure
+    }
 }
 
 impl From<Invalid> for Failure {
@@ -70,20 +89,10 @@ impl From<ConfigError> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        if let Error::Config(error) = error {
-            return error.into();
+        if is_misconfigured(&error) {
+            return Self::new("configuration", &error.to_string());
         }
-        let mut failure = Self::new(Code::of(&error).name(), &error.to_string());
-        if let Some(millis) = retry_after(&error) {
-            failure.0["retryAfter"] = millis.into();
-        }
-        if let Some(holder) = error.holder() {
-            failure.0["holder"] = holder.into();
-        }
-        if let Error::StepOutdated { step } = error {
-            failure.0["step"] = step.to_string().into();
-        }
-        failure
+        Self::of_lock(error)
     }
 }
 
@@ -107,17 +116,22 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Invalid> {
         let found =
             serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json));
         let option = found.err().map_or_default(|it| it.path().to_string());
-        let error = error.to_string();
-        // The parser quotes a value of the wrong type, which may be a secret.
-        let message = match error
-            .rsplit_once(", expected ")
-            .and_then(|(_, end)| end.split(" at line ").next())
-        {
-            Some(kind) => {
-                format!("{option} has the wrong type: it takes {}", kind.replace("JSON ", ""))
-            }
-            None => format!("{option} is not valid Unicode: it has half of a surrogate pair"),
-        };
-        Invalid { message: message.into(), max_wait: None }
+        Invalid { message: problem(&option, &error).into(), max_wait: None }
     })
+}
+
+/// The parser's own text quotes a value of the wrong type, which may be a secret.
+fn problem(option: &str, error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    let cause = text.rsplit_once(" at line ").map_or(&*text, |(cause, _)| cause);
+    match cause.rsplit_once(", expected ") {
+        Some((_, kind)) => {
+            format!("{option} has the wrong type: it takes {}", kind.replace("JSON ", ""))
+        }
+        // `JSON.stringify` writes nothing else that the parser refuses as text.
+        None if error.is_syntax() => {
+            format!("{option} is not valid Unicode: it has half of a surrogate pair")
+        }
+        None => format!("the options are invalid: {cause}"),
+    }
 }

@@ -1,4 +1,4 @@
-//! The class through which one event loop uses the library. `js/native.ts` declares it.
+//! The class through which one evaluation of the package uses the library. `js/native.ts` declares it.
 
 #![allow(clippy::needless_pass_by_value, reason = "napi passes strings and functions by value")]
 
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use everlock::Error;
 use everlock::internal::binding::start_thread;
 use everlock::internal::prelude::*;
-use napi::bindgen_prelude::Function;
+use napi::bindgen_prelude::{Function, ObjectFinalize};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Result};
 use napi_derive::napi;
@@ -20,9 +20,9 @@ use tracing::Dispatch;
 use crate::acquire::{self, duration};
 use crate::calls::Calls;
 use crate::client::Client;
-use crate::outcome::Success;
-use crate::queue::Queue;
-use crate::steps;
+use crate::outcome::{Failure, Success};
+use crate::queue::Wake;
+use crate::{exit, steps};
 
 /// The library's thread. The worker threads of a process share it.
 fn runtime() -> std::io::Result<Handle> {
@@ -33,90 +33,133 @@ fn runtime() -> std::io::Result<Handle> {
     }
 }
 
-/// No method calls JavaScript, so none is entered twice.
-#[napi]
+fn waker<const IS_WEAK: bool>(wake: &Function<'_, (), ()>) -> Result<Wake> {
+    let wake = wake.build_threadsafe_function::<()>().weak::<IS_WEAK>().build()?;
+    Ok(Box::new(move || {
+        wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
+    }))
+}
+
+/// No method calls JavaScript while it has borrowed the calls, so they are never borrowed twice.
+#[napi(custom_finalize)]
 pub struct Port(Rc<RefCell<Calls>>);
+
+impl ObjectFinalize for Port {
+    /// JavaScript listens while it holds a lock, which keeps the port. So only locks that are lost may be left.
+    fn finalize(self, env: Env) -> Result<()> {
+        self.0.borrow_mut().disown_all();
+        drop(self);
+        exit::tidy(env)
+    }
+}
 
 #[napi]
 impl Port {
-    /// `wake` is called on the event loop when there are events to collect. It does not keep the loop alive.
+    /// A port to which nothing listens yet.
     #[napi(constructor, catch_unwind)]
-    pub fn new(env: Env, wake: Function<'_, (), ()>) -> Result<Self> {
-        let wake = wake.build_threadsafe_function::<()>().weak::<true>().build()?;
-        let queue = Queue::new(move || {
-            wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
-        });
-        let calls = Rc::new(RefCell::new(Calls::new(runtime()?, queue)));
-        // A worker thread that is terminated runs no more JavaScript.
-        env.add_env_cleanup_hook(Rc::clone(&calls), |calls| calls.borrow_mut().close())?;
+    pub fn new(env: Env) -> Result<Self> {
+        let calls = Rc::new(RefCell::new(Calls::new(runtime()?, Arc::default())));
+        exit::add(env, &calls)?;
         Ok(Self(calls))
+    }
+
+    /// Sets the function that is called on the event loop when there are events to collect, and whether the loop waits
+    /// for them. The function keeps its module alive until it is replaced or removed.
+    #[napi(catch_unwind)]
+    pub fn listen(&self, wake: Option<Function<'_, (), ()>>, keeps_alive: bool) -> Result<()> {
+        let waker = if keeps_alive { waker::<false> } else { waker::<true> };
+        let wake = wake.as_ref().map(waker).transpose()?;
+        self.0.borrow().queue.listen(wake);
+        Ok(())
+    }
+
+    /// Calls that function soon, also without events.
+    #[napi(catch_unwind)]
+    pub fn wake(&self) {
+        self.0.borrow().queue.wake();
     }
 
     /// A client with these options, whose warnings have this number.
     #[napi(catch_unwind)]
     pub fn client(&self, number: u32, options: String) -> Result<Client> {
-        let mut calls = self.0.borrow_mut();
-        let client = Client::new(&calls.runtime, &calls.queue, number, &options)
-            .map_err(napi::Error::from_reason)?;
-        calls.add_client(&client.connection);
-        Ok(client)
+        let calls = self.0.borrow();
+        Client::new(&calls.runtime, &calls.queue, number, &options)
+            .map_err(napi::Error::from_reason)
     }
 
     /// Begins a call of a client.
     #[napi(catch_unwind)]
-    pub fn call(&self, number: u32, client: &Client, operation: String, body: String) {
+    pub fn call(&self, number: u32, client: &mut Client, operation: String, body: String) {
         let mut calls = self.0.borrow_mut();
-        let (connection, queue) = (Arc::clone(&client.connection), Arc::clone(&calls.queue));
-        if operation == "lock" {
-            return calls.begin(number, true, move || async move {
-                acquire::lock(&connection, &body, queue, number).await
-            });
-        }
-        calls.begin(number, operation == "acquire", move || async move {
-            match operation.as_str() {
-                "acquire" => acquire::acquire(&connection, &body).await,
-                "extend" => steps::extend(&connection, &body).await,
-                "release" => steps::release(&connection, &body).await,
-                "status" => steps::status(&connection, &body).await,
-                "list" => steps::list(&connection, &body).await,
-                "revoke" => steps::revoke(&connection, &body).await,
-                "settle" => {
-                    connection.settle().await;
-                    Ok(Success::empty())
-                }
-                _ => unreachable!("{operation} is no operation of a client"),
+        let session = client.session(|connection| calls.add_client(connection));
+        match operation.as_str() {
+            "lock" => {
+                let queue = Arc::clone(&calls.queue);
+                calls.begin(number, true, move || async move {
+                    acquire::lock(session, &body, queue, number).await
+                });
             }
-        });
+            "close" => {
+                client.leave_session();
+                calls.begin(number, false, move || async move {
+                    session.close().await;
+                    Ok(Success::empty())
+                });
+            }
+            _ => calls.begin(number, operation == "acquire", move || async move {
+                let connection = &session.connection;
+                match operation.as_str() {
+                    "acquire" => acquire::acquire(&session, &body).await,
+                    "extend" => steps::extend(connection, &body).await,
+                    "release" => steps::release(connection, &body).await,
+                    "status" => steps::status(connection, &body).await,
+                    "list" => steps::list(connection, &body).await,
+                    "revoke" => steps::revoke(connection, &body).await,
+                    "settle" => {
+                        connection.settle().await;
+                        Ok(Success::empty())
+                    }
+                    _ => unreachable!("{operation} is no operation of a client"),
+                }
+            }),
+        }
+        drop(calls);
+        exit::wait_if_exiting(false);
     }
 
     /// Begins a call of a lock. Some take a time.
     #[napi(catch_unwind)]
     pub fn change(&self, number: u32, lock: u32, operation: String, millis: f64) {
         let (mut calls, time) = (self.0.borrow_mut(), duration(millis));
-        let found =
-            if operation == "release" { calls.take_lock(lock) } else { calls.lock(lock).cloned() };
+        let is_release = operation == "release";
+        let found = if is_release { calls.take_lock(lock) } else { calls.lock(lock).cloned() };
+        let is_last_release = is_release && found.is_some() && !calls.has_locks();
         let found = move || found.ok_or(Error::Lost);
         match operation.as_str() {
             "release" => calls.begin(number, false, move || async move {
-                found()?.release().await?;
+                found()?.release().await.map_err(Failure::of_lock)?;
                 Ok(Success::empty())
             }),
             "extend" => calls.begin(number, false, move || async move {
-                found()?.held.extend(time).await?;
+                found()?.held.extend(time).await.map_err(Failure::of_lock)?;
                 Ok(Success::empty())
             }),
             "setTimeLimit" => calls.begin(number, false, move || async move {
-                found()?.held.set_time_limit(time).await?;
+                found()?.held.set_time_limit(time).await.map_err(Failure::of_lock)?;
                 Ok(Success::empty())
             }),
             "upgrade" => calls.begin(number, true, move || async move {
-                Ok(Success::converted(lock, found()?.upgrade(time).await?))
+                let term = found()?.upgrade(time).await.map_err(Failure::of_lock)?;
+                Ok(Success::converted(lock, term))
             }),
             "downgrade" => calls.begin(number, false, move || async move {
-                Ok(Success::converted(lock, found()?.downgrade().await?))
+                let term = found()?.downgrade().await.map_err(Failure::of_lock)?;
+                Ok(Success::converted(lock, term))
             }),
             _ => unreachable!("{operation} is no operation of a lock"),
         }
+        drop(calls);
+        exit::wait_if_exiting(is_last_release);
     }
 
     /// See [`Calls::cancel`].
@@ -147,11 +190,5 @@ impl Port {
     #[napi(catch_unwind)]
     pub fn disown(&self, lock: u32) {
         self.0.borrow_mut().disown(lock);
-    }
-
-    /// See [`Calls::finish`].
-    #[napi(catch_unwind)]
-    pub fn finish(&self) {
-        self.0.borrow_mut().finish();
     }
 }

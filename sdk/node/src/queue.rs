@@ -1,14 +1,15 @@
 //! Takes events from the library's threads to the event loop.
 //!
-//! Invariant: while the queue has events, JavaScript has been woken, or is about to be.
+//! Invariant: while the queue has events, JavaScript has been woken, or is about to be, unless it does not listen.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
 use crate::outcome::{Failure, Outcome};
 
-/// While the event loop is blocked, warnings beyond this number of events are dropped.
+/// While JavaScript collects nothing, warnings beyond this number of events are dropped.
 const MOST_WITH_WARNINGS: usize = 100_000;
 
 pub(crate) enum Event {
@@ -16,18 +17,31 @@ pub(crate) enum Event {
     Ended(u32, Outcome),
     /// The lock with this number is lost.
     Lost(u32),
-    /// For the client with this number.
-    Warning(u32, String),
+    /// For the client with this number, with the time at which it arose.
+    Warning(u32, String, Instant),
 }
 
+pub(crate) type Wake = Box<dyn Fn() + Send>;
+
+#[derive(Default)]
 pub(crate) struct Queue {
     events: Mutex<Vec<Event>>,
-    wake: Box<dyn Fn() + Send + Sync>,
+    wake: Mutex<Option<Wake>>,
 }
 
 impl Queue {
-    pub(crate) fn new(wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { events: Mutex::default(), wake: Box::new(wake) })
+    /// Sets the function that wakes JavaScript. Without one, the events wait.
+    pub(crate) fn listen(&self, wake: Option<Wake>) {
+        *self.wake.lock() = wake;
+        if !self.events.lock().is_empty() {
+            self.wake();
+        }
+    }
+
+    pub(crate) fn wake(&self) {
+        if let Some(wake) = &*self.wake.lock() {
+            wake();
+        }
     }
 
     pub(crate) fn push(&self, event: Event) {
@@ -38,7 +52,7 @@ impl Queue {
         }
         drop(events);
         if length == 0 {
-            (self.wake)();
+            self.wake();
         }
     }
 

@@ -24,7 +24,8 @@ impl Orders {
     pub(crate) fn new(runtime: &Handle, queue: Arc<Queue>) -> Self {
         let (sender, mut orders) = unbounded_channel::<Order>();
         runtime.spawn(async move {
-            let mut tasks = Tasks { queue, running: HashMap::default(), tidy_at: 0 };
+            let mut tasks =
+                Tasks { queue, finishing: None, running: HashMap::default(), tidy_at: 0 };
             while let Some(order) = orders.recv().await {
                 order(&mut tasks);
             }
@@ -47,6 +48,8 @@ pub(crate) struct Task {
 /// The library's end.
 pub(crate) struct Tasks {
     pub(crate) queue: Arc<Queue>,
+    /// The last task that an exit waits for. It waits for the one before it.
+    pub(crate) finishing: Option<JoinHandle<()>>,
     /// By the numbers of their calls. Some may have ended.
     running: HashMap<u32, Task, RandomState>,
     /// At this length, the tasks that have ended are forgotten.

@@ -1,6 +1,8 @@
 // The end of a process or a worker thread, and what it does to locks.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect, createServer } from "node:net";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { LONG, Program, client, inWorker, isFree, source } from "./programs.mjs";
@@ -30,6 +32,18 @@ function script(ending, servers, code, options) {
 async function heldOf(prefix, keys) {
   const areFree = await Promise.all(keys.map((key) => isFree(rival, `${prefix}:${key}`)));
   return keys.filter((_, index) => !areFree[index]);
+}
+
+/** The URL of a relay that passes everything to this server after this time. */
+async function distant(t, server, delay) {
+  const relay = createServer({ noDelay: true }, (socket) => {
+    const upstream = connect({ port: server.port, host: server.host, noDelay: true }).on("error", () => {});
+    upstream.on("data", (data) => socket.write(data));
+    socket.on("error", () => {}).on("data", (data) => setTimeout(() => upstream.write(data), delay)).on("close", () => setTimeout(() => upstream.end(), 2 * delay));
+  });
+  t.after(() => relay.close());
+  await once(relay.listen(0, "127.0.0.1"), "listening");
+  return `redis://127.0.0.1:${relay.address().port}`;
 }
 
 describe("a script that ends by", { concurrency: 3 }, () => {
@@ -165,6 +179,28 @@ describe("the life of a process", { concurrency: true }, () => {
       }
       await new Promise((resolve) => setTimeout(resolve, 300));
     `)).ends();
+  });
+
+  test("ends in time after thousands of releases in a listener of exit, with a distant server", async (t) => {
+    const server = await redis();
+    const program = script("process.exit", `${await distant(t, server, 10)}?init=test`, `
+      const everlock = client(), locks = [];
+      while (locks.length < 3_000) {
+        locks.push(...await Promise.all(Array.from({ length: 250 }, (_, key) => everlock.lock({ key: "many " + (locks.length + key), lease, wait: Infinity }))));
+      }
+      process.on("exit", () => {
+        const began = performance.now();
+        locks.forEach((lock) => lock.release());
+        say(performance.now() - began);
+      })
+    `);
+    const took = Number(await program.line());
+    await program.ends(3);
+    // A busy machine adds to the six seconds. With 5 ms for each later release, it would take 18 s.
+    assert.ok(took < 12_000, `the releases took ${took} ms`);
+    const left = async () => (await server.command("KEYS", "Evermind:anonymous:many *")).split("\n").filter((key) => key !== "").length;
+    t.diagnostic(`the releases took ${Math.round(took)} ms, and have left ${await left()} locks`);
+    await eventually("most locks are free", async () => (await left()) < 1_500);
   });
 
   // Without a limit for the whole exit, the releases would take several node timeouts.

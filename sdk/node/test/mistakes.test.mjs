@@ -8,12 +8,16 @@ import { inspect } from "node:util";
 import { Everlock as HttpClient } from "../../typescript/dist/esm/index.js";
 import { ConfigurationError, Everlock } from "../dist/node/js/index.js";
 import { client } from "./programs.mjs";
-import { SOON, folder, redis } from "./servers.mjs";
+import { SOON, certificate, eventually, folder, freeAddress, nodes, redis, redisAt } from "./servers.mjs";
 
 const [guarded, empty] = await Promise.all([redis("--requirepass", "right"), redis()]);
 const { address, host, port } = guarded;
 const url = `redis://:s3cret@${address}`;
 const tls = `rediss://:s3cret@${address}`;
+const secureAt = await freeAddress();
+const [own, foreign, { port: tlsPort }] = await Promise.all([certificate(secureAt.host), certificate(secureAt.host), freeAddress(secureAt.host)]);
+await redisAt(secureAt, ["--tls-port", tlsPort, "--tls-cert-file", own.certFile, "--tls-key-file", own.keyFile, "--tls-ca-cert-file", own.certFile]);
+const secure = `${secureAt.host}:${tlsPort}`;
 const [junk, missing] = [join(folder(), "junk"), join(folder(), "missing")];
 writeFileSync(junk, "s3cret");
 const large = join(folder(), "large");
@@ -94,19 +98,41 @@ const WRONG_SERVERS = {
   "a wrong password": [/WRONGPASS.*check the user and the password/, `${url}?init=30s`],
   "no password": [/NOAUTH.*check the user and the password/, `${guarded.url}?init=30s`],
   "a wrong password for a Redis Cluster": [/WRONGPASS.*check the user and the password/, `redis+cluster://:s3cret@${address}`],
+  "a wrong database": [/DB index is out of range/, `${empty.url}/99?init=30s`],
+  "a wrong authority": [/invalid peer certificate/, `rediss://${secure}?init=30s`, { caFile: foreign.certFile, ...own }],
+  "a wrong authority for a Redis Cluster": [/invalid peer certificate/, `rediss+cluster://${secure}`, { caFile: foreign.certFile, ...own }],
+  "a wrong authority for a Sentinel": [/invalid peer certificate/, `rediss+sentinel://${secure}/locks`, { caFile: foreign.certFile, ...own }],
+  "a server without TLS": [/answers without TLS/, `rediss://${empty.address}?init=30s`],
   "an empty server": [/not initialised.*add `\?init=30s`/, empty.url],
   "a Sentinel that is none": [/it is no Sentinel.*use redis:/, `redis+sentinel://:s3cret@${empty.address}/locks`],
 };
 
-for (const [mistake, [message, urls]] of Object.entries(WRONG_SERVERS)) {
+for (const [mistake, [message, urls, options]] of Object.entries(WRONG_SERVERS)) {
   test(`${mistake} ends a wait without a limit`, async () => {
     const warnings = [];
-    const everlock = client(urls, { onWarning: (text) => warnings.push(text) });
+    const everlock = client(urls, { ...options, onWarning: (text) => warnings.push(text) });
     await assert.rejects(everlock.lock({ key: "job", wait: Infinity, signal: AbortSignal.timeout(SOON) }), saying(message));
     await assert.rejects(everlock.status({ key: "job" }), saying(message));
     assert.doesNotMatch(warnings.join(), /cret/);
   });
 }
+
+test("a password that changes is a mistake only if it leaves no quorum", async () => {
+  const servers = await nodes(3);
+  const everlock = client(servers.map((server) => server.url));
+  const refuse = async (server) => {
+    await server.command("CONFIG", "SET", "requirepass", "new");
+    await server.command("-a", "new", "CLIENT", "KILL", "TYPE", "normal");
+  };
+  const failure = () => everlock.withLock({ key: "job", wait: 0 }, () => {}).catch((error) => error);
+  assert.equal(await failure(), undefined);
+  await refuse(servers[0]);
+  await servers[1].kill();
+  const outage = await eventually("the login is refused", () => failure().then((error) => /login/.test(error?.message) && error));
+  assert.equal(outage.name, "UnavailableError");
+  await refuse(servers[2]);
+  await eventually("the error is a mistake", async () => (await failure()) instanceof ConfigurationError);
+});
 
 test("the HTTP client names this package for the URL of Redis, and prints no warning", (t) => {
   const warn = t.mock.method(console, "warn");

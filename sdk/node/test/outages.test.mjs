@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { client, isFree } from "./programs.mjs";
+import { Program, client, isFree, source } from "./programs.mjs";
 import { EVERLOCK, SOON, eventually, nodes, redis, run } from "./servers.mjs";
 
 /** The URL of a server that is down, and has no pause when it returns. */
@@ -55,6 +55,22 @@ describe("in an outage", { concurrency: true }, () => {
     assert.equal(await Promise.race([waiting, sleep(4_000, "waits")]), "waits");
     servers.forEach((server) => server.thaw());
     await (await waiting).release();
+  });
+
+  test("an onWarning that throws does not end the process", async () => {
+    const servers = await nodes(3);
+    const program = new Program(source(servers.map(({ url }) => url), `
+      let hasWarned = false;
+      const everlock = new Everlock(urls, { nodeTimeoutMs: 10_000, onWarning(text) { hasWarned ||= text.includes("is down"); throw new Error("on purpose"); } });
+      await everlock.withLock({ key: "job", lease, wait: Infinity }, async (lock) => {
+        say("held");
+        while (!hasWarned) await sleep(50).then(() => lock.extend(lease));
+      });
+    `));
+    await program.says("held");
+    await servers[0].kill();
+    await program.ends();
+    assert.match(program.errors, /onWarning has failed with Error: on purpose, for this warning: .*Redis at .* is down/);
   });
 
   test("a request reports the outage at the end of its wait", async () => {

@@ -153,3 +153,11 @@ export async function proxy(...flags) {
   await eventually("the proxy is ready", async () => (await fetch(`${server.url}/readyz`)).ok);
   return server;
 }
+
+/** A self-signed certificate for this host, which is its own authority. */
+export async function certificate(host) {
+  const [certFile, keyFile] = [join(folder(), "cert.pem"), join(folder(), "key.pem")];
+  const options = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 1 -subj /CN=redis -addext basicConstraints=CA:FALSE";
+  await run("openssl", ...options.split(" "), "-addext", `subjectAltName=IP:${host}`, "-keyout", keyFile, "-out", certFile);
+  return { certFile, keyFile };
+}

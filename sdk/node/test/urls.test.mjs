@@ -7,7 +7,7 @@ import { describe, test } from "node:test";
 import { Everlock as HttpClient } from "../../typescript/dist/esm/index.js";
 import { Everlock } from "../dist/node/js/index.js";
 import { LONG, Program, QUIET, client, inWorker, isFree, source } from "./programs.mjs";
-import { EVERLOCK, SOON, eventually, folder, freeAddress, nodes, proxy, redis, redisAt, run } from "./servers.mjs";
+import { EVERLOCK, SOON, certificate, eventually, folder, freeAddress, nodes, proxy, redis, redisAt, run } from "./servers.mjs";
 
 /** Each of the two is refused while the other has the lock, and the tokens rise. */
 async function exclude(one, other, key = "job") {
@@ -22,14 +22,6 @@ async function exclude(one, other, key = "job") {
 /** The keys that the server has for this lock while the client holds it. */
 function keysOf(everlock, server, key) {
   return everlock.withLock({ key, wait: SOON }, async () => (await server.command("KEYS", `*${key}`)).split("\n").filter((name) => !name.includes("~")));
-}
-
-/** A self-signed certificate for this host, which is its own authority. */
-async function certificate(host) {
-  const [certFile, keyFile] = [join(folder(), "cert.pem"), join(folder(), "key.pem")];
-  const options = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 1 -subj /CN=redis -addext basicConstraints=CA:FALSE";
-  await run("openssl", ...options.split(" "), "-addext", `subjectAltName=IP:${host}`, "-keyout", keyFile, "-out", certFile);
-  return { certFile, keyFile };
 }
 
 describe("a client", { concurrency: 4 }, () => {

@@ -1,4 +1,26 @@
-/** Aborts without an `AbortSignal` until one is needed. In Node.js, a signal is costly to make and to abort. */
+/** Saves work with signals. In Node.js, a signal is costly to make and to abort, and each new listener searches all others. */
+
+/** The calls that wait for each signal. They share one listener. */
+const waiting = new WeakMap<AbortSignal, Set<() => void>>();
+
+/** Calls back when the signal is aborted, and returns a function that cancels this. The callback must not throw. */
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+  const callbacks = waiting.get(signal) ?? new Set();
+  if (callbacks.size === 0) {
+    signal.addEventListener("abort", tellWaiting);
+    waiting.set(signal, callbacks);
+  }
+  callbacks.add(callback);
+  return () => {
+    if (callbacks.delete(callback) && callbacks.size === 0) {
+      signal.removeEventListener("abort", tellWaiting);
+    }
+  };
+}
+
+function tellWaiting(this: AbortSignal): void {
+  waiting.get(this)?.forEach((callback) => callback());
+}
 
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 export class Abort {

@@ -12,25 +12,30 @@ type Task = () => Promise<boolean>;
 
 /** The tasks of one client. */
 export class Backlog {
-  readonly #tasks: Task[] = [];
+  #tasks: Task[] = [];
 
   /** Runs a task in its turn, until it is done. */
   add(task: Task): void {
     if (this.#tasks.length < CAPACITY && this.#tasks.push(task) === 1) {
-      void this.#run();
+      void this.#run(this.#tasks);
     }
   }
 
-  async #run(): Promise<void> {
-    const [task] = this.#tasks;
-    if (task === undefined) {
+  /** Gives up all tasks. */
+  clear(): void {
+    this.#tasks = [];
+  }
+
+  async #run(tasks: Task[]): Promise<void> {
+    const [task] = tasks;
+    if (task === undefined || tasks !== this.#tasks) {
       return;
     }
     if (!(await task())) {
-      this.#tasks.push(task);
+      tasks.push(task);
       await sleep(PAUSE, undefined, false);
     }
-    this.#tasks.shift();
-    void this.#run();
+    tasks.shift();
+    void this.#run(tasks);
   }
 }

@@ -1,17 +1,21 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
 /** The client: the class that programs construct and call. */
 
 import { acquireHold } from "./acquiring.js";
 import { brand } from "./brand.js";
+import { type Method, copyOf } from "./call-options.js";
 import { Endpoints, refuseRedisUrl } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { withEvents } from "./events.js";
 import { globalFetch } from "./global-fetch.js";
+import { callHook, checkHook } from "./hooks.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
-import { checkNames, describe, isGiven, isText, ownerOf } from "./names.js";
+import { describe, isGiven, ownerOf, quoted } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
-import { withOneLockPerOwner } from "./owners.js";
+import { Claims, withOneLockPerOwner } from "./owners.js";
 import { checkPrefixVariable, prefixOf } from "./prefix.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
@@ -36,7 +40,7 @@ import type {
   StatusOptions,
   StatusResponse,
 } from "./types.js";
-import { type Call, Warnings } from "./warnings.js";
+import { Warnings } from "./warnings.js";
 
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -71,14 +75,15 @@ export type Environment = Readonly<Record<string, unknown>>;
  * });
  * ```
  */
-export class Everlock {
+export class Everlock implements AsyncDisposable {
   static { brand(this, "Everlock"); }
   readonly #service: Service;
   readonly #warnings: Warnings;
+  readonly #claims = new Claims();
   readonly #processNote: string | undefined;
   /** Another process may take over a lock that is not renewed, so by default its note does not name this one. */
   readonly #notesUnrenewed: boolean;
-  readonly #onReleaseFailure: ((error: EverlockError) => void) | undefined;
+  readonly #onReleaseFailure: (error: EverlockError) => void;
 
   /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
   constructor(options: ClientOptions) {
@@ -87,10 +92,10 @@ export class Everlock {
     this.#warnings.checkOptions("the client", options);
     this.#warnings.checkOptions("retry", options.retry || {});
     const service = (options as { [SERVICE]?: Service })[SERVICE] ?? proxyService(options, this.#warnings);
-    this.#service = withEvents(withOneLockPerOwner(service), options.onEvent, this.#warnings);
+    this.#service = withEvents(withOneLockPerOwner(service, this.#claims), options.onEvent, this.#warnings);
     this.#processNote = options.processNote === false ? undefined : processNote();
     this.#notesUnrenewed = options.processNote === true;
-    this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }: EverlockError): void => this.#warnings.report(message));
+    this.#onReleaseFailure = releaseFailuresTo(options.onReleaseFailure, this.#warnings);
   }
 
   /**
@@ -124,8 +129,8 @@ export class Everlock {
   acquire(options: AcquireOptions & { readonly softFail: true }): Promise<AcquireResponse>;
   acquire(options: AcquireOptions & { readonly softFail?: false | undefined }): Promise<Acquired>;
   acquire(options: AcquireOptions): Promise<AcquireResponse>;
-  async acquire(options: AcquireOptions): Promise<AcquireResponse> {
-    this.#check("acquire", options);
+  async acquire(given: AcquireOptions): Promise<AcquireResponse> {
+    const options = this.#read("acquire", given);
     try {
       return await this.#service.acquire(options);
     } catch (error) {
@@ -147,8 +152,8 @@ export class Everlock {
   extend(options: ExtendOptions & { readonly softFail: true }): Promise<ExtendResponse>;
   extend(options: ExtendOptions & { readonly softFail?: false | undefined }): Promise<Extended>;
   extend(options: ExtendOptions): Promise<ExtendResponse>;
-  async extend(options: ExtendOptions): Promise<ExtendResponse> {
-    this.#check("extend", options);
+  async extend(given: ExtendOptions): Promise<ExtendResponse> {
+    const options = this.#read("extend", given);
     try {
       return await this.#service.extend(options);
     } catch (error) {
@@ -165,8 +170,8 @@ export class Everlock {
   release(options: ReleaseOptions & { readonly softFail: true }): Promise<ReleaseResponse>;
   release(options: ReleaseOptions & { readonly softFail?: false | undefined }): Promise<Released>;
   release(options: ReleaseOptions): Promise<ReleaseResponse>;
-  async release(options: ReleaseOptions): Promise<ReleaseResponse> {
-    this.#check("release", options);
+  async release(given: ReleaseOptions): Promise<ReleaseResponse> {
+    const options = this.#read("release", given);
     try {
       return await this.#service.release(options);
     } catch (error) {
@@ -181,8 +186,7 @@ export class Everlock {
    * decide whether a lock can be acquired.
    */
   async status(options: StatusOptions): Promise<StatusResponse> {
-    this.#check("status", options);
-    return this.#service.status(options);
+    return this.#service.status(this.#read("status", options));
   }
 
   /**
@@ -192,11 +196,7 @@ export class Everlock {
    * {@link InvalidRequestError} about the cursor, list again without one.
    */
   async list(options: ListOptions = {}): Promise<ListResponse> {
-    if (typeof options !== "object" || options === null || (isGiven(options.prefix) && !isText(options.prefix))) {
-      throw new InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
-    }
-    this.#warnings.checkOptions("list", options);
-    return this.#service.list(options);
+    return this.#service.list(this.#read("list", options));
   }
 
   /**
@@ -206,8 +206,7 @@ export class Everlock {
    * Rejects with a `NotHeldError` if the lock is free, or not held by this `acquisition`.
    */
   async revoke(options: RevokeOptions): Promise<RevokeResponse> {
-    this.#check("revoke", options);
-    return this.#service.revoke(options);
+    return this.#service.revoke(this.#read("revoke", options));
   }
 
   /**
@@ -223,10 +222,10 @@ export class Everlock {
    * With a `uuid`, an earlier `Lock` of this client with that uuid and one of the keys is lost.
    */
   async lock(options: LockOptions): Promise<Lock> {
-    this.#check("lock", options);
-    checkHold(options);
-    const note = options.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
-    const hold = await this.#service.hold(options, note, this.#onReleaseFailure);
+    const own = this.#read("lock", options);
+    checkHold(own);
+    const note = own.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
+    const hold = await this.#service.hold(own, note, this.#onReleaseFailure);
     return new Lock(hold, hold.term);
   }
 
@@ -247,6 +246,7 @@ export class Everlock {
    * `onReleaseFailure`.
    */
   async withLock<T>(options: LockOptions, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
+    checkRoutine(routine);
     const lock = await this.lock(options);
     let result: T;
     try {
@@ -264,7 +264,7 @@ export class Everlock {
       if (!(error instanceof EverlockError)) {
         throw error;
       }
-      this.#onReleaseFailure?.(error);
+      this.#onReleaseFailure(error);
     }
     return result;
   }
@@ -278,12 +278,33 @@ export class Everlock {
     return this.#service.settled();
   }
 
-  #check(call: Call, options: object): void {
+  /**
+   * Waits like `settled`, and then ends the client's work in the background. `@everlock/node` also disconnects, once no
+   * lock or call is left. It never rejects, and a later call works as before.
+   *
+   * It releases no lock and ends no wait, since their work may still run. A lock that is held gets a warning, and stays
+   * valid until its release.
+   */
+  async close(): Promise<void> {
+    const [first, ...others] = this.#claims.heldKeys();
+    if (first !== undefined) {
+      const locks = `the lock ${quoted(first)}${others.length > 0 ? ` and ${others.length} more` : ""}`;
+      this.#warnings.report(`the client is closed while it holds ${locks}. That releases no lock, since its work may still run: release each lock first`);
+    }
+    await this.#service.close();
+  }
+
+  /** `await using` closes the client at the end of the block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #read<T extends object>(method: Method, options: T): T {
     // The warning comes first, since a misspelt option may be the cause of the error.
     if (typeof options === "object" && options !== null) {
-      this.#warnings.checkOptions(call, options);
+      this.#warnings.checkOptions(method, options);
     }
-    checkNames(options);
+    return copyOf(method, options);
   }
 }
 
@@ -300,11 +321,27 @@ function checkClientOptions(options: unknown): void {
   }
 }
 
+/** Throws before the lock is taken, which would stay for its `minHold`. */
+export function checkRoutine(routine: unknown): void {
+  if (typeof routine !== "function") {
+    throw new InvalidRequestError("invalid_request", `the second argument of withLock is ${describe(routine)}: it takes a function`);
+  }
+}
+
+/** The function that reports a failed release. It never throws. */
+function releaseFailuresTo(hook: ClientOptions["onReleaseFailure"], warnings: Warnings): (error: EverlockError) => void {
+  checkHook("onReleaseFailure", hook);
+  if (!isGiven(hook)) {
+    return ({ message }) => warnings.report(message);
+  }
+  return (error) => callHook(hook, error, (cause) => warnings.report(`onReleaseFailure has failed with ${cause}, for this error: ${error.message}`));
+}
+
 /** The operations on the proxies that the options name. */
 function proxyService(options: ClientOptions, warnings: Warnings): Service {
-  const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
   if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
-    throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
+    throw new ConfigurationError(`timeoutMs is ${describe(timeoutMs)}: it takes a number of milliseconds above 0`);
   }
   const policy = retryPolicy(options.retry);
   for (const [name, value] of Object.entries(policy)) {
@@ -325,6 +362,7 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
     list: (request) => operations.list(request),
     revoke: (request) => operations.revoke(request),
     settled: () => operations.releases.settled(),
+    close: () => operations.close(),
   };
 }
 
@@ -340,7 +378,7 @@ function checkHold({ lease, minHold, maxHold, timeLimit }: LockOptions): void {
 
 function checkTime(name: string, value: number | undefined, least: number): void {
   if (isGiven(value) && !(Number.isInteger(value) && value >= least)) {
-    throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
+    throw new InvalidRequestError("invalid_request", `${name} is ${describe(value)}: it takes an integer of at least ${least}`);
   }
 }
 
@@ -364,17 +402,17 @@ function transportOf(options: ClientOptions): Transport {
 }
 
 function fetcher(given: ClientOptions["fetch"]): NonNullable<ClientOptions["fetch"]> {
-  if (given === undefined && typeof globalThis.fetch !== "function") {
+  if (!isGiven(given) && typeof globalThis.fetch !== "function") {
     throw new ConfigurationError("there is no global fetch: set the option fetch");
   }
   return withoutCache(given ?? globalFetch);
 }
 
 function headers(options: ClientOptions): Headers {
-  const headers = new Headers(options.headers);
+  const headers = new Headers(options.headers ?? undefined);
   headers.set("content-type", "application/json");
   headers.set("accept", "application/json");
-  if (options.apiKey !== undefined) {
+  if (isGiven(options.apiKey)) {
     try {
       headers.set("authorization", `Bearer ${options.apiKey}`);
     } catch {

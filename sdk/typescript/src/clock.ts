@@ -6,6 +6,8 @@
  * expired too early, but never too late.
  */
 
+import { onAbort } from "./abort.js";
+
 /** A point in time on both clocks. */
 export interface Moment {
   readonly monotonic: number;
@@ -70,10 +72,7 @@ export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undef
     const abort = (): void => {
       reject(signal.reason);
     };
-    signal.addEventListener("abort", abort);
-    promise.then(resolve, reject).finally(() => {
-      signal.removeEventListener("abort", abort);
-    });
+    promise.then(resolve, reject).finally(onAbort(signal, abort));
     if (signal.aborted) {
       abort();
     }

@@ -3,8 +3,8 @@
 import { ConfigurationError } from "./errors.js";
 import { isText } from "./names.js";
 
-/** Commas or white space before the next URL. */
-const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+/** Commas or white space before the next URL. Without its first part, a search would begin again at each of them. */
+const SEPARATOR = /(?<![\s,])[\s,]+(?=https?:\/\/)/i;
 
 /** A URL that has nothing but a comma after its host. That comma is no part of a path. */
 const LIST_OF_ONE = /^https?:\/\/[^/,]*\/?,$/i;
@@ -14,6 +14,8 @@ const REDIS = /^\s*(redis|valkey)s?(\+[a-z]+)*:\/\//i;
 /** The endpoints of one client. */
 export class Endpoints {
   readonly #urls: readonly string[];
+  /** The URLs whose last TLS handshake has failed for a wrong setting. */
+  readonly #withoutHandshake = new Set<string>();
   #index = 0;
 
   /** Throws a {@link ConfigurationError} unless the text has one or more valid URLs. */
@@ -21,7 +23,7 @@ export class Endpoints {
     refuseRedisUrl(given);
     const texts = String(given).trim().split(SEPARATOR);
     const isList = texts.length > 1 || texts.some((text) => LIST_OF_ONE.test(text));
-    this.#urls = [...new Set(texts.map((text) => checked(isList ? text.replace(/[\s,]+$/, "") : text)))];
+    this.#urls = [...new Set(texts.map((text) => checked(isList ? text.replace(/(?<![\s,])[\s,]+$/, "") : text)))];
   }
 
   /** The URL for the next request, without a slash at its end. */
@@ -32,6 +34,16 @@ export class Endpoints {
   /** The number of URLs. */
   get count(): number {
     return this.#urls.length;
+  }
+
+  /** Whether a setting must change before any of the URLs works. */
+  get haveAllHandshakesFailed(): boolean {
+    return this.#withoutHandshake.size === this.#urls.length;
+  }
+
+  /** Records whether the last connection to this URL has failed for a wrong setting. */
+  setHandshakeFailed(url: string, hasFailed: boolean): void {
+    this.#withoutHandshake[hasFailed ? "add" : "delete"](url);
   }
 
   /** Moves on from this URL, unless the failure of another request has done so. */
@@ -61,5 +73,5 @@ function checked(given: string): string {
   if (!["http:", "https:"].includes(url.protocol) || url.search !== "" || url.hash !== "" || url.username !== "") {
     throw new ConfigurationError("endpoint takes an http or https URL without user, query and fragment");
   }
-  return `${url.origin}${url.pathname}`.replace(/\/+$/, "");
+  return `${url.origin}${url.pathname}`.replace(/(?<!\/)\/+$/, "");
 }

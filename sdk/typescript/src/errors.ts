@@ -94,13 +94,13 @@ export class EverlockError extends Error {
   }
 }
 
-/** The client was constructed with invalid options. */
+/** An option of the client is invalid, or does not suit its servers. A retry does not help until a setting changes. */
 export class ConfigurationError extends EverlockError {
   static { brand(this, "ConfigurationError"); }
   override readonly name = "ConfigurationError";
   /** @internal */
-  constructor(message: string) {
-    super("configuration", message);
+  constructor(message: string, details?: ErrorDetails) {
+    super("configuration", message, details);
   }
 }
 

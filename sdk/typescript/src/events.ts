@@ -6,8 +6,9 @@
  * - The hook runs in the asynchronous context of the caller, and nothing that it does changes a result.
  */
 
-import { ConfigurationError, ContendedError, EverlockError, InvalidRequestError, TimeoutError } from "./errors.js";
-import { describe, isGiven, quoted } from "./names.js";
+import { ContendedError, EverlockError, InvalidRequestError, TimeoutError } from "./errors.js";
+import { checkHook, textOf } from "./hooks.js";
+import { isGiven, quoted } from "./names.js";
 import type { Acquisition, Granted, Service } from "./service.js";
 import type { Abortable, AcquireOptions, LockEvent } from "./types.js";
 import type { Warnings } from "./warnings.js";
@@ -35,9 +36,7 @@ export function withEvents(service: Service, onEvent: OnEvent | undefined, warni
   if (!isGiven(onEvent)) {
     return service;
   }
-  if (typeof onEvent !== "function") {
-    throw new ConfigurationError(`onEvent is ${describe(onEvent)}: it takes a function`);
-  }
+  checkHook("onEvent", onEvent);
   const hook = new Hook(onEvent, warnings);
   return {
     ...service,
@@ -105,11 +104,7 @@ class Hook {
   }
 
   #warn({ kind, name }: LockEvent, error: unknown): void {
-    try {
-      this.#warnings.report(`onEvent has failed for the event ${kind} (key ${quoted(name)}): ${String(error)}`);
-    } catch {
-      // The caller must get its lock also if `onWarning` throws.
-    }
+    this.#warnings.report(`onEvent has failed for the event ${kind} (key ${quoted(name)}): ${textOf(error)}`);
   }
 }
 

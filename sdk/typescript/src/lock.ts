@@ -3,6 +3,7 @@
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
 
 import { brand } from "./brand.js";
+import { signalOf } from "./call-options.js";
 import type { Acquisition, Granted } from "./service.js";
 import type { Abortable } from "./types.js";
 
@@ -82,7 +83,7 @@ export class Lock implements AsyncDisposable {
    * @param lease - Milliseconds for which the lock lasts from now, at least. A time limit shortens them.
    */
   async extend(lease: number, options: Abortable = {}): Promise<void> {
-    await this.#hold.extend(this.#term, lease, options);
+    await this.#hold.extend(this.#term, lease, { signal: signalOf(options) });
   }
 
   /**
@@ -94,7 +95,7 @@ export class Lock implements AsyncDisposable {
    * limit has moved, and the renewals go on towards it.
    */
   async setTimeLimit(time: number, options: Abortable = {}): Promise<void> {
-    await this.#hold.setTimeLimit(this.#term, time, options);
+    await this.#hold.setTimeLimit(this.#term, time, { signal: signalOf(options) });
   }
 
   /**
@@ -103,8 +104,8 @@ export class Lock implements AsyncDisposable {
    *
    * If it rejects, this lock is still held, unless it was lost or released meanwhile.
    */
-  async upgrade({ wait, signal }: Abortable & { readonly wait?: number | undefined } = {}): Promise<Lock> {
-    return new Lock(this.#hold, await this.#hold.upgrade(this.#term, { wait, signal }));
+  async upgrade(options: Abortable & { readonly wait?: number | undefined } = {}): Promise<Lock> {
+    return new Lock(this.#hold, await this.#hold.upgrade(this.#term, { wait: options?.wait ?? undefined, signal: signalOf(options) }));
   }
 
   /**

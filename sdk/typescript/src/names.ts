@@ -18,11 +18,7 @@ interface Names {
 }
 
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
-export function checkNames(options: unknown): void {
-  if (typeof options !== "object" || options === null) {
-    throw invalid(`the options are ${describe(options)}: the method takes an object such as { key: "report" }`);
-  }
-  const { key, also, uuid, note }: Names = options;
+export function checkNames({ key, also, uuid, note }: Names): void {
   checkText("key", key, Array.isArray(key) ? ". To lock several keys, use also" : "");
   if (Array.isArray(also)) {
     for (const other of also) {

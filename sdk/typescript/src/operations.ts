@@ -42,6 +42,8 @@ const UNDO_DELAYS = [0, 250, 1_000];
 const LONGEST_DELAY = 10_000;
 /** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
+/** The numbers in a request that are no times. */
+const COUNTS: ReadonlySet<string> = new Set(["permits", "take", "retryAttempts"]);
 
 /** The response to a release. It has a step if a minority of the nodes has kept the lock. */
 type Ended = Released & { readonly step?: string };
@@ -257,6 +259,13 @@ export class Operations {
       this.releases.track(lock, send, false).then(() => true, (error: unknown) => !isTransient(error)));
   }
 
+  /** Waits like `settled`, and then gives up the releases that are left in the background. */
+  async close(): Promise<void> {
+    await this.releases.settled();
+    this.#backlog.clear();
+    this.releases.stopPlanned();
+  }
+
   /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
   async #request(
     options: AcquireOptions,
@@ -379,7 +388,11 @@ export function checkFinite(fields: object): void {
   for (const name in fields) {
     const value: unknown = fields[name as keyof object];
     if (typeof value === "number" && !Number.isFinite(value)) {
-      throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
+      throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a ${COUNTS.has(name) ? "whole number" : "number of milliseconds"}`);
+    }
+    // The time for a method of `Lock` has had no other check.
+    if (typeof value === "bigint") {
+      throw new InvalidRequestError("invalid_request", `${name} is a bigint: it takes a whole number of milliseconds`);
     }
   }
 }

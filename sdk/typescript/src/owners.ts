@@ -9,6 +9,7 @@
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 
+import { ByName } from "./by-name.js";
 import { ContendedError } from "./errors.js";
 import { isGiven, namesOf, ownerOf } from "./names.js";
 import { stepOf } from "./operations.js";
@@ -32,8 +33,7 @@ interface Claim extends Keys {
 }
 
 /** The same operations, with the invariants of this file. */
-export function withOneLockPerOwner(service: Service): Service {
-  const claims = new Claims();
+export function withOneLockPerOwner(service: Service, claims: Claims): Service {
   return {
     ...service,
     acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
@@ -101,19 +101,22 @@ async function releasing(claims: readonly Claim[], options: ReleaseOptions, rele
 }
 
 /** The claims of one client. Most are never searched for, so they are indexed only before a search. */
-class Claims {
-  readonly #byName = new Map<string, Set<Claim>>();
+export class Claims {
+  readonly #byName = new ByName<Claim>();
   readonly #unindexed: Claim[] = [];
 
   /** The claims of this owner with one of these keys. */
   of({ key, also }: Keys, uuid: string): Claim[] {
     for (const claim of this.#unindexed.splice(0)) {
       claim.position = undefined;
-      for (const name of namesOf(claim)) {
-        this.#byName.set(name, (this.#byName.get(name) ?? new Set<Claim>()).add(claim));
-      }
+      this.#byName.add(namesOf(claim), claim);
     }
-    return [...new Set(namesOf({ key, also, uuid }).flatMap((name) => Array.from(this.#byName.get(name) ?? [])))];
+    return this.#byName.of(namesOf({ key, also, uuid }));
+  }
+
+  /** The key of each lock that is held. */
+  heldKeys(): string[] {
+    return [...this.#byName.of(), ...this.#unindexed].filter(({ hold }) => hold !== undefined && hold.remainingMs(hold.term) > 0).map(({ key }) => key);
   }
 
   /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
@@ -149,11 +152,6 @@ class Claims {
       claim.position = undefined;
       return;
     }
-    for (const name of namesOf(claim)) {
-      const claims = this.#byName.get(name);
-      if (claims?.delete(claim) === true && claims.size === 0) {
-        this.#byName.delete(name);
-      }
-    }
+    this.#byName.delete(namesOf(claim), claim);
   }
 }

@@ -2,6 +2,8 @@
 
 import { sleep } from "./clock.js";
 import { EverlockError, RateLimitedError, UnavailableError } from "./errors.js";
+import { lastingError } from "./handshakes.js";
+import { isGiven } from "./names.js";
 
 /** How failed requests are sent again. */
 export interface RetryOptions {
@@ -34,7 +36,8 @@ export interface Deadline {
 
 /** Adds the defaults. */
 export function retryPolicy(options: RetryOptions | false | undefined): RetryPolicy {
-  return options === false ? { ...DEFAULTS, attempts: 0 } : { ...DEFAULTS, ...options };
+  const given = Object.entries(options === false ? { attempts: 0 } : (options ?? {})).filter(([, value]) => isGiven(value));
+  return { ...DEFAULTS, ...Object.fromEntries(given) };
 }
 
 /** Whether a request that can be repeated safely may succeed next time. */
@@ -62,14 +65,14 @@ export async function retrying<T>(
       return await send(retry);
     } catch (error) {
       if (retry >= policy.attempts || !mayRetry(error)) {
-        throw error;
+        throw lastingError(error);
       }
       const { retryAfterMs = 0 } = error;
       const pause = retryAfterMs + backoff(policy, retry);
       if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + GRACE) {
         await sleep(pause, signal, keepsAlive);
       } else if (error instanceof RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
-        throw error;
+        throw lastingError(error);
       }
     }
   }

@@ -6,7 +6,7 @@
 
 import { timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, LockLostError, TimeoutError, UnavailableError } from "./errors.js";
-import { isGiven } from "./names.js";
+import { describe, isGiven } from "./names.js";
 import { MIN_LEASE, cutLease, isTooNear } from "./schedule.js";
 import type { LockOptions } from "./types.js";
 
@@ -33,7 +33,7 @@ interface Waiter {
 export function checkTimeLimit(limit: number, { minHold = 0, maxHold }: Pick<LockOptions, "minHold" | "maxHold">, minimum: string): void {
   let problem: string | undefined;
   if (!(limit === Infinity || Number.isInteger(limit)) || limit < MIN_LEASE) {
-    problem = `is ${limit}: it takes an integer of at least ${MIN_LEASE}`;
+    problem = `is ${describe(limit)}: it takes an integer of at least ${MIN_LEASE}`;
   } else if (isGiven(maxHold) && maxHold !== Infinity) {
     problem = "can't be combined with maxHold: remove maxHold";
   } else if (limit < minHold) {

@@ -1,8 +1,10 @@
 /** Sends one request to the lock API and waits for its response. */
 
+import { onAbort } from "./abort.js";
 import { type Moment, elapsedSince, now, timer } from "./clock.js";
 import type { Endpoints } from "./endpoints.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
+import { HandshakesFailed, remedyFor } from "./handshakes.js";
 import { type Answer, type Operation, read } from "./response.js";
 
 /** No gateway has a shorter timeout, in milliseconds. */
@@ -62,7 +64,6 @@ export async function post<T>(
   signal?.throwIfAborted();
   const endpoint = target.endpoints.current;
   const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
-  const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
   let exchange: Exchange | undefined;
   let isAborted = false;
   let giveUp = (): void => {};
@@ -70,7 +71,8 @@ export async function post<T>(
     isAborted = true;
     giveUp();
   };
-  signal?.addEventListener("abort", abort);
+  const stopListening = signal && onAbort(signal, abort);
+  const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
   const cancelTimeout = timer(timeoutMs, true, abort);
   const sentAt = now();
   try {
@@ -80,6 +82,7 @@ export async function post<T>(
       exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
       exchange.answer.then(resolve, reject);
     });
+    target.endpoints.setHandshakeFailed(endpoint, false);
     const body = read(operation, fields.uuid, response, request) as T;
     return { body, sentAt, handledMs: handledMs(response.headers) };
   } catch (error) {
@@ -95,15 +98,14 @@ export async function post<T>(
     if (error instanceof EverlockError || isControlFlow(error)) {
       throw error;
     }
-    const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
-    throw new UnavailableError("unavailable", message, { ambiguous: true, cause: error });
+    throw connectionError(target.endpoints, endpoint, error, request);
   } finally {
     if (isAborted) {
       exchange?.cancel();
     }
     cancelTimeout();
     cancelSlow();
-    signal?.removeEventListener("abort", abort);
+    stopListening?.();
   }
 }
 
@@ -157,11 +159,26 @@ export function withoutCache(fetch: Fetch): Fetch {
   };
 }
 
+function connectionError(endpoints: Endpoints, endpoint: string, cause: unknown, request: string): UnavailableError {
+  const code = systemCode(cause);
+  const remedy = remedyFor(code ?? "");
+  endpoints.setHandshakeFailed(endpoint, remedy !== undefined);
+  const Kind = endpoints.haveAllHandshakesFailed ? HandshakesFailed : UnavailableError;
+  const advice = remedy ?? "check the endpoint, and that the proxy runs";
+  const message = `the connection failed${code === undefined ? "" : ` with ${code}`}: ${advice} (${request})`;
+  // Without a handshake, the request has not reached the server.
+  return new Kind("unavailable", message, { ambiguous: remedy === undefined, cause });
+}
+
 /** A code such as ECONNREFUSED, for a message. The text of the error may contain headers. */
-function systemCode(error: unknown): string {
-  const { code, cause } = (error ?? {}) as { code?: unknown; cause?: { code?: unknown } };
+function systemCode(error: unknown): string | undefined {
+  const { code, cause, message } = (error ?? {}) as { code?: unknown; cause?: { code?: unknown }; message?: unknown };
   const found = cause?.code ?? code;
-  return typeof found === "string" ? ` with ${found}` : "";
+  // `node:https` has this code for all errors of OpenSSL during a write.
+  if (found === "EPROTO" && /wrong version number|packet length too long/.test(String(message))) {
+    return "ERR_SSL_WRONG_VERSION_NUMBER";
+  }
+  return typeof found === "string" ? found : undefined;
 }
 
 /** Whether an error is about the option `cache`, and not about a host with such a name. */

@@ -4,6 +4,7 @@
  * Unknown options are not errors, since programs may pass objects that have other properties, too.
  */
 
+import { callHook, checkHook } from "./hooks.js";
 import type { ListOptions, RevokeOptions } from "./listing.js";
 import type { RetryOptions } from "./retry.js";
 import type { AcquireOptions, ClientOptions, ExtendOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
@@ -81,7 +82,7 @@ const RETRY: Synonyms<RetryOptions> = {
 };
 
 /** The options of each call. `lock` also stands for `withLock`. */
-const CALLS = {
+export const CALLS = {
   acquire: ACQUIRE,
   extend: EXTEND,
   release: RELEASE,
@@ -94,7 +95,7 @@ const CALLS = {
 } as const;
 
 /** A call that takes options. */
-export type Call = keyof typeof CALLS;
+type Call = keyof typeof CALLS;
 
 /** Programs pass the options of earlier calls, the `config` of an acquire or a `Lock` to later calls. */
 const PASSED_ON: ReadonlySet<string> = new Set([
@@ -112,13 +113,14 @@ const MAX_WARNINGS = 100;
 /** Longer names are cut off. */
 const MAX_NAME = 40;
 
-/** Reports the warnings of a client, those about options once. */
+/** Reports the warnings of a client, those about options once. Only its constructor throws. */
 export class Warnings {
-  readonly #report: (message: string) => void;
+  readonly #onWarning: (message: string) => unknown;
   readonly #reported = new Set<string>();
 
-  constructor(report: ((message: string) => void) | undefined) {
-    this.#report = report ?? ((message: string): void => console.warn(`everlock: ${message}`));
+  constructor(onWarning: ((message: string) => unknown) | undefined) {
+    checkHook("onWarning", onWarning);
+    this.#onWarning = onWarning ?? print;
   }
 
   /** Warns of each option that the call does not take. Another package may have its own `known` options. */
@@ -133,15 +135,20 @@ export class Warnings {
 
   /** Reports an event, which may happen again. */
   report(message: string): void {
-    this.#report(message);
+    callHook(this.#onWarning, message, (cause) => print(`onWarning has failed with ${cause}, for this warning: ${message}`));
   }
 
   #warn(message: string): void {
     if (this.#reported.size < MAX_WARNINGS && !this.#reported.has(message)) {
       this.#reported.add(message);
-      this.#report(message);
+      this.report(message);
     }
   }
+}
+
+function print(message: string): void {
+  // Some set-ups for tests let the console throw.
+  callHook((text) => console.warn(text), `everlock: ${message}`, () => {});
 }
 
 function remedy(call: Call, name: string, known: Known): string {

@@ -32,12 +32,14 @@ for (const Client of [Everlock, FakeEverlock]) {
   test(`${Client.name} names the process by default, but only in an owner that it makes and renews`, async () => {
     assert.equal(await noteOf(new Client({ endpoint: endpointOf(server), processNote: false })), null);
     assert.equal(await noteOf(new Client({ endpoint: endpointOf(server), processNote: true }), { renew: false }), `${hostname()} pid ${process.pid}`);
-    const everlock = new Client({ endpoint: endpointOf(server), onWarning: (warning) => assert.ok(isAboutNodes(warning), warning) });
+    const warnings: string[] = [];
+    const everlock = new Client({ endpoint: endpointOf(server), onWarning: (warning) => void (isAboutNodes(warning) || warnings.push(warning)) });
     assert.equal(await noteOf(everlock), `${hostname()} pid ${process.pid}`);
     assert.equal(await noteOf(everlock, { note: "mine" }), "mine");
     assert.equal(await noteOf(everlock, { uuid: "mine" }), null);
     assert.equal(await noteOf(everlock, { renew: false }), null);
     assert.match((await everlock.acquire({ key: "plain" })).config.uuid, /^[0-9a-f-]{36}$/);
+    assert.deepEqual(warnings, []);
   });
 }
 

@@ -9,7 +9,8 @@ import { eventually, singleProxy } from "./servers.js";
 test("each kind of lock outlives a restart", async (context) => {
   const server = await singleProxy("9s");
   context.after(() => server.stop());
-  const everlock = new Everlock({ endpoint: endpointOf(server), onWarning: (warning) => assert.ok(isAboutNodes(warning), warning) });
+  const warnings: string[] = [];
+  const everlock = new Everlock({ endpoint: endpointOf(server), onWarning: (warning) => void (isAboutNodes(warning) || warnings.push(warning)) });
   const lease = 9_000;
   const locks = [
     await everlock.lock({ key: "whole", lease }),
@@ -27,12 +28,14 @@ test("each kind of lock outlives a restart", async (context) => {
   await Promise.all(keys.map((key) => assert.rejects(everlock.acquire({ key, lease, wait: 0 }), ContendedError, key)));
   // The release of a lost lock rejects.
   await Promise.all(locks.map((lock) => lock.release()));
+  assert.deepEqual(warnings, []);
 });
 
 test("work that ends within its validity succeeds, although the server has lost its lock", async (context) => {
   const server = await singleProxy("5m");
   context.after(() => server.stop());
-  const everlock = new Everlock({ endpoint: endpointOf(server), onReleaseFailure: (error) => assert.fail(error) });
+  const failures: unknown[] = [];
+  const everlock = new Everlock({ endpoint: endpointOf(server), onReleaseFailure: (error) => void failures.push(error) });
   const waits = async (): Promise<boolean> =>
     (await fetch(`${server.url}/readyz?for=holders`)).ok && !(await fetch(`${server.url}/readyz`)).ok;
   const result = await everlock.withLock({ key: "k", lease: 300_000 }, async () => {
@@ -40,5 +43,5 @@ test("work that ends within its validity succeeds, although the server has lost 
     await eventually("the node waits", waits);
     return "done";
   });
-  assert.equal(result, "done");
+  assert.deepEqual([result, failures], ["done", []]);
 });

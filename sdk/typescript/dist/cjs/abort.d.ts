@@ -1,4 +1,6 @@
-/** Aborts without an `AbortSignal` until one is needed. In Node.js, a signal is costly to make and to abort. */
+/** Saves work with signals. In Node.js, a signal is costly to make and to abort, and each new listener searches all others. */
+/** Calls back when the signal is aborted, and returns a function that cancels this. The callback must not throw. */
+export declare function onAbort(signal: AbortSignal, callback: () => void): () => void;
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 export declare class Abort {
     #private;

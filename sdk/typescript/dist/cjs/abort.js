@@ -1,7 +1,27 @@
 "use strict";
-/** Aborts without an `AbortSignal` until one is needed. In Node.js, a signal is costly to make and to abort. */
+/** Saves work with signals. In Node.js, a signal is costly to make and to abort, and each new listener searches all others. */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Abort = void 0;
+exports.onAbort = onAbort;
+/** The calls that wait for each signal. They share one listener. */
+const waiting = new WeakMap();
+/** Calls back when the signal is aborted, and returns a function that cancels this. The callback must not throw. */
+function onAbort(signal, callback) {
+    const callbacks = waiting.get(signal) ?? new Set();
+    if (callbacks.size === 0) {
+        signal.addEventListener("abort", tellWaiting);
+        waiting.set(signal, callbacks);
+    }
+    callbacks.add(callback);
+    return () => {
+        if (callbacks.delete(callback) && callbacks.size === 0) {
+            signal.removeEventListener("abort", tellWaiting);
+        }
+    };
+}
+function tellWaiting() {
+    waiting.get(this)?.forEach((callback) => callback());
+}
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 class Abort {
     #controller;

@@ -6,5 +6,7 @@ export declare class Backlog {
     #private;
     /** Runs a task in its turn, until it is done. */
     add(task: Task): void;
+    /** Gives up all tasks. */
+    clear(): void;
 }
 export {};

@@ -1,14 +1,18 @@
 "use strict";
-/** The client: the class that programs construct and call. */
+/// <reference lib="esnext.disposable" preserve="true" />
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Evermind = exports.Everlock = void 0;
+exports.checkRoutine = checkRoutine;
 exports.variableOf = variableOf;
+/** The client: the class that programs construct and call. */
 const acquiring_js_1 = require("./acquiring.js");
 const brand_js_1 = require("./brand.js");
+const call_options_js_1 = require("./call-options.js");
 const endpoints_js_1 = require("./endpoints.js");
 const errors_js_1 = require("./errors.js");
 const events_js_1 = require("./events.js");
 const global_fetch_js_1 = require("./global-fetch.js");
+const hooks_js_1 = require("./hooks.js");
 const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
 const node_http_js_1 = require("./node-http.js");
@@ -54,6 +58,7 @@ class Everlock {
     static { (0, brand_js_1.brand)(this, "Everlock"); }
     #service;
     #warnings;
+    #claims = new owners_js_1.Claims();
     #processNote;
     /** Another process may take over a lock that is not renewed, so by default its note does not name this one. */
     #notesUnrenewed;
@@ -65,10 +70,10 @@ class Everlock {
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
         const service = options[service_js_1.SERVICE] ?? proxyService(options, this.#warnings);
-        this.#service = (0, events_js_1.withEvents)((0, owners_js_1.withOneLockPerOwner)(service), options.onEvent, this.#warnings);
+        this.#service = (0, events_js_1.withEvents)((0, owners_js_1.withOneLockPerOwner)(service, this.#claims), options.onEvent, this.#warnings);
         this.#processNote = options.processNote === false ? undefined : (0, process_note_js_1.processNote)();
         this.#notesUnrenewed = options.processNote === true;
-        this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
+        this.#onReleaseFailure = releaseFailuresTo(options.onReleaseFailure, this.#warnings);
     }
     /**
      * Creates a client from environment variables, which mean the same to the command line:
@@ -88,8 +93,8 @@ class Everlock {
         const prefix = options.prefix ?? environment["EVERLOCK_PREFIX"];
         return new this({ ...options, endpoint, apiKey, prefix });
     }
-    async acquire(options) {
-        this.#check("acquire", options);
+    async acquire(given) {
+        const options = this.#read("acquire", given);
         try {
             return await this.#service.acquire(options);
         }
@@ -100,8 +105,8 @@ class Everlock {
             return { ...failure, ...config, acquired: false };
         }
     }
-    async extend(options) {
-        this.#check("extend", options);
+    async extend(given) {
+        const options = this.#read("extend", given);
         try {
             return await this.#service.extend(options);
         }
@@ -109,8 +114,8 @@ class Everlock {
             return { ...softened(options, error), extended: false };
         }
     }
-    async release(options) {
-        this.#check("release", options);
+    async release(given) {
+        const options = this.#read("release", given);
         try {
             return await this.#service.release(options);
         }
@@ -125,8 +130,7 @@ class Everlock {
      * decide whether a lock can be acquired.
      */
     async status(options) {
-        this.#check("status", options);
-        return this.#service.status(options);
+        return this.#service.status(this.#read("status", options));
     }
     /**
      * Returns a page of the held locks, and changes nothing. For the next page, pass its `cursor`.
@@ -135,11 +139,7 @@ class Everlock {
      * {@link InvalidRequestError} about the cursor, list again without one.
      */
     async list(options = {}) {
-        if (typeof options !== "object" || options === null || ((0, names_js_1.isGiven)(options.prefix) && !(0, names_js_1.isText)(options.prefix))) {
-            throw new errors_js_1.InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
-        }
-        this.#warnings.checkOptions("list", options);
-        return this.#service.list(options);
+        return this.#service.list(this.#read("list", options));
     }
     /**
      * Revokes a lock whose holder is stuck: it can't be extended any more. The lock is free when the holder
@@ -148,8 +148,7 @@ class Everlock {
      * Rejects with a `NotHeldError` if the lock is free, or not held by this `acquisition`.
      */
     async revoke(options) {
-        this.#check("revoke", options);
-        return this.#service.revoke(options);
+        return this.#service.revoke(this.#read("revoke", options));
     }
     /**
      * Acquires a lock that is renewed until it is released.
@@ -164,10 +163,10 @@ class Everlock {
      * With a `uuid`, an earlier `Lock` of this client with that uuid and one of the keys is lost.
      */
     async lock(options) {
-        this.#check("lock", options);
-        checkHold(options);
-        const note = options.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
-        const hold = await this.#service.hold(options, note, this.#onReleaseFailure);
+        const own = this.#read("lock", options);
+        checkHold(own);
+        const note = own.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
+        const hold = await this.#service.hold(own, note, this.#onReleaseFailure);
         return new lock_js_1.Lock(hold, hold.term);
     }
     /**
@@ -187,6 +186,7 @@ class Everlock {
      * `onReleaseFailure`.
      */
     async withLock(options, routine) {
+        checkRoutine(routine);
         const lock = await this.lock(options);
         let result;
         try {
@@ -206,7 +206,7 @@ class Everlock {
             if (!(error instanceof errors_js_1.EverlockError)) {
                 throw error;
             }
-            this.#onReleaseFailure?.(error);
+            this.#onReleaseFailure(error);
         }
         return result;
     }
@@ -218,12 +218,31 @@ class Everlock {
     settled() {
         return this.#service.settled();
     }
-    #check(call, options) {
+    /**
+     * Waits like `settled`, and then ends the client's work in the background. `@everlock/node` also disconnects, once no
+     * lock or call is left. It never rejects, and a later call works as before.
+     *
+     * It releases no lock and ends no wait, since their work may still run. A lock that is held gets a warning, and stays
+     * valid until its release.
+     */
+    async close() {
+        const [first, ...others] = this.#claims.heldKeys();
+        if (first !== undefined) {
+            const locks = `the lock ${(0, names_js_1.quoted)(first)}${others.length > 0 ? ` and ${others.length} more` : ""}`;
+            this.#warnings.report(`the client is closed while it holds ${locks}. That releases no lock, since its work may still run: release each lock first`);
+        }
+        await this.#service.close();
+    }
+    /** `await using` closes the client at the end of the block. */
+    [Symbol.asyncDispose]() {
+        return this.close();
+    }
+    #read(method, options) {
         // The warning comes first, since a misspelt option may be the cause of the error.
         if (typeof options === "object" && options !== null) {
-            this.#warnings.checkOptions(call, options);
+            this.#warnings.checkOptions(method, options);
         }
-        (0, names_js_1.checkNames)(options);
+        return (0, call_options_js_1.copyOf)(method, options);
     }
 }
 exports.Everlock = Everlock;
@@ -239,11 +258,25 @@ function checkClientOptions(options) {
         throw new errors_js_1.ConfigurationError(`the options are ${(0, names_js_1.describe)(options)}: the client takes an object such as { endpoint: "http://127.0.0.1:8080" }`);
     }
 }
+/** Throws before the lock is taken, which would stay for its `minHold`. */
+function checkRoutine(routine) {
+    if (typeof routine !== "function") {
+        throw new errors_js_1.InvalidRequestError("invalid_request", `the second argument of withLock is ${(0, names_js_1.describe)(routine)}: it takes a function`);
+    }
+}
+/** The function that reports a failed release. It never throws. */
+function releaseFailuresTo(hook, warnings) {
+    (0, hooks_js_1.checkHook)("onReleaseFailure", hook);
+    if (!(0, names_js_1.isGiven)(hook)) {
+        return ({ message }) => warnings.report(message);
+    }
+    return (error) => (0, hooks_js_1.callHook)(hook, error, (cause) => warnings.report(`onReleaseFailure has failed with ${cause}, for this error: ${error.message}`));
+}
 /** The operations on the proxies that the options name. */
 function proxyService(options, warnings) {
-    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+    const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
-        throw new errors_js_1.ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
+        throw new errors_js_1.ConfigurationError(`timeoutMs is ${(0, names_js_1.describe)(timeoutMs)}: it takes a number of milliseconds above 0`);
     }
     const policy = (0, retry_js_1.retryPolicy)(options.retry);
     for (const [name, value] of Object.entries(policy)) {
@@ -264,6 +297,7 @@ function proxyService(options, warnings) {
         list: (request) => operations.list(request),
         revoke: (request) => operations.revoke(request),
         settled: () => operations.releases.settled(),
+        close: () => operations.close(),
     };
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
@@ -277,7 +311,7 @@ function checkHold({ lease, minHold, maxHold, timeLimit }) {
 }
 function checkTime(name, value, least) {
     if ((0, names_js_1.isGiven)(value) && !(Number.isInteger(value) && value >= least)) {
-        throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
+        throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${(0, names_js_1.describe)(value)}: it takes an integer of at least ${least}`);
     }
 }
 /** Returns the response of the server if the error is a result with `softFail`; else throws it. */
@@ -298,16 +332,16 @@ function transportOf(options) {
     return (0, node_http_js_1.nodeTransport)(headers(options));
 }
 function fetcher(given) {
-    if (given === undefined && typeof globalThis.fetch !== "function") {
+    if (!(0, names_js_1.isGiven)(given) && typeof globalThis.fetch !== "function") {
         throw new errors_js_1.ConfigurationError("there is no global fetch: set the option fetch");
     }
     return (0, transport_js_1.withoutCache)(given ?? global_fetch_js_1.globalFetch);
 }
 function headers(options) {
-    const headers = new Headers(options.headers);
+    const headers = new Headers(options.headers ?? undefined);
     headers.set("content-type", "application/json");
     headers.set("accept", "application/json");
-    if (options.apiKey !== undefined) {
+    if ((0, names_js_1.isGiven)(options.apiKey)) {
         try {
             headers.set("authorization", `Bearer ${options.apiKey}`);
         }

@@ -14,6 +14,7 @@ exports.timer = timer;
 exports.sleep = sleep;
 exports.endsInTime = endsInTime;
 exports.untilAborted = untilAborted;
+const abort_js_1 = require("./abort.js");
 /** The longest delay that `setTimeout` accepts. */
 exports.MAX_DELAY = 2 ** 31 - 1;
 /** The present. */
@@ -66,10 +67,7 @@ function untilAborted(promise, signal) {
         const abort = () => {
             reject(signal.reason);
         };
-        signal.addEventListener("abort", abort);
-        promise.then(resolve, reject).finally(() => {
-            signal.removeEventListener("abort", abort);
-        });
+        promise.then(resolve, reject).finally((0, abort_js_1.onAbort)(signal, abort));
         if (signal.aborted) {
             abort();
         }

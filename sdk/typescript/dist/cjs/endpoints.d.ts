@@ -8,6 +8,10 @@ export declare class Endpoints {
     get current(): string;
     /** The number of URLs. */
     get count(): number;
+    /** Whether a setting must change before any of the URLs works. */
+    get haveAllHandshakesFailed(): boolean;
+    /** Records whether the last connection to this URL has failed for a wrong setting. */
+    setHandshakeFailed(url: string, hasFailed: boolean): void;
     /** Moves on from this URL, unless the failure of another request has done so. */
     avoid(url: string): void;
 }

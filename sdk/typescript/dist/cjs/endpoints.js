@@ -5,21 +5,23 @@ exports.Endpoints = void 0;
 exports.refuseRedisUrl = refuseRedisUrl;
 const errors_js_1 = require("./errors.js");
 const names_js_1 = require("./names.js");
-/** Commas or white space before the next URL. */
-const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+/** Commas or white space before the next URL. Without its first part, a search would begin again at each of them. */
+const SEPARATOR = /(?<![\s,])[\s,]+(?=https?:\/\/)/i;
 /** A URL that has nothing but a comma after its host. That comma is no part of a path. */
 const LIST_OF_ONE = /^https?:\/\/[^/,]*\/?,$/i;
 const REDIS = /^\s*(redis|valkey)s?(\+[a-z]+)*:\/\//i;
 /** The endpoints of one client. */
 class Endpoints {
     #urls;
+    /** The URLs whose last TLS handshake has failed for a wrong setting. */
+    #withoutHandshake = new Set();
     #index = 0;
     /** Throws a {@link ConfigurationError} unless the text has one or more valid URLs. */
     constructor(given) {
         refuseRedisUrl(given);
         const texts = String(given).trim().split(SEPARATOR);
         const isList = texts.length > 1 || texts.some((text) => LIST_OF_ONE.test(text));
-        this.#urls = [...new Set(texts.map((text) => checked(isList ? text.replace(/[\s,]+$/, "") : text)))];
+        this.#urls = [...new Set(texts.map((text) => checked(isList ? text.replace(/(?<![\s,])[\s,]+$/, "") : text)))];
     }
     /** The URL for the next request, without a slash at its end. */
     get current() {
@@ -28,6 +30,14 @@ class Endpoints {
     /** The number of URLs. */
     get count() {
         return this.#urls.length;
+    }
+    /** Whether a setting must change before any of the URLs works. */
+    get haveAllHandshakesFailed() {
+        return this.#withoutHandshake.size === this.#urls.length;
+    }
+    /** Records whether the last connection to this URL has failed for a wrong setting. */
+    setHandshakeFailed(url, hasFailed) {
+        this.#withoutHandshake[hasFailed ? "add" : "delete"](url);
     }
     /** Moves on from this URL, unless the failure of another request has done so. */
     avoid(url) {
@@ -56,5 +66,5 @@ function checked(given) {
     if (!["http:", "https:"].includes(url.protocol) || url.search !== "" || url.hash !== "" || url.username !== "") {
         throw new errors_js_1.ConfigurationError("endpoint takes an http or https URL without user, query and fragment");
     }
-    return `${url.origin}${url.pathname}`.replace(/\/+$/, "");
+    return `${url.origin}${url.pathname}`.replace(/(?<!\/)\/+$/, "");
 }

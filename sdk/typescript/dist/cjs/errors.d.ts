@@ -45,11 +45,11 @@ export declare class EverlockError extends Error {
     /** @internal */
     constructor(code: ErrorCode, message: string, details?: ErrorDetails);
 }
-/** The client was constructed with invalid options. */
+/** An option of the client is invalid, or does not suit its servers. A retry does not help until a setting changes. */
 export declare class ConfigurationError extends EverlockError {
     readonly name = "ConfigurationError";
     /** @internal */
-    constructor(message: string);
+    constructor(message: string, details?: ErrorDetails);
 }
 /** The request is invalid, or its key holds a value that is not a lock. A retry does not help. */
 export declare class InvalidRequestError extends EverlockError {

@@ -40,13 +40,13 @@ class EverlockError extends Error {
     }
 }
 exports.EverlockError = EverlockError;
-/** The client was constructed with invalid options. */
+/** An option of the client is invalid, or does not suit its servers. A retry does not help until a setting changes. */
 class ConfigurationError extends EverlockError {
     static { (0, brand_js_1.brand)(this, "ConfigurationError"); }
     name = "ConfigurationError";
     /** @internal */
-    constructor(message) {
-        super("configuration", message);
+    constructor(message, details) {
+        super("configuration", message, details);
     }
 }
 exports.ConfigurationError = ConfigurationError;

@@ -9,6 +9,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.withEvents = withEvents;
 const errors_js_1 = require("./errors.js");
+const hooks_js_1 = require("./hooks.js");
 const names_js_1 = require("./names.js");
 // A hook that takes a lock would otherwise call itself without end.
 let isInHook = false;
@@ -19,9 +20,7 @@ function withEvents(service, onEvent, warnings) {
     if (!(0, names_js_1.isGiven)(onEvent)) {
         return service;
     }
-    if (typeof onEvent !== "function") {
-        throw new errors_js_1.ConfigurationError(`onEvent is ${(0, names_js_1.describe)(onEvent)}: it takes a function`);
-    }
+    (0, hooks_js_1.checkHook)("onEvent", onEvent);
     const hook = new Hook(onEvent, warnings);
     return {
         ...service,
@@ -86,12 +85,7 @@ class Hook {
         }
     }
     #warn({ kind, name }, error) {
-        try {
-            this.#warnings.report(`onEvent has failed for the event ${kind} (key ${(0, names_js_1.quoted)(name)}): ${String(error)}`);
-        }
-        catch {
-            // The caller must get its lock also if `onWarning` throws.
-        }
+        this.#warnings.report(`onEvent has failed for the event ${kind} (key ${(0, names_js_1.quoted)(name)}): ${(0, hooks_js_1.textOf)(error)}`);
     }
 }
 function newScope() {

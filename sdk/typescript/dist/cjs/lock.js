@@ -6,6 +6,7 @@ exports.disposeAcquisition = disposeAcquisition;
 exports.releaseAcquisition = releaseAcquisition;
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
 const brand_js_1 = require("./brand.js");
+const call_options_js_1 = require("./call-options.js");
 /** Undefined for the `Lock` of a subclass that has made its own. */
 let holdOf;
 /** A held lock. `await using` releases it at the end of the block. */
@@ -73,7 +74,7 @@ class Lock {
      * @param lease - Milliseconds for which the lock lasts from now, at least. A time limit shortens them.
      */
     async extend(lease, options = {}) {
-        await this.#hold.extend(this.#term, lease, options);
+        await this.#hold.extend(this.#term, lease, { signal: (0, call_options_js_1.signalOf)(options) });
     }
     /**
      * Moves the `timeLimit` to this many milliseconds from now, or gives the lock one. It renews the lock, and resolves
@@ -84,7 +85,7 @@ class Lock {
      * limit has moved, and the renewals go on towards it.
      */
     async setTimeLimit(time, options = {}) {
-        await this.#hold.setTimeLimit(this.#term, time, options);
+        await this.#hold.setTimeLimit(this.#term, time, { signal: (0, call_options_js_1.signalOf)(options) });
     }
     /**
      * Waits until the other readers have left, and makes this `upgradable` reader the writer. No other
@@ -92,8 +93,8 @@ class Lock {
      *
      * If it rejects, this lock is still held, unless it was lost or released meanwhile.
      */
-    async upgrade({ wait, signal } = {}) {
-        return new Lock(this.#hold, await this.#hold.upgrade(this.#term, { wait, signal }));
+    async upgrade(options = {}) {
+        return new Lock(this.#hold, await this.#hold.upgrade(this.#term, { wait: options?.wait ?? undefined, signal: (0, call_options_js_1.signalOf)(options) }));
     }
     /**
      * Makes this writer a reader. No other writer gets in between. The result replaces this lock, and has

@@ -16,11 +16,7 @@ exports.quoted = quoted;
 const errors_js_1 = require("./errors.js");
 const uuid_js_1 = require("./uuid.js");
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
-function checkNames(options) {
-    if (typeof options !== "object" || options === null) {
-        throw invalid(`the options are ${describe(options)}: the method takes an object such as { key: "report" }`);
-    }
-    const { key, also, uuid, note } = options;
+function checkNames({ key, also, uuid, note }) {
     checkText("key", key, Array.isArray(key) ? ". To lock several keys, use also" : "");
     if (Array.isArray(also)) {
         for (const other of also) {

@@ -32,6 +32,8 @@ const UNDO_DELAYS = [0, 250, 1_000];
 const LONGEST_DELAY = 10_000;
 /** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
+/** The numbers in a request that are no times. */
+const COUNTS = new Set(["permits", "take", "retryAttempts"]);
 /** The lock operations of one client. */
 class Operations {
     releases = new releases_js_1.Releases();
@@ -209,6 +211,12 @@ class Operations {
         this.#backlog.add(async () => performance.now() > end || isAcquiredAgain() ||
             this.releases.track(lock, send, false).then(() => true, (error) => !(0, retry_js_1.isTransient)(error)));
     }
+    /** Waits like `settled`, and then gives up the releases that are left in the background. */
+    async close() {
+        await this.releases.settled();
+        this.#backlog.clear();
+        this.releases.stopPlanned();
+    }
     /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
     async #request(options, lock, step, onUnclear) {
         const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
@@ -318,7 +326,11 @@ function checkFinite(fields) {
     for (const name in fields) {
         const value = fields[name];
         if (typeof value === "number" && !Number.isFinite(value)) {
-            throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
+            throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes a ${COUNTS.has(name) ? "whole number" : "number of milliseconds"}`);
+        }
+        // The time for a method of `Lock` has had no other check.
+        if (typeof value === "bigint") {
+            throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is a bigint: it takes a whole number of milliseconds`);
         }
     }
 }

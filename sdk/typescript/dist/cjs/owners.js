@@ -10,15 +10,16 @@
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
+exports.Claims = void 0;
 exports.withOneLockPerOwner = withOneLockPerOwner;
+const by_name_js_1 = require("./by-name.js");
 const errors_js_1 = require("./errors.js");
 const names_js_1 = require("./names.js");
 const operations_js_1 = require("./operations.js");
 const TAKEN_OVER = "a later call of this client has asked for it with the same uuid. Leave out uuid, so that each call has its own";
 const RELEASED = "it was released with its uuid";
 /** The same operations, with the invariants of this file. */
-function withOneLockPerOwner(service) {
-    const claims = new Claims();
+function withOneLockPerOwner(service, claims) {
     return {
         ...service,
         acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
@@ -85,17 +86,19 @@ async function releasing(claims, options, release) {
 }
 /** The claims of one client. Most are never searched for, so they are indexed only before a search. */
 class Claims {
-    #byName = new Map();
+    #byName = new by_name_js_1.ByName();
     #unindexed = [];
     /** The claims of this owner with one of these keys. */
     of({ key, also }, uuid) {
         for (const claim of this.#unindexed.splice(0)) {
             claim.position = undefined;
-            for (const name of (0, names_js_1.namesOf)(claim)) {
-                this.#byName.set(name, (this.#byName.get(name) ?? new Set()).add(claim));
-            }
+            this.#byName.add((0, names_js_1.namesOf)(claim), claim);
         }
-        return [...new Set((0, names_js_1.namesOf)({ key, also, uuid }).flatMap((name) => Array.from(this.#byName.get(name) ?? [])))];
+        return this.#byName.of((0, names_js_1.namesOf)({ key, also, uuid }));
+    }
+    /** The key of each lock that is held. */
+    heldKeys() {
+        return [...this.#byName.of(), ...this.#unindexed].filter(({ hold }) => hold !== undefined && hold.remainingMs(hold.term) > 0).map(({ key }) => key);
     }
     /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
     before(options) {
@@ -127,11 +130,7 @@ class Claims {
             claim.position = undefined;
             return;
         }
-        for (const name of (0, names_js_1.namesOf)(claim)) {
-            const claims = this.#byName.get(name);
-            if (claims?.delete(claim) === true && claims.size === 0) {
-                this.#byName.delete(name);
-            }
-        }
+        this.#byName.delete((0, names_js_1.namesOf)(claim), claim);
     }
 }
+exports.Claims = Claims;

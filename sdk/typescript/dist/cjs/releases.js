@@ -7,12 +7,13 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Releases = void 0;
 const abort_js_1 = require("./abort.js");
+const by_name_js_1 = require("./by-name.js");
 const names_js_1 = require("./names.js");
-/** The number of acquires that are remembered. It bounds their memory. */
+/** The number of acquires that are remembered at least. Twice as many bound their memory. */
 const REMEMBERED = 10_000;
 /** The releases of one client. */
 class Releases {
-    #pending = new Set();
+    #pending = new by_name_js_1.ByName();
     /** The number of the last acquire of each name, the oldest first. */
     #acquires = new Map();
     #count = 0;
@@ -20,19 +21,24 @@ class Releases {
     #forgotten = 0;
     /** Waits until all releases have ended. */
     async settled() {
-        const awaited = [...this.#pending].filter(({ isAwaited }) => isAwaited);
+        const awaited = this.#pending.of().filter(({ isAwaited }) => isAwaited);
         if (awaited.length > 0) {
             await Promise.all(awaited.map(({ ended }) => ended));
             await this.settled();
         }
     }
+    /** Prevents the planned releases that `settled` does not wait for. */
+    stopPlanned() {
+        this.#pending.of().filter(({ isAwaited }) => !isAwaited).forEach(({ stopped }) => stopped.abort());
+    }
     /** Runs releases of a lock. Their signal is aborted if the owner acquires the lock again. */
     track(lock, release, isAwaited = true) {
         const stopped = new abort_js_1.Abort();
         const result = release(stopped);
-        const ended = result.catch(() => { }).finally(() => this.#pending.delete(pending));
-        const pending = { names: (0, names_js_1.namesOf)(lock), stopped, ended, isAwaited };
-        this.#pending.add(pending);
+        const names = (0, names_js_1.namesOf)(lock);
+        const ended = result.catch(() => { }).finally(() => this.#pending.delete(names, pending));
+        const pending = { stopped, ended, isAwaited };
+        this.#pending.add(names, pending);
         return result;
     }
     /** Records an acquire with a uuid that may have been used before. Resolves when it can be sent. */
@@ -43,14 +49,14 @@ class Releases {
             this.#acquires.delete(name);
             this.#acquires.set(name, this.#count);
         }
-        for (const [name, number] of this.#acquires) {
-            if (this.#acquires.size <= REMEMBERED) {
-                break;
+        // A `Map` is slow to find its first entry after many deletions, so they are forgotten in batches.
+        if (this.#acquires.size > 2 * REMEMBERED) {
+            for (const [name, number] of [...this.#acquires].slice(0, -REMEMBERED)) {
+                this.#acquires.delete(name);
+                this.#forgotten = number;
             }
-            this.#acquires.delete(name);
-            this.#forgotten = number;
         }
-        const earlier = [...this.#pending].filter((pending) => pending.names.some((name) => names.includes(name)));
+        const earlier = this.#pending.of(names);
         earlier.forEach(({ stopped }) => stopped.abort());
         return Promise.all(earlier.map(({ ended }) => ended));
     }

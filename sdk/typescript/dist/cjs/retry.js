@@ -6,13 +6,16 @@ exports.isTransient = isTransient;
 exports.retrying = retrying;
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
+const handshakes_js_1 = require("./handshakes.js");
+const names_js_1 = require("./names.js");
 /** The defaults outlast the restart of a proxy, and report an outage within seconds. */
 const DEFAULTS = { attempts: 3, baseDelayMs: 100, maxDelayMs: 2_000, maxRetryAfterMs: 30_000 };
 /** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
 const GRACE = 1_500;
 /** Adds the defaults. */
 function retryPolicy(options) {
-    return options === false ? { ...DEFAULTS, attempts: 0 } : { ...DEFAULTS, ...options };
+    const given = Object.entries(options === false ? { attempts: 0 } : (options ?? {})).filter(([, value]) => (0, names_js_1.isGiven)(value));
+    return { ...DEFAULTS, ...Object.fromEntries(given) };
 }
 /** Whether a request that can be repeated safely may succeed next time. */
 function isTransient(error) {
@@ -32,7 +35,7 @@ async function retrying(policy, signal, mayRetry, send, deadline, keepsAlive = t
         }
         catch (error) {
             if (retry >= policy.attempts || !mayRetry(error)) {
-                throw error;
+                throw (0, handshakes_js_1.lastingError)(error);
             }
             const { retryAfterMs = 0 } = error;
             const pause = retryAfterMs + backoff(policy, retry);
@@ -40,7 +43,7 @@ async function retrying(policy, signal, mayRetry, send, deadline, keepsAlive = t
                 await (0, clock_js_1.sleep)(pause, signal, keepsAlive);
             }
             else if (error instanceof errors_js_1.RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
-                throw error;
+                throw (0, handshakes_js_1.lastingError)(error);
             }
         }
     }

@@ -17,6 +17,8 @@ export interface Service {
     list(options: ListOptions): Promise<ListResponse>;
     revoke(options: RevokeOptions): Promise<RevokeResponse>;
     settled(): Promise<void>;
+    /** Like `settled`, and then gives up all that no call or lock needs. The service stays usable. */
+    close(): Promise<void>;
 }
 /** The time from one grant to the next conversion. */
 export interface Granted {

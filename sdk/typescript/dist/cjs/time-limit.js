@@ -20,7 +20,7 @@ exports.REACHED = "it has reached its time limit";
 function checkTimeLimit(limit, { minHold = 0, maxHold }, minimum) {
     let problem;
     if (!(limit === Infinity || Number.isInteger(limit)) || limit < schedule_js_1.MIN_LEASE) {
-        problem = `is ${limit}: it takes an integer of at least ${schedule_js_1.MIN_LEASE}`;
+        problem = `is ${(0, names_js_1.describe)(limit)}: it takes an integer of at least ${schedule_js_1.MIN_LEASE}`;
     }
     else if ((0, names_js_1.isGiven)(maxHold) && maxHold !== Infinity) {
         problem = "can't be combined with maxHold: remove maxHold";

@@ -5,8 +5,10 @@ exports.post = post;
 exports.isCut = isCut;
 exports.fetchTransport = fetchTransport;
 exports.withoutCache = withoutCache;
+const abort_js_1 = require("./abort.js");
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
+const handshakes_js_1 = require("./handshakes.js");
 const response_js_1 = require("./response.js");
 /** No gateway has a shorter timeout, in milliseconds. */
 const SHORTEST_CUT = 1_000;
@@ -20,7 +22,6 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
     signal?.throwIfAborted();
     const endpoint = target.endpoints.current;
     const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
-    const cancelSlow = (0, clock_js_1.timer)(slowMs, false, () => target.endpoints.avoid(endpoint));
     let exchange;
     let isAborted = false;
     let giveUp = () => { };
@@ -28,7 +29,8 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
         isAborted = true;
         giveUp();
     };
-    signal?.addEventListener("abort", abort);
+    const stopListening = signal && (0, abort_js_1.onAbort)(signal, abort);
+    const cancelSlow = (0, clock_js_1.timer)(slowMs, false, () => target.endpoints.avoid(endpoint));
     const cancelTimeout = (0, clock_js_1.timer)(timeoutMs, true, abort);
     const sentAt = (0, clock_js_1.now)();
     try {
@@ -38,6 +40,7 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
             exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
             exchange.answer.then(resolve, reject);
         });
+        target.endpoints.setHandshakeFailed(endpoint, false);
         const body = (0, response_js_1.read)(operation, fields.uuid, response, request);
         return { body, sentAt, handledMs: handledMs(response.headers) };
     }
@@ -54,8 +57,7 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
         if (error instanceof errors_js_1.EverlockError || isControlFlow(error)) {
             throw error;
         }
-        const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
-        throw new errors_js_1.UnavailableError("unavailable", message, { ambiguous: true, cause: error });
+        throw connectionError(target.endpoints, endpoint, error, request);
     }
     finally {
         if (isAborted) {
@@ -63,7 +65,7 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
         }
         cancelTimeout();
         cancelSlow();
-        signal?.removeEventListener("abort", abort);
+        stopListening?.();
     }
 }
 /** Whether a request has waited, and has ended early without an answer, as at the timeout of a gateway. */
@@ -114,11 +116,25 @@ function withoutCache(fetch) {
         return fetch(input, init);
     };
 }
+function connectionError(endpoints, endpoint, cause, request) {
+    const code = systemCode(cause);
+    const remedy = (0, handshakes_js_1.remedyFor)(code ?? "");
+    endpoints.setHandshakeFailed(endpoint, remedy !== undefined);
+    const Kind = endpoints.haveAllHandshakesFailed ? handshakes_js_1.HandshakesFailed : errors_js_1.UnavailableError;
+    const advice = remedy ?? "check the endpoint, and that the proxy runs";
+    const message = `the connection failed${code === undefined ? "" : ` with ${code}`}: ${advice} (${request})`;
+    // Without a handshake, the request has not reached the server.
+    return new Kind("unavailable", message, { ambiguous: remedy === undefined, cause });
+}
 /** A code such as ECONNREFUSED, for a message. The text of the error may contain headers. */
 function systemCode(error) {
-    const { code, cause } = (error ?? {});
+    const { code, cause, message } = (error ?? {});
     const found = cause?.code ?? code;
-    return typeof found === "string" ? ` with ${found}` : "";
+    // `node:https` has this code for all errors of OpenSSL during a write.
+    if (found === "EPROTO" && /wrong version number|packet length too long/.test(String(message))) {
+        return "ERR_SSL_WRONG_VERSION_NUMBER";
+    }
+    return typeof found === "string" ? found : undefined;
 }
 /** Whether an error is about the option `cache`, and not about a host with such a name. */
 function isAboutCache(error, url) {

@@ -40,10 +40,14 @@ export interface ClientOptions {
     readonly retry?: RetryOptions | false | undefined;
     /**
      * Called if the release at the end of `withLock` or `await using` fails. These don't throw the
-     * error: the work is done, and the lock ends with its lease. By default, it is a warning.
+     * error: the work is done, and the lock ends with its lease. By default, it is a warning. If this
+     * function throws or rejects, that is a warning, too.
      */
     readonly onReleaseFailure?: ((error: EverlockError) => void) | undefined;
-    /** Called once for each warning, such as one about an unknown option. Default `console.warn`. */
+    /**
+     * Called once for each warning, such as one about an unknown option. Default `console.warn`, which also gets the
+     * warning if this function throws or rejects.
+     */
     readonly onWarning?: ((message: string) => void) | undefined;
     /**
      * Called after each wait and each hold of `lock` and `withLock`, for metrics and traces. Its promise is not awaited.

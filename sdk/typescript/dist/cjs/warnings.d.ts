@@ -11,7 +11,7 @@ export type Synonyms<T> = Readonly<Record<keyof T, string>>;
 type Known = Readonly<Record<string, string>>;
 export declare const CLIENT: Synonyms<ClientOptions>;
 /** The options of each call. `lock` also stands for `withLock`. */
-declare const CALLS: {
+export declare const CALLS: {
     readonly acquire: Readonly<Record<keyof AcquireOptions, string>>;
     readonly extend: Readonly<Record<"extendBy" | "lease" | "receipt" | "validFor" | keyof ReleaseOptions, string>>;
     readonly release: Readonly<Record<keyof ReleaseOptions, string>>;
@@ -23,11 +23,11 @@ declare const CALLS: {
     readonly retry: Readonly<Record<keyof RetryOptions, string>>;
 };
 /** A call that takes options. */
-export type Call = keyof typeof CALLS;
-/** Reports the warnings of a client, those about options once. */
+type Call = keyof typeof CALLS;
+/** Reports the warnings of a client, those about options once. Only its constructor throws. */
 export declare class Warnings {
     #private;
-    constructor(report: ((message: string) => void) | undefined);
+    constructor(onWarning: ((message: string) => unknown) | undefined);
     /** Warns of each option that the call does not take. Another package may have its own `known` options. */
     checkOptions(call: Call, options: object, known?: Known): void;
     /** Reports an event, which may happen again. */

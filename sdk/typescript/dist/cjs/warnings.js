@@ -5,7 +5,8 @@
  * Unknown options are not errors, since programs may pass objects that have other properties, too.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.Warnings = exports.CLIENT = void 0;
+exports.Warnings = exports.CALLS = exports.CLIENT = void 0;
+const hooks_js_1 = require("./hooks.js");
 const STATUS = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
 const LIST = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
 const REVOKE = { ...STATUS, acquisition: "id holder" };
@@ -74,7 +75,7 @@ const RETRY = {
     maxRetryAfterMs: "",
 };
 /** The options of each call. `lock` also stands for `withLock`. */
-const CALLS = {
+exports.CALLS = {
     acquire: ACQUIRE,
     extend: EXTEND,
     release: RELEASE,
@@ -99,15 +100,16 @@ const LATER_CALLS = new Set(["extend", "release", "status"]);
 const MAX_WARNINGS = 100;
 /** Longer names are cut off. */
 const MAX_NAME = 40;
-/** Reports the warnings of a client, those about options once. */
+/** Reports the warnings of a client, those about options once. Only its constructor throws. */
 class Warnings {
-    #report;
+    #onWarning;
     #reported = new Set();
-    constructor(report) {
-        this.#report = report ?? ((message) => console.warn(`everlock: ${message}`));
+    constructor(onWarning) {
+        (0, hooks_js_1.checkHook)("onWarning", onWarning);
+        this.#onWarning = onWarning ?? print;
     }
     /** Warns of each option that the call does not take. Another package may have its own `known` options. */
-    checkOptions(call, options, known = CALLS[call]) {
+    checkOptions(call, options, known = exports.CALLS[call]) {
         for (const name of Object.keys(options)) {
             const isTaken = Object.hasOwn(known, name) || (LATER_CALLS.has(call) && PASSED_ON.has(name));
             if (!isTaken && options[name] !== undefined) {
@@ -117,16 +119,20 @@ class Warnings {
     }
     /** Reports an event, which may happen again. */
     report(message) {
-        this.#report(message);
+        (0, hooks_js_1.callHook)(this.#onWarning, message, (cause) => print(`onWarning has failed with ${cause}, for this warning: ${message}`));
     }
     #warn(message) {
         if (this.#reported.size < MAX_WARNINGS && !this.#reported.has(message)) {
             this.#reported.add(message);
-            this.#report(message);
+            this.report(message);
         }
     }
 }
 exports.Warnings = Warnings;
+function print(message) {
+    // Some set-ups for tests let the console throw.
+    (0, hooks_js_1.callHook)((text) => console.warn(text), `everlock: ${message}`, () => { });
+}
 function remedy(call, name, known) {
     if (call === "acquire" && Object.hasOwn(LOCK, name)) {
         return ": use lock or withLock";

@@ -10,19 +10,23 @@ export class Backlog {
     /** Runs a task in its turn, until it is done. */
     add(task) {
         if (this.#tasks.length < CAPACITY && this.#tasks.push(task) === 1) {
-            void this.#run();
+            void this.#run(this.#tasks);
         }
     }
-    async #run() {
-        const [task] = this.#tasks;
-        if (task === undefined) {
+    /** Gives up all tasks. */
+    clear() {
+        this.#tasks = [];
+    }
+    async #run(tasks) {
+        const [task] = tasks;
+        if (task === undefined || tasks !== this.#tasks) {
             return;
         }
         if (!(await task())) {
-            this.#tasks.push(task);
+            tasks.push(task);
             await sleep(PAUSE, undefined, false);
         }
-        this.#tasks.shift();
-        void this.#run();
+        tasks.shift();
+        void this.#run(tasks);
     }
 }

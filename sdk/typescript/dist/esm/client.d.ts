@@ -1,4 +1,4 @@
-/** The client: the class that programs construct and call. */
+/// <reference lib="esnext.disposable" preserve="true" />
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock } from "./lock.js";
 import type { AcquireOptions, AcquireResponse, Acquired, ClientOptions, ExtendOptions, ExtendResponse, Extended, LockOptions, ReleaseOptions, ReleaseResponse, Released, StatusOptions, StatusResponse } from "./types.js";
@@ -18,7 +18,7 @@ export type Environment = Readonly<Record<string, unknown>>;
  * });
  * ```
  */
-export declare class Everlock {
+export declare class Everlock implements AsyncDisposable {
     #private;
     /** Throws a {@link ConfigurationError} if an option is invalid, or if `EVERLOCK_PREFIX` is set and `prefix` is not. */
     constructor(options: ClientOptions);
@@ -132,9 +132,21 @@ export declare class Everlock {
      * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
      */
     settled(): Promise<void>;
+    /**
+     * Waits like `settled`, and then ends the client's work in the background. `@everlock/node` also disconnects, once no
+     * lock or call is left. It never rejects, and a later call works as before.
+     *
+     * It releases no lock and ends no wait, since their work may still run. A lock that is held gets a warning, and stays
+     * valid until its release.
+     */
+    close(): Promise<void>;
+    /** `await using` closes the client at the end of the block. */
+    [Symbol.asyncDispose](): Promise<void>;
 }
 /** {@link Everlock} under the name of Evermind's client. */
 export declare class Evermind extends Everlock {
 }
+/** Throws before the lock is taken, which would stay for its `minHold`. */
+export declare function checkRoutine(routine: unknown): void;
 /** The first of these variables that is not blank. */
 export declare function variableOf(environment: Environment, ...names: string[]): string | undefined;

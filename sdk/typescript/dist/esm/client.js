@@ -1,15 +1,18 @@
+/// <reference lib="esnext.disposable" preserve="true" />
 /** The client: the class that programs construct and call. */
 import { acquireHold } from "./acquiring.js";
 import { brand } from "./brand.js";
+import { copyOf } from "./call-options.js";
 import { Endpoints, refuseRedisUrl } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { withEvents } from "./events.js";
 import { globalFetch } from "./global-fetch.js";
+import { callHook, checkHook } from "./hooks.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
-import { checkNames, describe, isGiven, isText, ownerOf } from "./names.js";
+import { describe, isGiven, ownerOf, quoted } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
-import { withOneLockPerOwner } from "./owners.js";
+import { Claims, withOneLockPerOwner } from "./owners.js";
 import { checkPrefixVariable, prefixOf } from "./prefix.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
@@ -50,6 +53,7 @@ export class Everlock {
     static { brand(this, "Everlock"); }
     #service;
     #warnings;
+    #claims = new Claims();
     #processNote;
     /** Another process may take over a lock that is not renewed, so by default its note does not name this one. */
     #notesUnrenewed;
@@ -61,10 +65,10 @@ export class Everlock {
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
         const service = options[SERVICE] ?? proxyService(options, this.#warnings);
-        this.#service = withEvents(withOneLockPerOwner(service), options.onEvent, this.#warnings);
+        this.#service = withEvents(withOneLockPerOwner(service, this.#claims), options.onEvent, this.#warnings);
         this.#processNote = options.processNote === false ? undefined : processNote();
         this.#notesUnrenewed = options.processNote === true;
-        this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
+        this.#onReleaseFailure = releaseFailuresTo(options.onReleaseFailure, this.#warnings);
     }
     /**
      * Creates a client from environment variables, which mean the same to the command line:
@@ -84,8 +88,8 @@ export class Everlock {
         const prefix = options.prefix ?? environment["EVERLOCK_PREFIX"];
         return new this({ ...options, endpoint, apiKey, prefix });
     }
-    async acquire(options) {
-        this.#check("acquire", options);
+    async acquire(given) {
+        const options = this.#read("acquire", given);
         try {
             return await this.#service.acquire(options);
         }
@@ -96,8 +100,8 @@ export class Everlock {
             return { ...failure, ...config, acquired: false };
         }
     }
-    async extend(options) {
-        this.#check("extend", options);
+    async extend(given) {
+        const options = this.#read("extend", given);
         try {
             return await this.#service.extend(options);
         }
@@ -105,8 +109,8 @@ export class Everlock {
             return { ...softened(options, error), extended: false };
         }
     }
-    async release(options) {
-        this.#check("release", options);
+    async release(given) {
+        const options = this.#read("release", given);
         try {
             return await this.#service.release(options);
         }
@@ -121,8 +125,7 @@ export class Everlock {
      * decide whether a lock can be acquired.
      */
     async status(options) {
-        this.#check("status", options);
-        return this.#service.status(options);
+        return this.#service.status(this.#read("status", options));
     }
     /**
      * Returns a page of the held locks, and changes nothing. For the next page, pass its `cursor`.
@@ -131,11 +134,7 @@ export class Everlock {
      * {@link InvalidRequestError} about the cursor, list again without one.
      */
     async list(options = {}) {
-        if (typeof options !== "object" || options === null || (isGiven(options.prefix) && !isText(options.prefix))) {
-            throw new InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
-        }
-        this.#warnings.checkOptions("list", options);
-        return this.#service.list(options);
+        return this.#service.list(this.#read("list", options));
     }
     /**
      * Revokes a lock whose holder is stuck: it can't be extended any more. The lock is free when the holder
@@ -144,8 +143,7 @@ export class Everlock {
      * Rejects with a `NotHeldError` if the lock is free, or not held by this `acquisition`.
      */
     async revoke(options) {
-        this.#check("revoke", options);
-        return this.#service.revoke(options);
+        return this.#service.revoke(this.#read("revoke", options));
     }
     /**
      * Acquires a lock that is renewed until it is released.
@@ -160,10 +158,10 @@ export class Everlock {
      * With a `uuid`, an earlier `Lock` of this client with that uuid and one of the keys is lost.
      */
     async lock(options) {
-        this.#check("lock", options);
-        checkHold(options);
-        const note = options.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
-        const hold = await this.#service.hold(options, note, this.#onReleaseFailure);
+        const own = this.#read("lock", options);
+        checkHold(own);
+        const note = own.renew !== false || this.#notesUnrenewed ? this.#processNote : undefined;
+        const hold = await this.#service.hold(own, note, this.#onReleaseFailure);
         return new Lock(hold, hold.term);
     }
     /**
@@ -183,6 +181,7 @@ export class Everlock {
      * `onReleaseFailure`.
      */
     async withLock(options, routine) {
+        checkRoutine(routine);
         const lock = await this.lock(options);
         let result;
         try {
@@ -202,7 +201,7 @@ export class Everlock {
             if (!(error instanceof EverlockError)) {
                 throw error;
             }
-            this.#onReleaseFailure?.(error);
+            this.#onReleaseFailure(error);
         }
         return result;
     }
@@ -214,12 +213,31 @@ export class Everlock {
     settled() {
         return this.#service.settled();
     }
-    #check(call, options) {
+    /**
+     * Waits like `settled`, and then ends the client's work in the background. `@everlock/node` also disconnects, once no
+     * lock or call is left. It never rejects, and a later call works as before.
+     *
+     * It releases no lock and ends no wait, since their work may still run. A lock that is held gets a warning, and stays
+     * valid until its release.
+     */
+    async close() {
+        const [first, ...others] = this.#claims.heldKeys();
+        if (first !== undefined) {
+            const locks = `the lock ${quoted(first)}${others.length > 0 ? ` and ${others.length} more` : ""}`;
+            this.#warnings.report(`the client is closed while it holds ${locks}. That releases no lock, since its work may still run: release each lock first`);
+        }
+        await this.#service.close();
+    }
+    /** `await using` closes the client at the end of the block. */
+    [Symbol.asyncDispose]() {
+        return this.close();
+    }
+    #read(method, options) {
         // The warning comes first, since a misspelt option may be the cause of the error.
         if (typeof options === "object" && options !== null) {
-            this.#warnings.checkOptions(call, options);
+            this.#warnings.checkOptions(method, options);
         }
-        checkNames(options);
+        return copyOf(method, options);
     }
 }
 /** {@link Everlock} under the name of Evermind's client. */
@@ -233,11 +251,25 @@ function checkClientOptions(options) {
         throw new ConfigurationError(`the options are ${describe(options)}: the client takes an object such as { endpoint: "http://127.0.0.1:8080" }`);
     }
 }
+/** Throws before the lock is taken, which would stay for its `minHold`. */
+export function checkRoutine(routine) {
+    if (typeof routine !== "function") {
+        throw new InvalidRequestError("invalid_request", `the second argument of withLock is ${describe(routine)}: it takes a function`);
+    }
+}
+/** The function that reports a failed release. It never throws. */
+function releaseFailuresTo(hook, warnings) {
+    checkHook("onReleaseFailure", hook);
+    if (!isGiven(hook)) {
+        return ({ message }) => warnings.report(message);
+    }
+    return (error) => callHook(hook, error, (cause) => warnings.report(`onReleaseFailure has failed with ${cause}, for this error: ${error.message}`));
+}
 /** The operations on the proxies that the options name. */
 function proxyService(options, warnings) {
-    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+    const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
-        throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
+        throw new ConfigurationError(`timeoutMs is ${describe(timeoutMs)}: it takes a number of milliseconds above 0`);
     }
     const policy = retryPolicy(options.retry);
     for (const [name, value] of Object.entries(policy)) {
@@ -258,6 +290,7 @@ function proxyService(options, warnings) {
         list: (request) => operations.list(request),
         revoke: (request) => operations.revoke(request),
         settled: () => operations.releases.settled(),
+        close: () => operations.close(),
     };
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
@@ -271,7 +304,7 @@ function checkHold({ lease, minHold, maxHold, timeLimit }) {
 }
 function checkTime(name, value, least) {
     if (isGiven(value) && !(Number.isInteger(value) && value >= least)) {
-        throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
+        throw new InvalidRequestError("invalid_request", `${name} is ${describe(value)}: it takes an integer of at least ${least}`);
     }
 }
 /** Returns the response of the server if the error is a result with `softFail`; else throws it. */
@@ -292,16 +325,16 @@ function transportOf(options) {
     return nodeTransport(headers(options));
 }
 function fetcher(given) {
-    if (given === undefined && typeof globalThis.fetch !== "function") {
+    if (!isGiven(given) && typeof globalThis.fetch !== "function") {
         throw new ConfigurationError("there is no global fetch: set the option fetch");
     }
     return withoutCache(given ?? globalFetch);
 }
 function headers(options) {
-    const headers = new Headers(options.headers);
+    const headers = new Headers(options.headers ?? undefined);
     headers.set("content-type", "application/json");
     headers.set("accept", "application/json");
-    if (options.apiKey !== undefined) {
+    if (isGiven(options.apiKey)) {
         try {
             headers.set("authorization", `Bearer ${options.apiKey}`);
         }

@@ -5,6 +5,7 @@
  * stop while the machine is suspended, and the wall clock may be set back. So a lock may count as
  * expired too early, but never too late.
  */
+import { onAbort } from "./abort.js";
 /** The longest delay that `setTimeout` accepts. */
 export const MAX_DELAY = 2 ** 31 - 1;
 /** The present. */
@@ -57,10 +58,7 @@ export function untilAborted(promise, signal) {
         const abort = () => {
             reject(signal.reason);
         };
-        signal.addEventListener("abort", abort);
-        promise.then(resolve, reject).finally(() => {
-            signal.removeEventListener("abort", abort);
-        });
+        promise.then(resolve, reject).finally(onAbort(signal, abort));
         if (signal.aborted) {
             abort();
         }

@@ -36,13 +36,13 @@ export class EverlockError extends Error {
         this.ambiguous = details.ambiguous ?? false;
     }
 }
-/** The client was constructed with invalid options. */
+/** An option of the client is invalid, or does not suit its servers. A retry does not help until a setting changes. */
 export class ConfigurationError extends EverlockError {
     static { brand(this, "ConfigurationError"); }
     name = "ConfigurationError";
     /** @internal */
-    constructor(message) {
-        super("configuration", message);
+    constructor(message, details) {
+        super("configuration", message, details);
     }
 }
 /** The request is invalid, or its key holds a value that is not a lock. A retry does not help. */

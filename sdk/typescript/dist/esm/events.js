@@ -5,8 +5,9 @@
  * - A wait that has a result has one event, and so has each hold.
  * - The hook runs in the asynchronous context of the caller, and nothing that it does changes a result.
  */
-import { ConfigurationError, ContendedError, EverlockError, InvalidRequestError, TimeoutError } from "./errors.js";
-import { describe, isGiven, quoted } from "./names.js";
+import { ContendedError, EverlockError, InvalidRequestError, TimeoutError } from "./errors.js";
+import { checkHook, textOf } from "./hooks.js";
+import { isGiven, quoted } from "./names.js";
 // A hook that takes a lock would otherwise call itself without end.
 let isInHook = false;
 /** Follows a hook beyond its first `await`. Other hooks don't use it, so locks in what they start keep their events. */
@@ -16,9 +17,7 @@ export function withEvents(service, onEvent, warnings) {
     if (!isGiven(onEvent)) {
         return service;
     }
-    if (typeof onEvent !== "function") {
-        throw new ConfigurationError(`onEvent is ${describe(onEvent)}: it takes a function`);
-    }
+    checkHook("onEvent", onEvent);
     const hook = new Hook(onEvent, warnings);
     return {
         ...service,
@@ -83,12 +82,7 @@ class Hook {
         }
     }
     #warn({ kind, name }, error) {
-        try {
-            this.#warnings.report(`onEvent has failed for the event ${kind} (key ${quoted(name)}): ${String(error)}`);
-        }
-        catch {
-            // The caller must get its lock also if `onWarning` throws.
-        }
+        this.#warnings.report(`onEvent has failed for the event ${kind} (key ${quoted(name)}): ${textOf(error)}`);
     }
 }
 function newScope() {

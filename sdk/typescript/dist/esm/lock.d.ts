@@ -57,7 +57,7 @@ export declare class Lock implements AsyncDisposable {
      *
      * If it rejects, this lock is still held, unless it was lost or released meanwhile.
      */
-    upgrade({ wait, signal }?: Abortable & {
+    upgrade(options?: Abortable & {
         readonly wait?: number | undefined;
     }): Promise<Lock>;
     /**

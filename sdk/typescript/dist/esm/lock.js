@@ -1,6 +1,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
 import { brand } from "./brand.js";
+import { signalOf } from "./call-options.js";
 /** Undefined for the `Lock` of a subclass that has made its own. */
 let holdOf;
 /** A held lock. `await using` releases it at the end of the block. */
@@ -68,7 +69,7 @@ export class Lock {
      * @param lease - Milliseconds for which the lock lasts from now, at least. A time limit shortens them.
      */
     async extend(lease, options = {}) {
-        await this.#hold.extend(this.#term, lease, options);
+        await this.#hold.extend(this.#term, lease, { signal: signalOf(options) });
     }
     /**
      * Moves the `timeLimit` to this many milliseconds from now, or gives the lock one. It renews the lock, and resolves
@@ -79,7 +80,7 @@ export class Lock {
      * limit has moved, and the renewals go on towards it.
      */
     async setTimeLimit(time, options = {}) {
-        await this.#hold.setTimeLimit(this.#term, time, options);
+        await this.#hold.setTimeLimit(this.#term, time, { signal: signalOf(options) });
     }
     /**
      * Waits until the other readers have left, and makes this `upgradable` reader the writer. No other
@@ -87,8 +88,8 @@ export class Lock {
      *
      * If it rejects, this lock is still held, unless it was lost or released meanwhile.
      */
-    async upgrade({ wait, signal } = {}) {
-        return new Lock(this.#hold, await this.#hold.upgrade(this.#term, { wait, signal }));
+    async upgrade(options = {}) {
+        return new Lock(this.#hold, await this.#hold.upgrade(this.#term, { wait: options?.wait ?? undefined, signal: signalOf(options) }));
     }
     /**
      * Makes this writer a reader. No other writer gets in between. The result replaces this lock, and has

@@ -7,11 +7,7 @@
 import { InvalidRequestError } from "./errors.js";
 import { uuidv7 } from "./uuid.js";
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
-export function checkNames(options) {
-    if (typeof options !== "object" || options === null) {
-        throw invalid(`the options are ${describe(options)}: the method takes an object such as { key: "report" }`);
-    }
-    const { key, also, uuid, note } = options;
+export function checkNames({ key, also, uuid, note }) {
     checkText("key", key, Array.isArray(key) ? ". To lock several keys, use also" : "");
     if (Array.isArray(also)) {
         for (const other of also) {

@@ -54,6 +54,8 @@ export declare class Operations {
     undo(held: HeldLock, unclearUntil?: number): void;
     /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
     repeatRelease(lock: HeldLock, withinMs: number): void;
+    /** Waits like `settled`, and then gives up the releases that are left in the background. */
+    close(): Promise<void>;
 }
 /** Says how long a lock may stay. */
 export declare function endsWithin(millis: number): string;

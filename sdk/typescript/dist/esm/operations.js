@@ -25,6 +25,8 @@ const UNDO_DELAYS = [0, 250, 1_000];
 const LONGEST_DELAY = 10_000;
 /** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
+/** The numbers in a request that are no times. */
+const COUNTS = new Set(["permits", "take", "retryAttempts"]);
 /** The lock operations of one client. */
 export class Operations {
     releases = new Releases();
@@ -202,6 +204,12 @@ export class Operations {
         this.#backlog.add(async () => performance.now() > end || isAcquiredAgain() ||
             this.releases.track(lock, send, false).then(() => true, (error) => !isTransient(error)));
     }
+    /** Waits like `settled`, and then gives up the releases that are left in the background. */
+    async close() {
+        await this.releases.settled();
+        this.#backlog.clear();
+        this.releases.stopPlanned();
+    }
     /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
     async #request(options, lock, step, onUnclear) {
         const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
@@ -310,7 +318,11 @@ export function checkFinite(fields) {
     for (const name in fields) {
         const value = fields[name];
         if (typeof value === "number" && !Number.isFinite(value)) {
-            throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
+            throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a ${COUNTS.has(name) ? "whole number" : "number of milliseconds"}`);
+        }
+        // The time for a method of `Lock` has had no other check.
+        if (typeof value === "bigint") {
+            throw new InvalidRequestError("invalid_request", `${name} is a bigint: it takes a whole number of milliseconds`);
         }
     }
 }

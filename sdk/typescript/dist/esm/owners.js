@@ -8,14 +8,14 @@
  * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent. After an upgrade, it is lost at the grant.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
+import { ByName } from "./by-name.js";
 import { ContendedError } from "./errors.js";
 import { isGiven, namesOf, ownerOf } from "./names.js";
 import { stepOf } from "./operations.js";
 const TAKEN_OVER = "a later call of this client has asked for it with the same uuid. Leave out uuid, so that each call has its own";
 const RELEASED = "it was released with its uuid";
 /** The same operations, with the invariants of this file. */
-export function withOneLockPerOwner(service) {
-    const claims = new Claims();
+export function withOneLockPerOwner(service, claims) {
     return {
         ...service,
         acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
@@ -81,18 +81,20 @@ async function releasing(claims, options, release) {
     return released;
 }
 /** The claims of one client. Most are never searched for, so they are indexed only before a search. */
-class Claims {
-    #byName = new Map();
+export class Claims {
+    #byName = new ByName();
     #unindexed = [];
     /** The claims of this owner with one of these keys. */
     of({ key, also }, uuid) {
         for (const claim of this.#unindexed.splice(0)) {
             claim.position = undefined;
-            for (const name of namesOf(claim)) {
-                this.#byName.set(name, (this.#byName.get(name) ?? new Set()).add(claim));
-            }
+            this.#byName.add(namesOf(claim), claim);
         }
-        return [...new Set(namesOf({ key, also, uuid }).flatMap((name) => Array.from(this.#byName.get(name) ?? [])))];
+        return this.#byName.of(namesOf({ key, also, uuid }));
+    }
+    /** The key of each lock that is held. */
+    heldKeys() {
+        return [...this.#byName.of(), ...this.#unindexed].filter(({ hold }) => hold !== undefined && hold.remainingMs(hold.term) > 0).map(({ key }) => key);
     }
     /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
     before(options) {
@@ -124,11 +126,6 @@ class Claims {
             claim.position = undefined;
             return;
         }
-        for (const name of namesOf(claim)) {
-            const claims = this.#byName.get(name);
-            if (claims?.delete(claim) === true && claims.size === 0) {
-                this.#byName.delete(name);
-            }
-        }
+        this.#byName.delete(namesOf(claim), claim);
     }
 }

@@ -10,6 +10,8 @@ export declare class Releases {
     #private;
     /** Waits until all releases have ended. */
     settled(): Promise<void>;
+    /** Prevents the planned releases that `settled` does not wait for. */
+    stopPlanned(): void;
     /** Runs releases of a lock. Their signal is aborted if the owner acquires the lock again. */
     track<T>(lock: HeldLock, release: (stopped: Abort) => Promise<T>, isAwaited?: boolean): Promise<T>;
     /** Records an acquire with a uuid that may have been used before. Resolves when it can be sent. */

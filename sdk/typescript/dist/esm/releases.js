@@ -4,12 +4,13 @@
  * Invariant: an acquire is sent only after all earlier releases of its keys and uuid have ended or are cancelled.
  */
 import { Abort } from "./abort.js";
+import { ByName } from "./by-name.js";
 import { namesOf } from "./names.js";
-/** The number of acquires that are remembered. It bounds their memory. */
+/** The number of acquires that are remembered at least. Twice as many bound their memory. */
 const REMEMBERED = 10_000;
 /** The releases of one client. */
 export class Releases {
-    #pending = new Set();
+    #pending = new ByName();
     /** The number of the last acquire of each name, the oldest first. */
     #acquires = new Map();
     #count = 0;
@@ -17,19 +18,24 @@ export class Releases {
     #forgotten = 0;
     /** Waits until all releases have ended. */
     async settled() {
-        const awaited = [...this.#pending].filter(({ isAwaited }) => isAwaited);
+        const awaited = this.#pending.of().filter(({ isAwaited }) => isAwaited);
         if (awaited.length > 0) {
             await Promise.all(awaited.map(({ ended }) => ended));
             await this.settled();
         }
     }
+    /** Prevents the planned releases that `settled` does not wait for. */
+    stopPlanned() {
+        this.#pending.of().filter(({ isAwaited }) => !isAwaited).forEach(({ stopped }) => stopped.abort());
+    }
     /** Runs releases of a lock. Their signal is aborted if the owner acquires the lock again. */
     track(lock, release, isAwaited = true) {
         const stopped = new Abort();
         const result = release(stopped);
-        const ended = result.catch(() => { }).finally(() => this.#pending.delete(pending));
-        const pending = { names: namesOf(lock), stopped, ended, isAwaited };
-        this.#pending.add(pending);
+        const names = namesOf(lock);
+        const ended = result.catch(() => { }).finally(() => this.#pending.delete(names, pending));
+        const pending = { stopped, ended, isAwaited };
+        this.#pending.add(names, pending);
         return result;
     }
     /** Records an acquire with a uuid that may have been used before. Resolves when it can be sent. */
@@ -40,14 +46,14 @@ export class Releases {
             this.#acquires.delete(name);
             this.#acquires.set(name, this.#count);
         }
-        for (const [name, number] of this.#acquires) {
-            if (this.#acquires.size <= REMEMBERED) {
-                break;
+        // A `Map` is slow to find its first entry after many deletions, so they are forgotten in batches.
+        if (this.#acquires.size > 2 * REMEMBERED) {
+            for (const [name, number] of [...this.#acquires].slice(0, -REMEMBERED)) {
+                this.#acquires.delete(name);
+                this.#forgotten = number;
             }
-            this.#acquires.delete(name);
-            this.#forgotten = number;
         }
-        const earlier = [...this.#pending].filter((pending) => pending.names.some((name) => names.includes(name)));
+        const earlier = this.#pending.of(names);
         earlier.forEach(({ stopped }) => stopped.abort());
         return Promise.all(earlier.map(({ ended }) => ended));
     }

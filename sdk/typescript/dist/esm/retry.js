@@ -1,13 +1,16 @@
 /** Sends failed requests again. */
 import { sleep } from "./clock.js";
 import { EverlockError, RateLimitedError, UnavailableError } from "./errors.js";
+import { lastingError } from "./handshakes.js";
+import { isGiven } from "./names.js";
 /** The defaults outlast the restart of a proxy, and report an outage within seconds. */
 const DEFAULTS = { attempts: 3, baseDelayMs: 100, maxDelayMs: 2_000, maxRetryAfterMs: 30_000 };
 /** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
 const GRACE = 1_500;
 /** Adds the defaults. */
 export function retryPolicy(options) {
-    return options === false ? { ...DEFAULTS, attempts: 0 } : { ...DEFAULTS, ...options };
+    const given = Object.entries(options === false ? { attempts: 0 } : (options ?? {})).filter(([, value]) => isGiven(value));
+    return { ...DEFAULTS, ...Object.fromEntries(given) };
 }
 /** Whether a request that can be repeated safely may succeed next time. */
 export function isTransient(error) {
@@ -27,7 +30,7 @@ export async function retrying(policy, signal, mayRetry, send, deadline, keepsAl
         }
         catch (error) {
             if (retry >= policy.attempts || !mayRetry(error)) {
-                throw error;
+                throw lastingError(error);
             }
             const { retryAfterMs = 0 } = error;
             const pause = retryAfterMs + backoff(policy, retry);
@@ -35,7 +38,7 @@ export async function retrying(policy, signal, mayRetry, send, deadline, keepsAl
                 await sleep(pause, signal, keepsAlive);
             }
             else if (error instanceof RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
-                throw error;
+                throw lastingError(error);
             }
         }
     }

@@ -5,7 +5,7 @@
  */
 import { timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, LockLostError, TimeoutError, UnavailableError } from "./errors.js";
-import { isGiven } from "./names.js";
+import { describe, isGiven } from "./names.js";
 import { MIN_LEASE, cutLease, isTooNear } from "./schedule.js";
 /** The reason of a loss. */
 export const REACHED = "it has reached its time limit";
@@ -13,7 +13,7 @@ export const REACHED = "it has reached its time limit";
 export function checkTimeLimit(limit, { minHold = 0, maxHold }, minimum) {
     let problem;
     if (!(limit === Infinity || Number.isInteger(limit)) || limit < MIN_LEASE) {
-        problem = `is ${limit}: it takes an integer of at least ${MIN_LEASE}`;
+        problem = `is ${describe(limit)}: it takes an integer of at least ${MIN_LEASE}`;
     }
     else if (isGiven(maxHold) && maxHold !== Infinity) {
         problem = "can't be combined with maxHold: remove maxHold";

@@ -1,6 +1,8 @@
 /** Sends one request to the lock API and waits for its response. */
+import { onAbort } from "./abort.js";
 import { elapsedSince, now, timer } from "./clock.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
+import { HandshakesFailed, remedyFor } from "./handshakes.js";
 import { read } from "./response.js";
 /** No gateway has a shorter timeout, in milliseconds. */
 const SHORTEST_CUT = 1_000;
@@ -14,7 +16,6 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
     signal?.throwIfAborted();
     const endpoint = target.endpoints.current;
     const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
-    const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
     let exchange;
     let isAborted = false;
     let giveUp = () => { };
@@ -22,7 +23,8 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
         isAborted = true;
         giveUp();
     };
-    signal?.addEventListener("abort", abort);
+    const stopListening = signal && onAbort(signal, abort);
+    const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
     const cancelTimeout = timer(timeoutMs, true, abort);
     const sentAt = now();
     try {
@@ -32,6 +34,7 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
             exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
             exchange.answer.then(resolve, reject);
         });
+        target.endpoints.setHandshakeFailed(endpoint, false);
         const body = read(operation, fields.uuid, response, request);
         return { body, sentAt, handledMs: handledMs(response.headers) };
     }
@@ -48,8 +51,7 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
         if (error instanceof EverlockError || isControlFlow(error)) {
             throw error;
         }
-        const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
-        throw new UnavailableError("unavailable", message, { ambiguous: true, cause: error });
+        throw connectionError(target.endpoints, endpoint, error, request);
     }
     finally {
         if (isAborted) {
@@ -57,7 +59,7 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
         }
         cancelTimeout();
         cancelSlow();
-        signal?.removeEventListener("abort", abort);
+        stopListening?.();
     }
 }
 /** Whether a request has waited, and has ended early without an answer, as at the timeout of a gateway. */
@@ -108,11 +110,25 @@ export function withoutCache(fetch) {
         return fetch(input, init);
     };
 }
+function connectionError(endpoints, endpoint, cause, request) {
+    const code = systemCode(cause);
+    const remedy = remedyFor(code ?? "");
+    endpoints.setHandshakeFailed(endpoint, remedy !== undefined);
+    const Kind = endpoints.haveAllHandshakesFailed ? HandshakesFailed : UnavailableError;
+    const advice = remedy ?? "check the endpoint, and that the proxy runs";
+    const message = `the connection failed${code === undefined ? "" : ` with ${code}`}: ${advice} (${request})`;
+    // Without a handshake, the request has not reached the server.
+    return new Kind("unavailable", message, { ambiguous: remedy === undefined, cause });
+}
 /** A code such as ECONNREFUSED, for a message. The text of the error may contain headers. */
 function systemCode(error) {
-    const { code, cause } = (error ?? {});
+    const { code, cause, message } = (error ?? {});
     const found = cause?.code ?? code;
-    return typeof found === "string" ? ` with ${found}` : "";
+    // `node:https` has this code for all errors of OpenSSL during a write.
+    if (found === "EPROTO" && /wrong version number|packet length too long/.test(String(message))) {
+        return "ERR_SSL_WRONG_VERSION_NUMBER";
+    }
+    return typeof found === "string" ? found : undefined;
 }
 /** Whether an error is about the option `cache`, and not about a host with such a name. */
 function isAboutCache(error, url) {

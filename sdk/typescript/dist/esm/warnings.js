@@ -3,6 +3,7 @@
  *
  * Unknown options are not errors, since programs may pass objects that have other properties, too.
  */
+import { callHook, checkHook } from "./hooks.js";
 const STATUS = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
 const LIST = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
 const REVOKE = { ...STATUS, acquisition: "id holder" };
@@ -71,7 +72,7 @@ const RETRY = {
     maxRetryAfterMs: "",
 };
 /** The options of each call. `lock` also stands for `withLock`. */
-const CALLS = {
+export const CALLS = {
     acquire: ACQUIRE,
     extend: EXTEND,
     release: RELEASE,
@@ -96,12 +97,13 @@ const LATER_CALLS = new Set(["extend", "release", "status"]);
 const MAX_WARNINGS = 100;
 /** Longer names are cut off. */
 const MAX_NAME = 40;
-/** Reports the warnings of a client, those about options once. */
+/** Reports the warnings of a client, those about options once. Only its constructor throws. */
 export class Warnings {
-    #report;
+    #onWarning;
     #reported = new Set();
-    constructor(report) {
-        this.#report = report ?? ((message) => console.warn(`everlock: ${message}`));
+    constructor(onWarning) {
+        checkHook("onWarning", onWarning);
+        this.#onWarning = onWarning ?? print;
     }
     /** Warns of each option that the call does not take. Another package may have its own `known` options. */
     checkOptions(call, options, known = CALLS[call]) {
@@ -114,14 +116,18 @@ export class Warnings {
     }
     /** Reports an event, which may happen again. */
     report(message) {
-        this.#report(message);
+        callHook(this.#onWarning, message, (cause) => print(`onWarning has failed with ${cause}, for this warning: ${message}`));
     }
     #warn(message) {
         if (this.#reported.size < MAX_WARNINGS && !this.#reported.has(message)) {
             this.#reported.add(message);
-            this.#report(message);
+            this.report(message);
         }
     }
+}
+function print(message) {
+    // Some set-ups for tests let the console throw.
+    callHook((text) => console.warn(text), `everlock: ${message}`, () => { });
 }
 function remedy(call, name, known) {
     if (call === "acquire" && Object.hasOwn(LOCK, name)) {

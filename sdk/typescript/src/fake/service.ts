@@ -67,6 +67,7 @@ export function serviceOf(table: Table, limits: Limits): Service {
       return { revoked: true, holders: chosen.map(describe) };
     },
     settled: () => Promise.resolve(),
+    close: () => Promise.resolve(),
   };
 }
 

@@ -63,6 +63,7 @@ function serviceOf(table, limits) {
             return { revoked: true, holders: chosen.map(describe) };
         },
         settled: () => Promise.resolve(),
+        close: () => Promise.resolve(),
     };
 }
 function extend(table, options) {

@@ -60,6 +60,7 @@ export function serviceOf(table, limits) {
             return { revoked: true, holders: chosen.map(describe) };
         },
         settled: () => Promise.resolve(),
+        close: () => Promise.resolve(),
     };
 }
 function extend(table, options) {

@@ -1,0 +1,31 @@
+/** Finds calls and locks by the names of `namesOf`, in a time that does not grow with the number of other names. */
+
+/** Entries that each have one or more names. */
+export class ByName<T> {
+  readonly #entries = new Map<string, Set<T>>();
+
+  add(names: readonly string[], entry: T): void {
+    for (const name of names) {
+      this.#entries.set(name, (this.#entries.get(name) ?? new Set<T>()).add(entry));
+    }
+  }
+
+  delete(names: readonly string[], entry: T): void {
+    for (const name of names) {
+      const entries = this.#entries.get(name);
+      if (entries?.delete(entry) === true && entries.size === 0) {
+        this.#entries.delete(name);
+      }
+    }
+  }
+
+  /** Whether an entry has one of these names. */
+  has(names: readonly string[]): boolean {
+    return names.some((name) => this.#entries.has(name));
+  }
+
+  /** The entries that have one of these names, each once. By default, these are all entries. */
+  of(names: readonly string[] = [...this.#entries.keys()]): T[] {
+    return [...new Set(names.flatMap((name) => Array.from(this.#entries.get(name) ?? [])))];
+  }
+}
