@@ -4,8 +4,8 @@
  * A bundler can't put an addon into a bundle, so none of them must see it in a `require`.
  */
 
-import { existsSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, globSync, readFileSync } from "node:fs";
+import { isAbsolute, join } from "node:path";
 import { ConfigurationError } from "../../typescript/src/errors.js";
 import type { Addon } from "./native.js";
 
@@ -29,15 +29,12 @@ const isBundled = typeof Reflect.get(module, "filename") !== "string";
 /** Loads the addon, or throws a {@link ConfigurationError} with the remedy. */
 export function loadAddon(): Addon {
   const system = thisSystem();
-  const file = builtAddon() ?? packedAddon(system);
+  let file: string | undefined;
   try {
+    file = builtAddon() ?? packedAddon(system);
     return requireFrom(file)(file) as Addon;
   } catch (error) {
-    const cause = String((error as Error).message).split("\n")[0];
-    throw new ConfigurationError(
-      `the addon ${file} can't be loaded on ${system} (${cause}): ` +
-        `install @everlock/node-${system} on this system, or run sdk/node/scripts/build in a clone. ${ALTERNATIVE}`,
-    );
+    throw error instanceof ConfigurationError ? error : new ConfigurationError(`${whyUnloaded(error, file, system)}. ${ALTERNATIVE}`, { cause: error });
   }
 }
 
@@ -66,15 +63,19 @@ function builtAddon(): string | undefined {
 
 function packedAddon(system: string): string {
   const name = `@everlock/node-${system}`;
-  const manifest = resolve(`${name}/package.json`) ?? usualManifest(system);
+  const manifest = resolve(`${name}/package.json`) ?? usualManifest(system) ?? unlinkedManifest(system);
   if (manifest === undefined) {
     throw new ConfigurationError(`${whyMissing(system, name)}. ${ALTERNATIVE}`);
   }
-  const found = (JSON.parse(readFileSync(manifest, "utf8")) as { version: string }).version;
+  const found = versionOf(manifest);
   if (found !== version) {
     throw new ConfigurationError(`@everlock/node ${version} can't use the addon of ${name} ${found}: install the same version of both`);
   }
   return manifest.replace(/package\.json$/, "everlock.node");
+}
+
+function versionOf(manifest: string): string {
+  return (JSON.parse(readFileSync(manifest, "utf8")) as { version: string }).version;
 }
 
 /**
@@ -86,19 +87,34 @@ function usualManifest(system: string): string | undefined {
   if (!isBundled) {
     files = [join(__dirname, `../../../../node-${system}/package.json`), join(__dirname, `../../../../node-${system}/everlock.node`)];
   } else if (typeof __non_webpack_require__ === "function") {
-    // After webpack, those tools read only the bundle. There they know `join` only by the `require` of Node.js.
+    // After webpack, those tools read only the bundle. There they know `join` only by the `require` of Node.js. In a
+    // workspace, npm installs the package above the application.
     files = [
       __non_webpack_require__("path").join(process.cwd(), `node_modules/@everlock/node-${system}/package.json`),
       __non_webpack_require__("path").join(process.cwd(), `node_modules/@everlock/node-${system}/everlock.node`),
+      __non_webpack_require__("path").join(process.cwd(), `../node_modules/@everlock/node-${system}/package.json`),
+      __non_webpack_require__("path").join(process.cwd(), `../node_modules/@everlock/node-${system}/everlock.node`),
+      __non_webpack_require__("path").join(process.cwd(), `../../node_modules/@everlock/node-${system}/package.json`),
+      __non_webpack_require__("path").join(process.cwd(), `../../node_modules/@everlock/node-${system}/everlock.node`),
     ];
   }
-  return files.every((file) => existsSync(file)) ? files[0] : undefined;
+  return files.find((file) => file.endsWith("package.json") && existsSync(file));
+}
+
+/** Turbopack collects a package of pnpm without the links to it. A workspace may have several versions. */
+function unlinkedManifest(system: string): string | undefined {
+  const pattern = `.pnpm/@everlock+node-${system}@*/node_modules/@everlock/node-${system}/package.json`;
+  const folders = origins().flatMap((origin) => requireFrom(origin).resolve.paths("@everlock/node") ?? []);
+  return folders.flatMap((cwd) => globSync(pattern, { cwd }).map((path) => `${cwd}/${path}`)).find((manifest) => versionOf(manifest) === version);
 }
 
 /** A bundle looks for packages as its application does. */
+function origins(): string[] {
+  return isBundled ? [...process.argv.slice(1, 2).filter((file) => isAbsolute(file)), `${process.cwd()}/`] : [__filename];
+}
+
 function resolve(request: string): string | undefined {
-  const origins = isBundled ? [...process.argv.slice(1, 2), `${process.cwd()}/`] : [__filename];
-  for (const origin of origins) {
+  for (const origin of origins()) {
     try {
       return requireFrom(origin).resolve(request);
     } catch {
@@ -106,6 +122,20 @@ function resolve(request: string): string | undefined {
     }
   }
   return undefined;
+}
+
+function whyUnloaded(error: unknown, file: string | undefined, system: string): string {
+  const { code, message, resource } = error as { code?: string; message: string; resource?: string };
+  if (code === "ERR_DLOPEN_DISABLED") {
+    return "this process may not load addons: with --permission, also give Node.js --allow-addons, and remove --no-addons";
+  }
+  if (code === "ERR_ACCESS_DENIED") {
+    return `this process may not read ${resource} to load the addon: give Node.js --allow-fs-read with the folder node_modules`;
+  }
+  return (
+    `the addon ${file ?? "of @everlock/node"} can't be loaded on ${system} (${String(message).split("\n")[0]}): ` +
+    `install @everlock/node-${system} on this system, or run sdk/node/scripts/build in a clone`
+  );
 }
 
 function whyMissing(system: string, name: string): string {

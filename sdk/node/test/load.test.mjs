@@ -31,12 +31,13 @@ async function application(t, origin = "files") {
   const path = (name) => join(root, "node_modules/@everlock", name);
   await stage(path("node"), origin);
   return {
+    root,
     path,
     manifest: (name) => JSON.parse(readFileSync(path(`${name}/package.json`), "utf8")),
     /** Installs the package for this target. Its addon is no library. */
     add: (target) => stage(path(`node-${TARGETS[target]}`), target, own("LICENSE-MIT")),
     /** Takes a lock as if on this system, and returns "locked" or the error. */
-    lockOn(system, client = 'Everlock("memory://")') {
+    lockOn(system, client = 'Everlock("memory://")', ...flags) {
       const [platform, arch, libc] = system.split("-");
       const program = `
         const fs = require("node:fs"), read = fs.readFileSync;
@@ -45,7 +46,7 @@ async function application(t, origin = "files") {
         Object.defineProperties(process, { platform: { value: "${platform}" }, arch: { value: "${arch}" } });
         (async () => new ${client}.withLock({ key: "a" }, () => "locked"))().catch(String).then(console.log);`;
       writeFileSync(join(root, "main.cjs"), program);
-      return node(join(root, "main.cjs"));
+      return node(...flags, join(root, "main.cjs"));
     },
   };
 }
@@ -76,6 +77,26 @@ describe("the addon", { concurrency: 2 }, () => {
     await stage(app.path("node/node_modules/@everlock/node-darwin-x64"), "x86_64-apple-darwin", own("LICENSE-MIT"));
     useRealAddon(app.path("node/node_modules/@everlock/node-darwin-x64/everlock.node"));
     assert.equal(await app.lockOn("darwin-x64"), "locked");
+  });
+
+  test("is found in the store of pnpm without a link, if it has the right version", async (t) => {
+    const app = await application(t);
+    const [other, right] = ["0.0.1", "file+addon.tgz"].map((version) => app.path(`../.pnpm/@everlock+node-darwin-x64@${version}/node_modules/@everlock/node-darwin-x64`));
+    await Promise.all([other, right].map((path) => stage(path, "x86_64-apple-darwin", own("LICENSE-MIT"))));
+    writeFileSync(join(other, "package.json"), '{ "version": "0.0.1" }');
+    useRealAddon(join(right, "everlock.node"));
+    assert.equal(await app.lockOn("darwin-x64"), "locked");
+  });
+
+  test("names the permission that it lacks", async (t) => {
+    const app = await application(t);
+    await stage(app.path("node-darwin-x64"), "x86_64-apple-darwin", own("everlock.node"));
+    const lockWith = (...flags) => app.lockOn("darwin-x64", undefined, ...flags);
+    const [all, main] = [join(app.root, "node_modules"), `${app.path("node")}/`].map((folder) => `--allow-fs-read=${folder}`);
+    assert.match(await lockWith("--permission", all), /^ConfigurationError: this process may not load addons: .*--allow-addons/);
+    assert.match(await lockWith("--no-addons"), /^ConfigurationError: .*remove --no-addons/);
+    assert.match(await lockWith("--permission", "--allow-addons", main), /^ConfigurationError: this process may not read .*--allow-fs-read with the folder node_modules/);
+    assert.equal(await lockWith("--permission", "--allow-addons", all), "locked");
   });
 
   test("is refused if it has another version", async (t) => {
