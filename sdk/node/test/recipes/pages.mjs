@@ -68,6 +68,9 @@ export async function compile(page, otherFiles = {}) {
     module: "nodenext",
     verbatimModuleSyntax: true,
     noUnusedLocals: true,
+    // NestJS needs these two.
+    experimentalDecorators: true,
+    emitDecoratorMetadata: true,
     skipLibCheck: true,
     types: ["node"],
     typeRoots: [path("node_modules/@types")],
