@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::LossCause;
 use everlock::internal::binding::Connection;
 use everlock::internal::prelude::*;
@@ -110,9 +111,11 @@ impl Calls {
                     Err(Failure(body)) => ("failed", number, body.to_string()),
                 },
                 Event::Lost(number) => ("lost", number, text(&self.lose(number).map(<&str>::from))),
-                Event::Warning(number, line, since) => {
-                    ("warning", number, text(&(line, since.elapsed().as_secs())))
-                }
+                Event::Warning(number, line, since) => (
+                    "warning",
+                    number,
+                    text(&(line, SystemClock.now().saturating_since(since).as_secs())),
+                ),
             };
             let comma = if all.len() > 1 { "," } else { "" };
             let _ = write!(all, "{comma}[\"{kind}\",{number},{value}]");

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use everlock::Redlock;
+use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::binding::{ClientSettings, Connection, File, warnings_to};
 use everlock::internal::text::read_file;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
@@ -128,7 +129,7 @@ impl Client {
         let options = settings.urls.is_some().then(|| options.to_owned());
         let (settings, has_started) = (Arc::new(settings), Arc::<AtomicBool>::default());
         let (runtime, queue) = (runtime.clone(), Arc::clone(queue));
-        let warn = move |line| queue.push(Event::Warning(number, line, Instant::now()));
+        let warn = move |line| queue.push(Event::Warning(number, line, SystemClock.now()));
         let new_session = move || {
             let observer = Arc::new(Warnings(warnings_to(warn.clone()), TracingObserver::new()));
             let (settings, has_started) = (Arc::clone(&settings), Arc::clone(&has_started));

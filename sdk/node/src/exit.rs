@@ -8,8 +8,9 @@
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
 use napi::bindgen_prelude::{FnArgs, Function, FunctionRef, JsObjectValue as _, Object};
 use napi::{Env, Result};
 use napi_derive::napi;
@@ -104,11 +105,11 @@ impl Thread {
 
     /// Ends all waits for locks, and blocks until the nodes have the releases.
     fn wait(&mut self, within: Duration) {
-        let (began, (sender, finished)) = (Instant::now(), mpsc::channel::<()>());
+        let (began, (sender, finished)) = (SystemClock.now(), mpsc::channel::<()>());
         self.each_port(|calls| calls.finish(self.waits == 0, sender.clone()));
         drop(sender);
         let _ = finished.recv_timeout(within);
-        self.waited += began.elapsed();
+        self.waited += SystemClock.now().saturating_since(began);
         self.waits += 1;
     }
 }

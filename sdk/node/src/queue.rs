@@ -3,8 +3,8 @@
 //! Invariant: while the queue has events, JavaScript has been woken, or is about to be, unless it does not listen.
 
 use std::sync::Arc;
-use std::time::Instant;
 
+use everlock::clock::Moment;
 use parking_lot::Mutex;
 
 use crate::outcome::{Failure, Outcome};
@@ -18,7 +18,7 @@ pub(crate) enum Event {
     /// The lock with this number is lost.
     Lost(u32),
     /// For the client with this number, with the time at which it arose.
-    Warning(u32, String, Instant),
+    Warning(u32, String, Moment),
 }
 
 pub(crate) type Wake = Box<dyn Fn() + Send>;

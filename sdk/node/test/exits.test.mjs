@@ -203,6 +203,23 @@ describe("the life of a process", { concurrency: true }, () => {
     await eventually("most locks are free", async () => (await left()) < 1_500);
   });
 
+  test("sends the releases of a prepended listener of exit together", async (t) => {
+    const server = await redis();
+    // One after another, only a fifth of them would be answered in time.
+    const program = script("process.exit", `${await distant(t, server, 100)}?init=test`, `
+      const everlock = client();
+      const locks = await Promise.all(Array.from({ length: 300 }, (_, key) => everlock.lock({ key: "many " + key, lease, wait: Infinity })));
+      process.prependListener("exit", () => {
+        const began = performance.now();
+        locks.forEach((lock) => lock.release());
+        say(performance.now() - began);
+      })
+    `);
+    assert.ok(Number(await program.line()) < 3_000);
+    await program.ends(3);
+    await eventually("the locks are free", async () => (await server.command("KEYS", "Evermind:anonymous:many *")) === "");
+  });
+
   // Without a limit for the whole exit, the releases would take several node timeouts.
   for (const fault of ["kill", "freeze"]) {
     test(`ends soon after a ${fault} of its server, however many locks it releases`, async () => {

@@ -117,20 +117,21 @@ for (const [mistake, [message, urls, options]] of Object.entries(WRONG_SERVERS))
   });
 }
 
+async function changePassword(server) {
+  await server.command("CONFIG", "SET", "requirepass", "new");
+  await server.command("-a", "new", "CLIENT", "KILL", "TYPE", "normal");
+}
+
 test("a password that changes is a mistake only if it leaves no quorum", async () => {
   const servers = await nodes(3);
   const everlock = client(servers.map((server) => server.url));
-  const refuse = async (server) => {
-    await server.command("CONFIG", "SET", "requirepass", "new");
-    await server.command("-a", "new", "CLIENT", "KILL", "TYPE", "normal");
-  };
   const failure = () => everlock.withLock({ key: "job", wait: 0 }, () => {}).catch((error) => error);
   assert.equal(await failure(), undefined);
-  await refuse(servers[0]);
+  await changePassword(servers[0]);
   await servers[1].kill();
   const outage = await eventually("the login is refused", () => failure().then((error) => /login/.test(error?.message) && error));
   assert.equal(outage.name, "UnavailableError");
-  await refuse(servers[2]);
+  await changePassword(servers[2]);
   await eventually("the error is a mistake", async () => (await failure()) instanceof ConfigurationError);
 });
 

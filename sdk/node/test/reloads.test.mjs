@@ -26,6 +26,10 @@ async function connectionsOf(server) {
   return (await server.command("CLIENT", "LIST")).split("\n").length - 1;
 }
 
+function use(everlock) {
+  return everlock.status({ key: "job" });
+}
+
 function disconnected(server) {
   return eventually("the connections are closed", async () => (await connectionsOf(server)) === 0);
 }
@@ -74,7 +78,6 @@ describe("a package that is evaluated again", { concurrency: true }, () => {
 test("a new client disconnects the idle ones with its options, and each of them only once", async () => {
   const server = await redis();
   const url = `${server.url}?init=test`;
-  const use = (everlock) => everlock.status({ key: "job" });
   const connectionsAre = (count) => eventually(`there are ${count} connections`, async () => (await connectionsOf(server)) === count);
   const [holder, different, ...same] = [client(url), client(url, { identity: "other" }), ...Array.from({ length: 20 }, () => client(url))];
   const lock = await holder.lock({ key: "job", lease: LONG, wait: SOON });

@@ -16,9 +16,12 @@ export type Method = Exclude<keyof typeof CALLS, "the client" | "retry">;
 
 type Copy = Record<string, unknown>;
 
-const NAMES = Object.fromEntries(Object.entries(CALLS).map(([call, known]) => [call, Object.keys(known)])) as Record<Method, string[]>;
+/** All methods refuse a wrong name, also one that they don't use. */
+const OF_A_LOCK = ["key", "also", "uuid", "note"];
+const NAMES = Object.fromEntries(Object.entries(CALLS).map(([call, known]) =>
+  [call, [...new Set([...(call === "list" ? [] : OF_A_LOCK), ...Object.keys(known)])]])) as Record<Method, string[]>;
 /** The options that may be more than a string, a number or a boolean. Each has its own check. */
-const CHECKED_APART: ReadonlySet<string> = new Set(["key", "also", "uuid", "note", "prefix", "signal"]);
+const CHECKED_APART: ReadonlySet<string> = new Set([...OF_A_LOCK, "prefix", "signal"]);
 
 /** Throws an {@link InvalidRequestError} if the options name no lock, or have a value that no request can carry. */
 export function copyOf<T extends object>(method: Method, options: T): T {

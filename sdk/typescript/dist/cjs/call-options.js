@@ -12,9 +12,11 @@ const errors_js_1 = require("./errors.js");
 const names_js_1 = require("./names.js");
 const operations_js_1 = require("./operations.js");
 const warnings_js_1 = require("./warnings.js");
-const NAMES = Object.fromEntries(Object.entries(warnings_js_1.CALLS).map(([call, known]) => [call, Object.keys(known)]));
+/** All methods refuse a wrong name, also one that they don't use. */
+const OF_A_LOCK = ["key", "also", "uuid", "note"];
+const NAMES = Object.fromEntries(Object.entries(warnings_js_1.CALLS).map(([call, known]) => [call, [...new Set([...(call === "list" ? [] : OF_A_LOCK), ...Object.keys(known)])]]));
 /** The options that may be more than a string, a number or a boolean. Each has its own check. */
-const CHECKED_APART = new Set(["key", "also", "uuid", "note", "prefix", "signal"]);
+const CHECKED_APART = new Set([...OF_A_LOCK, "prefix", "signal"]);
 /** Throws an {@link InvalidRequestError} if the options name no lock, or have a value that no request can carry. */
 function copyOf(method, options) {
     if (typeof options !== "object" || options === null) {

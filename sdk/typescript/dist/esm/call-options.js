@@ -8,9 +8,11 @@ import { InvalidRequestError } from "./errors.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
 import { stepOf } from "./operations.js";
 import { CALLS } from "./warnings.js";
-const NAMES = Object.fromEntries(Object.entries(CALLS).map(([call, known]) => [call, Object.keys(known)]));
+/** All methods refuse a wrong name, also one that they don't use. */
+const OF_A_LOCK = ["key", "also", "uuid", "note"];
+const NAMES = Object.fromEntries(Object.entries(CALLS).map(([call, known]) => [call, [...new Set([...(call === "list" ? [] : OF_A_LOCK), ...Object.keys(known)])]]));
 /** The options that may be more than a string, a number or a boolean. Each has its own check. */
-const CHECKED_APART = new Set(["key", "also", "uuid", "note", "prefix", "signal"]);
+const CHECKED_APART = new Set([...OF_A_LOCK, "prefix", "signal"]);
 /** Throws an {@link InvalidRequestError} if the options name no lock, or have a value that no request can carry. */
 export function copyOf(method, options) {
     if (typeof options !== "object" || options === null) {
