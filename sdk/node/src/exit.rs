@@ -20,6 +20,9 @@ use crate::calls::Calls;
 const EXIT_WITHIN: Duration = Duration::from_secs(6);
 /// The first wait leaves this much for the releases that later listeners of `exit` begin.
 const RESERVE: Duration = Duration::from_millis(500);
+/// After so many waits, the others leave this much for the release of the last lock. On a busy machine, they overrun.
+const MANY_WAITS: u32 = 100;
+const RESERVE_FOR_LAST: Duration = Duration::from_secs(3);
 
 type Listener<'a> = Function<'a, (), ()>;
 
@@ -77,9 +80,13 @@ fn finish() {
 /// sent. The release of the last lock gets all of that time, and waits for the earlier ones as well.
 pub(crate) fn wait_if_exiting(is_last_release: bool) {
     THREAD.with_borrow_mut(|thread| {
-        if thread.waits > 0 {
-            thread.wait(thread.rest() / if is_last_release { 1 } else { thread.waits + 1 });
-        }
+        let within = match thread.waits {
+            0 => return,
+            _ if is_last_release => thread.rest(),
+            waits @ ..MANY_WAITS => thread.rest() / (waits + 1),
+            waits => thread.rest().saturating_sub(RESERVE_FOR_LAST) / waits,
+        };
+        thread.wait(within);
     });
 }
 

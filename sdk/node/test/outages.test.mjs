@@ -73,6 +73,26 @@ describe("in an outage", { concurrency: true }, () => {
     assert.match(program.errors, /onWarning has failed with Error: on purpose, for this warning: .*Redis at .* is down/);
   });
 
+  test("the warning of an idle client comes at its next call, with its age", async () => {
+    const server = await redis();
+    const program = new Program(source(`${server.url}?init=test`, `
+      const everlock = new Everlock(urls, { nodeTimeoutMs: 10_000, onWarning: (text) => text.includes("is down") && say(text) });
+      await everlock.withLock({ key: "job", wait: Infinity }, () => {});
+      await sleep(100);
+      say("idle");
+      blockUntilTold();
+      await sleep(12_000);
+      say("calls");
+      await everlock.status({ key: "job" }).catch(() => {});
+    `));
+    await program.says("idle");
+    await server.kill();
+    program.tell();
+    await program.says("calls");
+    assert.match(await program.line(), /^\d+ s ago: Redis at .* is down/);
+    await program.ends();
+  });
+
   test("a request reports the outage at the end of its wait", async () => {
     const { url } = await outage();
     const [, waited] = await Promise.all([givesUp(client(url), { wait: 0 }), givesUp(client(url), { wait: 3_000 })]);
