@@ -368,9 +368,9 @@ export class Operations {
     signal?: AbortSignal,
     slowMs?: number,
   ): Promise<Reply<T>> {
-    checkFinite(fields);
-    const also = fields.also?.map((key) => this.#prefix + key);
-    return post(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal, slowMs);
+    const body = { ...fields, key: this.#prefix + fields.key, also: fields.also?.map((key) => this.#prefix + key) };
+    checkFinite(body);
+    return post(this.#target, operation, body, timeoutMs, signal, slowMs);
   }
 
   #withoutPrefix(tokens: Readonly<Record<string, number>>): Record<string, number> {

@@ -3,24 +3,26 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Abort = void 0;
 exports.onAbort = onAbort;
-/** The calls that wait for each signal. They share one listener. */
+/** The calls that wait for one signal. They share one listener. */
+class Waiting {
+    callbacks = new Set();
+    listener = () => this.callbacks.forEach((callback) => callback());
+}
 const waiting = new WeakMap();
 /** Calls back when the signal is aborted, and returns a function that cancels this. The callback must not throw. */
 function onAbort(signal, callback) {
-    const callbacks = waiting.get(signal) ?? new Set();
+    const calls = waiting.get(signal) ?? new Waiting();
+    const { callbacks, listener } = calls;
     if (callbacks.size === 0) {
-        signal.addEventListener("abort", tellWaiting);
-        waiting.set(signal, callbacks);
+        signal.addEventListener("abort", listener);
+        waiting.set(signal, calls);
     }
     callbacks.add(callback);
     return () => {
         if (callbacks.delete(callback) && callbacks.size === 0) {
-            signal.removeEventListener("abort", tellWaiting);
+            signal.removeEventListener("abort", listener);
         }
     };
-}
-function tellWaiting() {
-    waiting.get(this)?.forEach((callback) => callback());
 }
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 class Abort {

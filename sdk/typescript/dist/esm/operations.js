@@ -301,9 +301,9 @@ export class Operations {
         }
     }
     async #post(operation, fields, timeoutMs, signal, slowMs) {
-        checkFinite(fields);
-        const also = fields.also?.map((key) => this.#prefix + key);
-        return post(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal, slowMs);
+        const body = { ...fields, key: this.#prefix + fields.key, also: fields.also?.map((key) => this.#prefix + key) };
+        checkFinite(body);
+        return post(this.#target, operation, body, timeoutMs, signal, slowMs);
     }
     #withoutPrefix(tokens) {
         return Object.fromEntries(Object.entries(tokens).map(([key, token]) => [key.slice(this.#prefix.length), token]));
