@@ -17,7 +17,6 @@ export type LossCause = "expired" | "gone" | "revoked" | "time_limit" | "max_hol
 /** The library, for one evaluation of this package. */
 export interface NativePort {
   listen(wake: (() => void) | undefined, keepsAlive: boolean): void;
-  wake(): void;
   client(number: number, options: string): NativeClient;
   call(number: number, client: NativeClient, operation: Operation, body: string): void;
   change(number: number, lock: number, operation: Change, millis: number): void;

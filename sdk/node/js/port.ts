@@ -56,6 +56,9 @@ export interface Holder {
 /** What the addon keeps alive, so that it can deliver its events. Each level includes those below it. */
 const KEEPS = { nothing: 0, module: 1, process: 2 } as const;
 
+/** So many microtasks are enough for a caller to get an outcome, and to make its next call. */
+const PATIENCE = 32;
+
 /** From this age on, in seconds, a warning says when it arose. */
 const STALE_AFTER = 5;
 
@@ -75,6 +78,7 @@ export class Port {
   #calls = 0;
   #holders = 0;
   #keeps: number = KEEPS.nothing;
+  #isLowering = false;
 
   /** Throws a {@link ConfigurationError} if the library refuses these options. */
   client(options: object, warnings: Warnings): NativeClient {
@@ -142,9 +146,7 @@ export class Port {
     if (entry !== undefined) {
       this.#holders += Number(holder !== undefined) - Number(entry.holder !== undefined);
       entry.holder = holder;
-      if (this.#calls === 0) {
-        this.#adjust();
-      }
+      this.#adjust();
     }
   }
 
@@ -161,15 +163,32 @@ export class Port {
     return this.#holders > 0 ? KEEPS.module : KEEPS.nothing;
   }
 
-  /** A change is costly, and the next call often follows at once. So the addon keeps less only after a turn without events. */
-  #adjust(mayLower: boolean = false): void {
+  /** A change is costly, and the next call often follows at once. So the addon keeps less only after some microtasks. */
+  #adjust(): void {
     const needs = this.#needs();
-    if (needs > this.#keeps || (needs < this.#keeps && mayLower)) {
-      this.native.listen(needs === KEEPS.nothing ? undefined : () => this.#collect(), needs === KEEPS.process);
-      this.#keeps = needs;
-    } else if (needs < this.#keeps) {
-      this.native.wake();
+    if (needs > this.#keeps) {
+      this.#keep(needs);
+    } else if (needs < this.#keeps && !this.#isLowering) {
+      this.#isLowering = true;
+      this.#lowerAfter(PATIENCE);
     }
+  }
+
+  #lowerAfter(microtasks: number): void {
+    const needs = this.#needs();
+    if (needs < this.#keeps && microtasks > 0) {
+      void Promise.resolve().then(() => this.#lowerAfter(microtasks - 1));
+      return;
+    }
+    this.#isLowering = false;
+    if (needs < this.#keeps) {
+      this.#keep(needs);
+    }
+  }
+
+  #keep(level: number): void {
+    this.native.listen(level === KEEPS.nothing ? undefined : () => this.#collect(), level === KEEPS.process);
+    this.#keeps = level;
   }
 
   #add(number: number, operation: Entry["operation"]): Entry {
@@ -187,8 +206,7 @@ export class Port {
   }
 
   #collect(): void {
-    const events = JSON.parse(this.native.collect()) as Event[];
-    for (const event of events) {
+    for (const event of JSON.parse(this.native.collect()) as Event[]) {
       const entry = this.#entries.get(event[1]);
       if (event[0] === "lost") {
         entry?.holder?.onLoss(event[2] ?? "gone");
@@ -198,7 +216,7 @@ export class Port {
         this.#end(entry, event);
       }
     }
-    this.#adjust(events.length === 0);
+    this.#adjust();
   }
 
   #end(entry: Entry, outcome: Outcome<never>): void {

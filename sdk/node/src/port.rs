@@ -73,12 +73,6 @@ impl Port {
         Ok(())
     }
 
-    /// Calls that function soon, also without events.
-    #[napi(catch_unwind)]
-    pub fn wake(&self) {
-        self.0.borrow().queue.wake();
-    }
-
     /// A client with these options, whose warnings have this number.
     #[napi(catch_unwind)]
     pub fn client(&self, number: u32, options: String) -> Result<Client> {

@@ -38,7 +38,7 @@ impl Queue {
         }
     }
 
-    pub(crate) fn wake(&self) {
+    fn wake(&self) {
         if let Some(wake) = &*self.wake.lock() {
             wake();
         }
