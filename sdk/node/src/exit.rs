@@ -83,7 +83,7 @@ pub(crate) fn wait_if_exiting(is_last_release: bool) {
         let within = match thread.waits {
             0 => return,
             _ if is_last_release => thread.rest(),
-            waits @ ..MANY_WAITS => thread.rest() / (waits + 1),
+            waits @ 1..MANY_WAITS => thread.rest() / (waits + 1),
             waits => thread.rest().saturating_sub(RESERVE_FOR_LAST) / waits,
         };
         thread.wait(within);
