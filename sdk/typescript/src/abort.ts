@@ -1,4 +1,28 @@
-/** Aborts without an `AbortSignal` until one is needed. In Node.js, a signal is costly to make and to abort. */
+/** Saves work with signals. In Node.js, a signal is costly to make and to abort, and each new listener searches all others. */
+
+/** The calls that wait for one signal. They share one listener. */
+class Waiting {
+  readonly callbacks = new Set<() => void>();
+  readonly listener = (): void => this.callbacks.forEach((callback) => callback());
+}
+
+const waiting = new WeakMap<AbortSignal, Waiting>();
+
+/** Calls back when the signal is aborted, and returns a function that cancels this. The callback must not throw. */
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+  const calls = waiting.get(signal) ?? new Waiting();
+  const { callbacks, listener } = calls;
+  if (callbacks.size === 0) {
+    signal.addEventListener("abort", listener);
+    waiting.set(signal, calls);
+  }
+  callbacks.add(callback);
+  return () => {
+    if (callbacks.delete(callback) && callbacks.size === 0) {
+      signal.removeEventListener("abort", listener);
+    }
+  };
+}
 
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 export class Abort {
