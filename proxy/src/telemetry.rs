@@ -253,7 +253,9 @@ impl Observer for EventObserver {
             Event::MinHoldLost => {
                 tracing::warn!("a minimum hold is lost, so its job can run again");
             }
-            Event::Initialised { node, notice, .. } | Event::UnsafeSetting { node, notice, .. } => {
+            Event::Initialised { node, notice, .. }
+            | Event::UnsafeSetting { node, notice, .. }
+            | Event::ClockJumped { node, notice, .. } => {
                 tracing::warn!(%node, "{notice}");
             }
             Event::CertificateProblem { notice, .. } => tracing::warn!("{notice}"),

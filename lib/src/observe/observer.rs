@@ -199,6 +199,14 @@ pub enum Event<'a> {
         /// The problem and its remedy, for the log.
         notice: &'a str,
     },
+    /// The clock of the only node has jumped ahead of this client's, so the client takes no new locks for a while.
+    #[non_exhaustive]
+    ClockJumped {
+        /// The node.
+        node: &'a NodeId,
+        /// The effect and its remedy, for the log.
+        notice: &'a str,
+    },
     /// Follows each [`Event::Lost`], and names the lock.
     #[non_exhaustive]
     LockLost {
@@ -226,6 +234,7 @@ impl Event<'_> {
             | Self::NodeUp { node, .. }
             | Self::Initialised { node, .. }
             | Self::UnsafeSetting { node, .. }
+            | Self::ClockJumped { node, .. }
             | Self::NodeDown { node, .. }
             | Self::NodeGuarded { node, .. }
             | Self::Rebuilding { node, .. }

@@ -164,7 +164,9 @@ fn write_node(event: &Event<'_>, is_news: bool, is_alone: bool) {
         Event::MinHoldLost => {
             warn!(target: TARGET, "a minimum hold is lost, so its job can run again");
         }
-        Event::Initialised { node, notice } | Event::UnsafeSetting { node, notice } => {
+        Event::Initialised { node, notice }
+        | Event::UnsafeSetting { node, notice }
+        | Event::ClockJumped { node, notice } => {
             warn!(target: TARGET, %node, "{notice}");
         }
         Event::CertificateProblem { notice } => warn!(target: TARGET, "{notice}"),

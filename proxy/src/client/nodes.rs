@@ -31,8 +31,9 @@ pub(super) struct Notices;
 impl Observer for Notices {
     fn event(&self, event: &Event<'_>) {
         CertificateWarnings.event(event);
-        if let Event::Initialised { node, notice, .. } | Event::UnsafeSetting { node, notice, .. } =
-            event
+        if let Event::Initialised { node, notice, .. }
+        | Event::UnsafeSetting { node, notice, .. }
+        | Event::ClockJumped { node, notice, .. } = event
         {
             print_stderr(&format!("warning: {node}: {notice}"));
         }

@@ -12,9 +12,10 @@ use everlock_testkit::simulated::{Data, Server};
 use everlock_testkit::workload::single::{MAX_LEASE, STALE_TIME, init_options};
 use tokio::time::{Instant, sleep};
 
-use crate::plan::Plan;
+use crate::plan::{Link, Plan};
 use crate::servers::Successor;
 use crate::time::{SECOND, simulate};
+use crate::wire::Trouble;
 use crate::world::World;
 use crate::zones::WEST;
 
@@ -112,13 +113,18 @@ fn a_client_that_knows_only_the_successors_does_not_rebuild_them_from_each_other
         world.start(1).await;
         let stranger = world.client(1);
         for (node, server) in old.iter().enumerate() {
+            // The first node is slow for that client, so the other one has time to rebuild the second.
+            if node == 1 {
+                let wire = world.wire(Link::Node { proxy: 0, node: 0 });
+                wire.suffer(Trouble::Delay, world.notes.now() + 1_500_000);
+            }
             server.kill();
             let addresses = world.servers.addresses.lock().clone();
             for address in addresses.iter().filter(|it| it.node == node) {
                 *address.server.lock() = world.servers.of(node);
             }
             for _ in 0..12 {
-                _ = stranger.acquire("other", once()).await;
+                _ = tokio::join!(stranger.acquire("other", once()), stranger.readiness());
                 sleep(INTERVAL).await;
             }
         }

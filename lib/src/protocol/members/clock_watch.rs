@@ -16,8 +16,9 @@ use crate::time::{Moment, WallTime};
 /// Smaller steps can't be told from noise.
 const SMALLEST_JUMP: Duration = Duration::from_millis(100);
 
-const WARNING: &str = "its clock has jumped ahead, or this machine was paused, so leases may have ended early, and \
-    this client takes no new locks until they are over: let NTP slew the clocks instead of stepping them";
+/// The text for the log of a client that has noticed a jump.
+pub(crate) const NOTICE: &str = "the server's clock has jumped ahead, or this machine was paused, so leases may have \
+    ended early, and this client takes no new locks until they are over: let NTP slew the clocks instead of stepping them";
 
 /// One answer of a server with its time.
 #[derive(Clone, Copy, Debug)]
@@ -87,11 +88,6 @@ impl ClockWatch {
     /// For how long it counts no reclaims.
     pub(crate) fn reclaims_in(&self, now: Moment) -> Option<Duration> {
         (now < self.reclaims_from).then(|| self.reclaims_from.saturating_since(now))
-    }
-
-    /// The cause and the remedy, while it takes no new locks.
-    pub(crate) fn warning(&self, now: Moment) -> Option<&'static str> {
-        self.pause_left(now).map(|_| WARNING)
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use everlock_testkit::{RedisServer, eventually};
+use everlock_testkit::{ProcessUnderTest, RedisServer, eventually};
 
 use super::lock::{Lock, SECOND, USUAL_LEASE, assert_short_pause};
 use super::site::Site;
-use crate::support::SOON;
+use crate::support::{BINARY, SOON, words};
 
 async fn start(max_lease: Duration) -> (RedisServer, Site) {
     let server = RedisServer::builder().with_clock().start();
@@ -38,4 +38,17 @@ async fn a_lock_that_outlasts_the_jump_is_renewed_while_new_locks_are_paused() {
     lock.assert_renewed(&proxy, USUAL_LEASE).await;
     // The proxy's own machine may have been suspended instead, so it stops no other client.
     site.operate("status").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_job_names_the_jump_and_goes_on() {
+    let (server, site) = start(USUAL_LEASE).await;
+    let line = site.line("lock job --node-timeout 2s");
+    let args = [words(&line), vec!["--", "sh", "-c", "echo running; exec sleep 600"]].concat();
+    let mut job = ProcessUnderTest::spawn(BINARY, &args, &[]);
+    job.wait_for_line(|line| line == "running", SOON).await;
+    server.set_clock_offset(5_000);
+    let has_warned = async || job.stderr().contains("clock has jumped ahead");
+    assert!(eventually(SOON, has_warned).await, "{}", job.output());
+    Lock::new("job").assert_contended(&site.running_proxy().await).await;
 }

@@ -141,7 +141,6 @@ impl Session<'_> {
         let texts = [
             facts.aof_warning().filter(|_| lineage.statements.trusts_aof),
             self.task.previous_answer.warning(),
-            self.task.clock_watch.warning(self.now()),
             state.and_then(Marked::eviction_problem),
             lineage.reclaim_refusal(environment).filter(|_| has_reclaims),
         ];

@@ -3,7 +3,8 @@
 
 use super::Session;
 use crate::clock::{Moment, WallTime};
-use crate::protocol::members::clock_watch::ClockReading;
+use crate::observer::Event;
+use crate::protocol::members::clock_watch::{ClockReading, NOTICE};
 use crate::protocol::op::Op;
 use crate::protocol::vote::Vote;
 
@@ -13,8 +14,10 @@ impl Session<'_> {
         let Some(stored) = &self.marker.marker else { return };
         self.marker_asked_at = self.marker_asked_at.max(sent);
         let reading = ClockReading { run_id: &self.connection.run_id, time, sent, received };
-        // The check reports the jump.
-        self.needs_check |= self.task.clock_watch.note(reading, stored);
+        if self.task.clock_watch.note(reading, stored) && !self.task.context.is_dropped() {
+            let jump = Event::ClockJumped { node: &self.task.id, notice: NOTICE };
+            self.task.context.environment.event(&jump);
+        }
     }
 
     /// Replaces a vote for a new lock by that of a node that waits, while leases may have ended early.
