@@ -22,7 +22,7 @@ use tracing::Dispatch;
 
 use crate::outcome::parse;
 use crate::queue::{Event, Queue};
-use crate::replaced::{Slot, replace_with};
+use crate::replaced::{Origin, Slot, replace_with};
 use crate::session::Session;
 
 #[derive(Deserialize)]
@@ -112,8 +112,8 @@ impl Observer for Warnings {
 pub struct Client {
     /// It is empty before these calls.
     session: Rc<Slot>,
-    /// Its options, until its first call. A client in memory has none, since its session has its locks.
-    options: Option<String>,
+    /// Its origin, until its first call. A client in memory has none, since its session has its locks.
+    origin: Option<Origin>,
     new_session: Box<dyn Fn() -> Arc<Session>>,
 }
 
@@ -126,7 +126,8 @@ impl Client {
         options: &str,
     ) -> Result<Self, String> {
         let settings = parse::<Options>(options).map_err(|invalid| invalid.message)?.settings()?;
-        let options = settings.urls.is_some().then(|| options.to_owned());
+        let origin = || Origin { options: options.to_owned(), queue: Arc::clone(queue) };
+        let origin = settings.urls.is_some().then(origin);
         let (settings, has_started) = (Arc::new(settings), Arc::<AtomicBool>::default());
         let (runtime, queue) = (runtime.clone(), Arc::clone(queue));
         let warn = move |line| queue.push(Event::Warning(number, line, SystemClock.now()));
@@ -138,13 +139,13 @@ impl Client {
                 Connection::new(settings, has_started, observer, move |it| warn(it.to_owned()));
             Session::new(connection, runtime.clone())
         };
-        Ok(Self { session: Rc::default(), options, new_session: Box::new(new_session) })
+        Ok(Self { session: Rc::default(), origin, new_session: Box::new(new_session) })
     }
 
     /// The present session. `on_new` gets the connection of a new one.
     pub(crate) fn session(&mut self, on_new: impl FnOnce(&Arc<Connection>)) -> Arc<Session> {
-        if let Some(options) = self.options.take() {
-            replace_with(options, &self.session);
+        if let Some(origin) = self.origin.take() {
+            replace_with(origin, &self.session);
         }
         Arc::clone(self.session.borrow_mut().get_or_insert_with(|| {
             let session = (self.new_session)();

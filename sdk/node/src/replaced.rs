@@ -4,29 +4,50 @@
 //! the garbage collector may not come for hours. So the first call of a client ends the sessions of idle ones with the
 //! same options. One that is still in use connects again.
 //!
+//! The first client of the same evaluation is spared. It is usually the program's main one, and must keep watching its
+//! servers: otherwise the pause after a restart would begin only with its next call.
+//!
 //! Invariant: this happens to a client once at most, and never while it has a call or a lock.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::sync::{self, Arc};
 
+use crate::queue::Queue;
 use crate::session::Session;
 
 /// A client's present session.
 pub(crate) type Slot = RefCell<Option<Arc<Session>>>;
 
-thread_local! {
-    /// The clients that may be replaced, with their options.
-    static CLIENTS: RefCell<Vec<(String, Weak<Slot>)>> = RefCell::default();
+/// Where a client comes from.
+pub(crate) struct Origin {
+    pub(crate) options: String,
+    /// Each evaluation of the package has its own queue.
+    pub(crate) queue: Arc<Queue>,
 }
 
-/// Lets this client replace the earlier ones with these options.
-pub(crate) fn replace_with(options: String, client: &Rc<Slot>) {
+/// A client with its origin. It keeps nothing alive.
+type Listed = (String, sync::Weak<Queue>, Weak<Slot>);
+
+thread_local! {
+    /// The clients that may be replaced, from the oldest on.
+    static CLIENTS: RefCell<Vec<Listed>> = RefCell::default();
+}
+
+/// Lets this client replace the earlier ones with its options.
+pub(crate) fn replace_with(Origin { options, queue }: Origin, client: &Rc<Slot>) {
+    let (queue, mut has_spared) = (Arc::downgrade(&queue), false);
     CLIENTS.with_borrow_mut(|clients| {
-        clients.retain(|(theirs, slot)| {
-            slot.upgrade().is_some_and(|slot| *theirs != options || !end_if_idle(&slot))
+        clients.retain(|(their_options, their_queue, slot)| {
+            let Some(slot) = slot.upgrade() else { return false };
+            if *their_options != options {
+                return true;
+            }
+            let is_spared = !has_spared && their_queue.ptr_eq(&queue) && slot.borrow().is_some();
+            has_spared |= is_spared;
+            is_spared || !end_if_idle(&slot)
         });
-        clients.push((options, Rc::downgrade(client)));
+        clients.push((options, queue, Rc::downgrade(client)));
     });
 }
 

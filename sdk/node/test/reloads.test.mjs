@@ -92,6 +92,18 @@ test("a new client disconnects the idle ones with its options, and each of them 
   await Promise.all([holder, different, ...same].map((everlock) => everlock.close()));
 });
 
+test("a short-lived client leaves the first one connected, so that it notices a restart", async () => {
+  const server = await redis();
+  const [first, helper] = [1, 2].map(() => client(`${server.url}?init=test`));
+  await use(first);
+  await use(helper);
+  await helper.close();
+  await eventually("one connection is left", async () => (await connectionsOf(server)) === 1);
+  await server.command("FLUSHALL");
+  await eventually("the first client has noticed the loss", async () => (await server.command("EXISTS", "everlock~marker")) === "1");
+  await first.close();
+});
+
 describe("close", { concurrency: true }, () => {
   test("disconnects, and does so again after a later call", async () => {
     const server = await redis();
