@@ -29,6 +29,7 @@
 //! ```
 
 mod backend;
+mod earlier_term;
 mod error;
 #[cfg(feature = "kubernetes-unversioned")]
 pub mod kubernetes;
@@ -60,8 +61,8 @@ pub type LostHandler = Box<dyn Fn(LossReason) + Send + Sync>;
 
 /// A lease: held by one owner at a time, for a limited time, and renewed while it is held.
 ///
-/// A *term* is the time from a successful acquire to the loss or the release. Leases with the same
-/// owner are the same holder, so give each process an owner of its own.
+/// A *term* is the time from a successful acquire to the loss or the release. No acquire ends the
+/// term of another lease, even if that has the same owner.
 ///
 /// All futures may be dropped at any await point. An acquire that is dropped completes in the
 /// background. If it succeeds, the lease is released, unless another acquire has returned it. A
@@ -71,12 +72,15 @@ pub trait Lease: Send + Sync + fmt::Debug {
     /// The options that the lease was built with.
     fn options(&self) -> &LeaseOptions;
 
-    /// Acquires the lease. Returns `true` if this owner holds it, and `false` if another owner
+    /// Acquires the lease. Returns `true` if this lease holds it, and `false` if another holder
     /// does. After an error this is not known: a term that existed before goes on until it
     /// expires, and a new one is not begun.
     ///
     /// If the lease is held already, this renews it, in the same term and with the same token. If
     /// the renewal finds that the lease was lost, the handlers are called as for any other loss.
+    ///
+    /// If the holder has the name of this owner, as after a restart of the process, this waits for
+    /// up to one ttl. It then acquires the lease, unless that holder has renewed its term.
     fn acquire(&self) -> LeaseFuture<'_, bool>;
 
     /// Whether the backend has fencing tokens. If not, use [`Lease::acquire`].

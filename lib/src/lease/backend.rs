@@ -34,12 +34,14 @@ pub trait Backend: Send + Sync + 'static {
     /// [`SystemClock`](crate::clock::SystemClock) does.
     fn clock(&self) -> Arc<dyn Clock>;
 
-    /// Makes one attempt to acquire the lease.
+    /// Makes one attempt to acquire the lease. It must not end a term that is still valid, even if that has the same
+    /// owner: its process may still run.
     fn acquire(&self) -> impl Future<Output = AcquireResult<Self::Hold>> + Send;
 
-    /// Called after [`AcquireResult::Held`]. If the other owner's lease may have expired, and only a later
+    /// Called after [`AcquireResult::Held`]. If the holder may have died, and only a later
     /// attempt can show that, returns the time until that attempt. The acquire then continues, and the attempt
-    /// does not count as a retry. By default `None`: the other owner holds the lease.
+    /// does not count as a retry. That is how a restarted owner waits for its earlier term. By default `None`: another
+    /// holder has the lease. A backend that wraps another one must pass this on.
     fn undecided_for(&self) -> Option<Duration> {
         None
     }
@@ -80,7 +82,7 @@ pub trait Backend: Send + Sync + 'static {
 pub enum AcquireResult<H> {
     /// This owner has the lease.
     Won(Won<H>),
-    /// Another owner has the lease.
+    /// Another holder has the lease.
     Held,
     /// Others tried at the same time, and it is not known yet which of them has the lease.
     Raced,

@@ -108,7 +108,7 @@ fn check_name(field: &'static str, name: &str, max: usize) -> Result<(), ConfigE
 pub struct KubernetesBackend {
     leases: KubernetesLeases,
     options: LeaseOptions,
-    /// `None` unless another owner was the holder at the last attempt.
+    /// `None` unless the object had a holder at the last attempt.
     seen: Mutex<Option<RecordSighting>>,
 }
 
@@ -151,7 +151,7 @@ impl KubernetesBackend {
         self.request(request, &[NOT_FOUND, CONFLICT]).await
     }
 
-    /// Notes the object as it was just read. Returns whether another owner's lease may still be valid.
+    /// Notes the object as it was just read. Returns whether its holder's lease may still be valid.
     fn is_held_by_other(&self, object: &Object, asked: Moment) -> bool {
         let (mut seen, clock) = (self.seen.lock(), &self.leases.clock);
         *seen = RecordSighting::after(seen.take(), object, &self.options, asked, &**clock);

@@ -4,11 +4,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::LeaseError;
 use super::backend::{AcquireResult, Backend, Won};
+use super::earlier_term::EarlierTerm;
 use super::managed::ManagedLease;
 use super::options::LeaseOptions;
 use super::token::LeaseToken;
@@ -56,7 +58,8 @@ impl MemoryLeases {
     /// The backend of [`Self::lease`], for tests that wrap it.
     pub fn backend(&self, options: &LeaseOptions) -> MemoryBackend {
         let clock = Arc::clone(&self.clock);
-        MemoryBackend { leases: self.clone(), options: options.clone(), clock }
+        let (leases, options) = (self.clone(), options.clone());
+        MemoryBackend { leases, options, clock, earlier: Mutex::default() }
     }
 
     /// The owner that holds the lease of this name.
@@ -85,6 +88,7 @@ pub struct MemoryBackend {
     options: LeaseOptions,
     /// The clock of the owner.
     clock: Arc<dyn Clock>,
+    earlier: Mutex<EarlierTerm>,
 }
 
 impl MemoryBackend {
@@ -114,8 +118,11 @@ impl Backend for MemoryBackend {
         let (valid_until, now) = (self.valid_until(), self.leases.clock.now());
         let mut state = self.leases.state.lock();
         state.terms.retain(|_, (_, term)| now < term.valid_until);
-        let present = state.terms.get(name);
-        if present.is_some_and(|(holder, _)| holder != owner) {
+        let (present, mut earlier) = (state.terms.get(name), self.earlier.lock());
+        *earlier = present.filter(|(holder, _)| holder == owner).map_or_default(|(_, term)| {
+            earlier.after((now, now), term.valid_until.saturating_since(now), self.options.ttl())
+        });
+        if present.is_some() {
             return AcquireResult::Held;
         }
         state.last_term += 1;
@@ -127,6 +134,10 @@ impl Backend for MemoryBackend {
         let entry = (owner.to_owned(), term.clone());
         state.terms.insert(name.to_owned(), entry);
         AcquireResult::Won(Won { valid_until, ..term })
+    }
+
+    fn undecided_for(&self) -> Option<Duration> {
+        self.earlier.lock().next_look()
     }
 
     async fn renew(&self, hold: &u64) -> Result<Option<Moment>, LeaseError> {
@@ -152,7 +163,6 @@ mod tests {
     use super::*;
     use crate::clock::WallTime;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use std::time::Duration;
 
     /// Milliseconds since its origin.
     #[derive(Debug, Default)]

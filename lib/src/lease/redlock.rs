@@ -1,15 +1,20 @@
 //! Leases over a quorum of Redis nodes. Their tokens are the fencing tokens of the locks.
 //!
 //! Each term is a lock with an owner id of its own: a UUID, with the owner of the lease as its note.
-//! So late requests of an earlier term can't touch a later one. If the owner's process was restarted,
-//! the lock of its earlier term is recognised and released.
+//! So late requests of an earlier term can't touch a later one.
+//!
+//! Invariant: a lease releases only the locks of its own grants. Any kind of lock can have that note, and
+//! its holder may still run. So a restarted owner waits until the lock of its earlier term has expired.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::LeaseError;
 use super::backend::{AcquireResult, Backend, Won};
+use super::earlier_term::EarlierTerm;
 use super::managed::ManagedLease;
 use super::options::{DEFAULT_TTL, LeaseOptions};
 use super::token::LeaseToken;
@@ -36,8 +41,7 @@ pub type RedlockLease = ManagedLease<RedlockBackend>;
 
 /// The longest owner of a lease over a quorum, in bytes. The separator and the UUID need the rest.
 const MAX_LEASE_OWNER_BYTES: usize = MAX_OWNER_BYTES - 37;
-/// How often an attempt is repeated at once, if contenders split the votes or the owner's earlier
-/// term held the lock.
+/// How often an attempt is repeated at once, if contenders split the votes.
 const MAX_ROUNDS: u32 = 12;
 
 /// A lease on the nodes of this client, which runs where the client's tasks do.
@@ -60,6 +64,7 @@ pub struct RedlockBackend {
     has_default_ttl: bool,
     /// Whether the observer has heard of the end of the last term. Its release must not count a second time then.
     is_lost: AtomicBool,
+    earlier: Mutex<EarlierTerm>,
 }
 
 impl RedlockBackend {
@@ -70,7 +75,8 @@ impl RedlockBackend {
         ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
         client.group().namespace.key(&Resource::new(options.name())?)?;
         let (client, options) = (Arc::clone(client), options.clone());
-        Ok(Self { client, options, has_default_ttl: false, is_lost: false.into() })
+        let earlier = Mutex::default();
+        Ok(Self { client, options, has_default_ttl: false, is_lost: false.into(), earlier })
     }
 
     /// The default grows if the lease was created before the client knew its nodes.
@@ -84,7 +90,7 @@ impl RedlockBackend {
         let random = &*self.client.group().entropy;
         let id = OwnerId::random(random, self.client.group().clock.wall());
         let id = id.with_note(self.options.owner())?;
-        let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
+        let earlier = std::mem::take(&mut *self.earlier.lock());
         for round in 0..MAX_ROUNDS {
             let (owner, wait) = (Some(id.clone()), Wait::up_to(Duration::ZERO));
             let spec = Spec { owner, wait, caller: Caller::Repeater, ..Spec::new(Want::Whole) };
@@ -110,25 +116,61 @@ impl RedlockBackend {
             }
             let asked = self.client.group().now();
             let votes = self.client.inspector.votes_on(&resource).await?;
-            let state = LockState::of(votes.iter().map(|(_, vote)| vote));
-            if matches!(state, LockState::Held { owner, .. } if !is_ours(&owner)) {
-                return Ok(AcquireResult::Held);
-            }
-            let mut ours = votes.iter().filter_map(|(_, vote)| match vote {
-                Vote::Holder { owner, .. } if is_ours(owner) => OwnerId::new(&**owner).ok(),
-                _ => None,
-            });
-            // The client undoes the failed attempt itself.
-            if let Some(earlier) = ours.find(|owner| *owner != id) {
-                // The next round shows whether that worked.
-                let _ =
-                    self.client.holds.release_with_age((&resource, &earlier).into(), None).await;
-            } else {
-                let took = self.client.group().now().saturating_since(asked);
-                tokio::time::sleep(collision_back_off(round, took, entropy::roll(random))).await;
+            let answered = self.client.group().now();
+            let votes = votes.iter().map(|(_, vote)| vote);
+            match Obstacle::of(&votes, &id) {
+                Obstacle::Other => return Ok(AcquireResult::Held),
+                Obstacle::SameNote { left, has_quorum } => {
+                    let earlier = earlier.after((asked, answered), left, self.ttl());
+                    *self.earlier.lock() = earlier;
+                    let is_held = has_quorum || earlier.next_look().is_some();
+                    return Ok(if is_held { AcquireResult::Held } else { AcquireResult::Raced });
+                }
+                // The client undoes the failed attempt itself.
+                Obstacle::Collision => {
+                    let (took, roll) = (answered.saturating_since(asked), entropy::roll(random));
+                    tokio::time::sleep(collision_back_off(round, took, roll)).await;
+                }
             }
         }
         Ok(AcquireResult::Raced)
+    }
+}
+
+/// Why an attempt has failed, by the inspection that follows it.
+enum Obstacle {
+    /// A holder with another note has the lock.
+    Other,
+    /// A holder with the note of the attempt has the lock, or may have it with the nodes that don't answer.
+    SameNote { left: Duration, has_quorum: bool },
+    /// Nobody is known to have the lock.
+    Collision,
+}
+
+impl Obstacle {
+    fn of<'a>(votes: &(impl Iterator<Item = &'a Vote> + Clone), attempt: &OwnerId) -> Self {
+        let is_alike = |holder: &str| holder != attempt.as_str() && note(holder) == attempt.note();
+        let same_note = |left: Option<Duration>, has_quorum| Self::SameNote {
+            left: left.unwrap_or(Duration::MAX),
+            has_quorum,
+        };
+        match LockState::of(votes.clone()) {
+            LockState::Held { owner, remaining, .. } if is_alike(&owner) => {
+                same_note(remaining, true)
+            }
+            LockState::Held { owner, .. } if *owner != *attempt.as_str() => Self::Other,
+            LockState::Held { .. } | LockState::Free => Self::Collision,
+            LockState::Unknown => {
+                let alike = votes.clone().filter_map(|vote| match vote {
+                    Vote::Holder { owner, remaining, since } if is_alike(owner) => {
+                        Some((*since, *remaining))
+                    }
+                    _ => None,
+                });
+                // Later values may be failed attempts of this lease.
+                alike.min().map_or(Self::Collision, |(_, left)| same_note(left, false))
+            }
+        }
     }
 }
 
@@ -146,6 +188,10 @@ impl Backend for RedlockBackend {
             error: lease_error(error),
             maybe: None,
         })
+    }
+
+    fn undecided_for(&self) -> Option<Duration> {
+        self.earlier.lock().next_look()
     }
 
     async fn renew(&self, grant: &Grant) -> Result<Option<Moment>, LeaseError> {

@@ -8,5 +8,6 @@ pub(crate) mod kubernetes;
 pub(crate) mod memory;
 pub(crate) mod redis;
 pub(crate) mod redlock;
-pub(crate) mod simulation;
+pub(crate) mod same_owner;
+mod simulation;
 pub(crate) mod waiting;

@@ -1,4 +1,4 @@
-//! The observations that this process has made of another owner's lease.
+//! The observations that this process has made of another holder's lease. That holder may have the same owner.
 //!
 //! Invariant: that lease has expired only when this process has seen it unchanged for its whole duration. The
 //! times in the object come from another machine's clock, so they only decide whether an acquire waits for that.
@@ -19,12 +19,13 @@ pub(super) struct RecordSighting {
     expires: Moment,
     /// The start of the last read.
     asked: Moment,
-    /// Whether nothing shows that the holder has renewed the lease within its duration.
+    /// Whether nothing shows that the holder has renewed the lease within its duration. If it has the name of this
+    /// owner, the times in the object don't count, since this process may have replaced it just now.
     looks_abandoned: bool,
 }
 
 impl RecordSighting {
-    /// The sighting after a read that began at `asked`. `None` if the object names no other owner.
+    /// The sighting after a read that began at `asked`. `None` if the object names no holder.
     pub(super) fn after(
         last: Option<Self>,
         object: &Object,
@@ -34,7 +35,7 @@ impl RecordSighting {
     ) -> Option<Self> {
         let spec = object.spec.clone()?;
         let holder = spec.holder_identity.as_deref()?;
-        if holder.is_empty() || holder == options.owner() {
+        if holder.is_empty() {
             return None;
         }
         let seconds = spec.lease_duration_seconds.map(|it| it.max(1).unsigned_abs().into());
@@ -45,7 +46,8 @@ impl RecordSighting {
             Some(last) => now < last.asked + duration,
             None => false,
         };
-        let looks_abandoned = !has_just_changed && !is_recent(&spec, duration, clock.wall());
+        let looks_abandoned = !has_just_changed
+            && (holder == options.owner() || !is_recent(&spec, duration, clock.wall()));
         // It may have been renewed just now.
         Some(Self { spec, expires: now + duration, asked, looks_abandoned })
     }

@@ -143,6 +143,17 @@ async fn objects_have_the_fields_that_an_api_server_expects() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restarted_owner_waits_for_its_earlier_term() {
+    let world = on_a_fake_server().await;
+    let dead = world.process("pod").leases.backend(&options("pod")).unwrap();
+    let won = everlock::lease::Backend::acquire(&dead).await;
+    assert!(matches!(won, everlock::lease::AcquireResult::Won(_)));
+    let started = Instant::now();
+    assert!(world.owned_by("pod").acquire().await.unwrap());
+    assert!((TTL..TTL + SECOND).contains(&started.elapsed()), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_conflict_is_retried() {
     let world = on_a_fake_server().await;
     let (first, second) = world.two_owners();

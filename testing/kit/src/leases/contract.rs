@@ -249,6 +249,7 @@ macro_rules! lease_contract {
     (@rules $what:ident $make:tt) => {
         $crate::lease_contract! { @$what $make
             acquiring::a_second_owner_is_denied_while_the_first_renews
+            acquiring::a_second_process_of_one_owner_is_denied_while_the_first_renews
             acquiring::one_of_many_concurrent_acquires_succeeds
             acquiring::a_repeated_acquire_keeps_the_token
             acquiring::frequent_acquires_do_not_lose_the_lease

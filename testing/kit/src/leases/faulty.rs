@@ -160,6 +160,10 @@ impl<B: Backend> Backend for FaultyBackend<B> {
         answer.unwrap_or_else(|| AcquireResult::Unknown { error: silent(), maybe })
     }
 
+    fn undecided_for(&self) -> Option<Duration> {
+        self.inner.undecided_for()
+    }
+
     async fn renew(&self, hold: &B::Hold) -> Result<Option<Moment>, LeaseError> {
         let asking = async {
             let owners_time = self.owners_time();

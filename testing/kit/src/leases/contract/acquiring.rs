@@ -21,6 +21,17 @@ pub async fn a_second_owner_is_denied_while_the_first_renews(subject: &dyn Subje
     assert_eq!(first.losses(), []);
 }
 
+pub async fn a_second_process_of_one_owner_is_denied_while_the_first_renews(subject: &dyn Subject) {
+    let bench = Bench::of(subject);
+    let (first, second) = (bench.contender("twin"), bench.contender("twin"));
+    assert!(first.acquire().await);
+    assert!(!second.acquire().await, "two processes have the lease");
+    tokio::time::sleep(bench.ttl).await;
+    assert!(first.is_alive() && !second.is_alive());
+    first.release().await.unwrap();
+    assert!(second.acquire().await);
+}
+
 pub async fn one_of_many_concurrent_acquires_succeeds(subject: &dyn Subject) {
     let bench = Bench::of(subject);
     let crowd: Vec<_> =

@@ -64,16 +64,17 @@ pub async fn a_restarted_owner_gets_a_higher_token(subject: &dyn Subject) {
         return;
     }
     let earlier = before.token().await;
-    // This simulates the end of the process.
+    // This simulates the end of the process: its term is neither renewed nor released.
     if !bench.weather("restarted", Weather::Silent) {
         return;
     }
+    assert!(before.release().await.is_err());
+    tokio::time::sleep(bench.ttl / 4).await;
     let after = bench.contender("restarted");
     bench.weather("restarted", Weather::Fine);
     let later = after.token().await;
     assert!(earlier < later, "{earlier:?} {later:?}");
-    // If the old process still runs, it loses its lease and does not affect the new one.
-    before.is_lost_within(bench.ttl + SOON).await;
+    // If the old process still runs, it does not affect the new one.
     assert!(!before.is_alive() && after.is_alive());
     before.release().await.unwrap();
     tokio::time::sleep(bench.ttl).await;
