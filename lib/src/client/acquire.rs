@@ -73,6 +73,11 @@ impl Acquirer {
         result
     }
 
+    /// Fails if [`Self::enter`] would refuse the request without asking the nodes.
+    pub(crate) fn check(&self, locks: &Locks, spec: &Spec) -> Result<(), Error> {
+        self.with_keys(locks.clone(), spec).map(drop)
+    }
+
     /// Acquires one key on the nodes, or an entry of it. Each way from [`Self::enter`] ends here, once for each key.
     fn acquire_key(
         &self,

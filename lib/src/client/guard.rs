@@ -161,7 +161,6 @@ impl Renewer {
         mut spec: Box<Spec>,
         place: Option<QueuePlace>,
     ) -> Result<Guard, Error> {
-        let claim = self.owners.claim(locks.names(), &spec);
         let mut tenure = self.prepare_guard(&mut spec)?;
         let (on_event, name) = (self.group.on_event.as_ref(), locks.names().first());
         let stopwatch = on_event
@@ -173,6 +172,11 @@ impl Renewer {
             }
             error
         };
+        // The claim ends the guards with this owner id, which an invalid request must not do.
+        if spec.owner.is_some() {
+            self.acquirer.check(&locks, &spec).map_err(refused)?;
+        }
+        let claim = self.owners.claim(locks.names(), &spec);
         let state = CallState { place, ..CallState::default() };
         let grant = self.acquirer.enter(locks, spec, state).await.map_err(refused)?.take();
         tenure.follow_default(self);

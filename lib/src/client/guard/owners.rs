@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A guard is lost before another guard is requested with its owner id and one of its names. For an upgrade, it is
-//!   lost at the grant.
+//!   lost at the grant. An invalid request makes no claim, so it ends no guard.
 //! - Of such requests that overlap in time, only the one that ends last gets a guard.
 
 use std::collections::HashMap;

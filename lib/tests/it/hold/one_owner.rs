@@ -515,3 +515,19 @@ async fn on_a_real_server_an_earlier_guard_is_lost_and_frees_nothing() {
     later.release().await.unwrap();
     nothing_left(&cluster).await;
 }
+
+#[tokio::test]
+async fn an_invalid_request_leaves_the_guard_with_its_owner_id() {
+    let (_cluster, client) = real_for_a_crowd(3).await;
+    let guard = client.lock("r", as_owner()).await.unwrap();
+    let assert_refused = |what: &str, result: Result<everlock::Guard, Error>| {
+        assert_eq!(result.unwrap_err().code(), "invalid_request", "{what}");
+        assert!(guard.is_valid(), "{what}");
+    };
+    assert_refused("minimum", client.lock("r", as_owner().shared().min_hold(60 * MINUTE)).await);
+    assert_refused("name", client.lock_all(["r", "a~b"], as_owner()).await);
+    assert_refused("kind", client.lock_all(["r", "s"], as_owner().shared()).await);
+    let too_many = (0..100).map(|number| number.to_string()).chain(["r".to_owned()]);
+    assert_refused("number", client.lock_all(too_many, as_owner()).await);
+    guard.release().await.unwrap();
+}
