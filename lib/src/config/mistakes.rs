@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::duration::parse_duration;
+use super::duration::{may_have_thousands, parse_duration, with_fractions};
 
 /// The characters that a shell would have removed.
 pub const QUOTES: [char; 2] = ['"', '\''];
@@ -70,8 +70,38 @@ pub(crate) fn masked(login: &str) -> &'static str {
     }
 }
 
-/// The forms of a time with the units that it may lack. There are none unless only its last unit is missing.
-pub fn with_units(time: &str) -> Vec<(String, Duration)> {
+/// A mistake in a time that can't be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum TimeMistake {
+    /// Its last unit is missing, as in `45` or `1m30`.
+    #[display("lacks a unit")]
+    NoUnit,
+    /// A unit has capitals, as in `30S`.
+    #[display("has a unit with capitals")]
+    Capitals,
+    /// A point or a comma may separate thousands or begin a fraction, as in `60.000ms`.
+    #[display("has a separator that can be read in two ways")]
+    Separator,
+}
+
+impl TimeMistake {
+    /// The mistake in an invalid time, with the valid forms that may have been meant. There is at least one.
+    pub fn of(time: &str) -> Option<(Self, Vec<(String, Duration)>)> {
+        let candidates = [
+            (Self::NoUnit, with_units(time)),
+            (Self::Capitals, in_lower_case(time)),
+            (Self::Separator, without_separators(time)),
+        ];
+        candidates.into_iter().find_map(|(mistake, forms)| {
+            let valid = |form: String| parse_duration(&form).map(|parsed| (form, parsed));
+            let forms: Vec<_> = forms.into_iter().filter_map(valid).collect();
+            (!forms.is_empty()).then_some((mistake, forms))
+        })
+    }
+}
+
+/// The forms of a time with the units that it may lack.
+fn with_units(time: &str) -> Vec<String> {
     let units = match time.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.').trim_end()
     {
         _ if !time.ends_with(|last: char| last.is_ascii_digit()) => &[][..],
@@ -81,11 +111,24 @@ pub fn with_units(time: &str) -> Vec<(String, Duration)> {
         start if start.ends_with('m') => &["s"],
         _ => &[],
     };
-    let form = |unit: &&str| {
-        let text = format!("{time}{unit}");
-        parse_duration(&text).map(|parsed| (text, parsed))
-    };
-    units.iter().filter_map(form).collect()
+    units.iter().map(|unit| format!("{time}{unit}")).collect()
+}
+
+/// The form of a time without capitals. The unit `M` has none, since it may stand for months.
+fn in_lower_case(time: &str) -> Vec<String> {
+    let has_months = time.split(|it: char| !it.is_ascii_alphabetic()).any(|unit| unit == "M");
+    let lower = time.to_ascii_lowercase();
+    if has_months || lower == time { Vec::new() } else { vec![lower] }
+}
+
+/// Both readings of a time that may have thousands.
+fn without_separators(time: &str) -> Vec<String> {
+    if !may_have_thousands(time) {
+        return Vec::new();
+    }
+    let fraction = with_fractions(time).filter(|it| it.subsec_nanos().is_multiple_of(1_000_000));
+    let fraction = fraction.map(|it| format!("{}ms", it.as_millis()));
+    std::iter::once(time.replace(['.', ','], "")).chain(fraction).collect()
 }
 
 /// Whether an invalid URL is in quotes, or is the first or the last of a list in quotes.
@@ -155,16 +198,24 @@ mod tests {
     }
 
     #[test]
-    fn only_a_missing_unit_is_added() {
+    fn a_time_gets_the_forms_that_it_may_have_meant() {
         for (time, forms) in [
             ("45", "45s 45ms"),
             ("1m30", "1m30s"),
             ("1h30", "1h30m"),
+            ("30S", "30s"),
+            ("250MS", "250ms"),
+            ("1M", ""),
+            ("60.000ms", "60000ms 60ms"),
+            ("60,000ms", "60000ms 60ms"),
+            ("1.500ms", "1500ms"),
+            ("3.600.000ms", "3600000ms"),
             ("5s", ""),
             ("x5", ""),
             ("", ""),
         ] {
-            let found: Vec<_> = with_units(time).into_iter().map(|(text, _)| text).collect();
+            let found = TimeMistake::of(time).into_iter().flat_map(|(_, forms)| forms);
+            let found: Vec<_> = found.map(|(text, _)| text).collect();
             assert_eq!(found.join(" "), forms, "{time}");
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use everlock::internal::duration::parse_duration;
-use everlock::internal::mistakes::with_units;
+use everlock::internal::mistakes::TimeMistake;
 use jiff::fmt::friendly::{Designator, SpanPrinter};
 
 use super::parse::Parser;
@@ -17,11 +17,13 @@ pub(crate) fn any_duration(text: &str) -> Result<Duration, String> {
 }
 
 fn remedy(text: &str) -> String {
-    let forms: Vec<_> = with_units(text).into_iter().map(|(form, _)| form).collect();
-    if forms.is_empty() {
-        "write whole numbers with the units d, h, m, s and ms, in this order".to_owned()
-    } else {
-        format!("it lacks a unit, as in {}", forms.join(" or "))
+    let Some((mistake, forms)) = TimeMistake::of(text) else {
+        return "write whole numbers with the units d, h, m, s and ms, in this order".to_owned();
+    };
+    let forms = forms.into_iter().map(|(form, _)| form).collect::<Vec<_>>().join(" or ");
+    match mistake {
+        TimeMistake::NoUnit => format!("it {mistake}, as in {forms}"),
+        TimeMistake::Capitals | TimeMistake::Separator => format!("it {mistake}: write {forms}"),
     }
 }
 
@@ -62,7 +64,7 @@ mod tests {
         let parse = duration(Duration::from_millis(100), Duration::from_mins(1));
         let units = "the units d, h, m, s and ms";
         for (text, cause) in
-            [("45", "lacks a unit, as in 45s or 45ms"), ("45S", units), ("1M", units)]
+            [("45", "lacks a unit, as in 45s or 45ms"), ("45S", "write 45s;"), ("1M", units)]
         {
             let problem = parse(text).unwrap_err();
             assert!(problem.contains(cause) && problem.ends_with("100ms to 1m"), "{problem}");

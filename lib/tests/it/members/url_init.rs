@@ -86,6 +86,25 @@ async fn a_conflict_is_refused_by_name_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_url_that_can_be_read_in_two_ways_begins_no_deployment() {
+    let server = RedisServer::start();
+    for (value, remedy) in [
+        ("test&prefix=a:&prefix=b:", "prefix with two values: remove one"),
+        ("3.600s", "write init=3600s or init=3600ms"),
+        ("600.000ms", "write init=600000ms or init=600ms"),
+        ("30s&stale=60.000ms", "write stale=60000ms or stale=60ms"),
+        ("30S", "write init=30s"),
+    ] {
+        let refused = with_init(&server, value).connect().await.expect_err(value);
+        assert!(refused.to_string().contains(remedy), "{refused}");
+        assert_eq!(server.keys(), [""; 0], "{value}");
+    }
+    let client = with_init(&server, "test&prefix=a:&prefix=a:").connect().await.unwrap();
+    full_turn(&client, "r").await;
+    assert!(server.keys().iter().all(|key| key.starts_with("a:")));
+}
+
+#[tokio::test]
 async fn a_running_client_follows_new_limits() {
     let server = RedisServer::start();
     let client = with_init(&server, "test").connect().await.unwrap();

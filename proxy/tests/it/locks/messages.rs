@@ -52,6 +52,16 @@ async fn times_above_the_maximum_lease_are_shown_as_they_are_typed() {
 }
 
 #[tokio::test]
+async fn a_time_that_could_be_misread_is_refused_with_its_right_forms() {
+    let commands = [
+        ("acquire k --lease 60.000ms", 2, "write 60000ms or 60ms;"),
+        ("acquire k --lease 30S", 2, "write 30s;"),
+        ("acquire k --lease 60000ms", 0, "uuid"),
+    ];
+    expect(&Bench::start(Mode::Proxy).await, &commands).await;
+}
+
+#[tokio::test]
 async fn the_status_shows_a_revocation() {
     in_each_mode(&[
         ("acquire k --uuid u --lease 4m", 0, "uuid"),

@@ -9,7 +9,7 @@ use redis::ConnectionInfo;
 
 use super::tls;
 use crate::config::duration::parse_duration;
-use crate::config::mistakes::with_units;
+use crate::config::mistakes::TimeMistake;
 use crate::protocol::members::init::{Init, PrefixMistake};
 use crate::protocol::members::marker::MIN_MAX_LEASE;
 use crate::protocol::members::settings::LONGEST_MAX_LEASE;
@@ -21,14 +21,10 @@ pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that 
      of a password is percent-encoded, as %23, %3F or %26";
 pub(super) const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
      100ms to 7d, such as 30s; join further parameters with &";
-pub(super) const INIT_TWICE: &str = "the URL has init with two values: remove one";
-const IDENTITY_TWICE: &str = "the URL has identity with two values: remove one";
 const PAUSE: &str = "the URL's pause can't be used: it takes a time of at least 5s that is shorter than \
      init, as in ?init=30s&pause=5s";
 const PAUSE_ALONE: &str = "the URL's pause needs init with the maximum lease, as in ?init=30s&pause=5s, \
      and a single server";
-const PAUSE_TWICE: &str = "the URL has pause with two values: remove one, as in ?init=30s&pause=5s";
-const STALE_TWICE: &str = "the URL has stale with two values: remove one";
 
 pub(super) const CONFLICT: &str = "the URL has two databases, users or passwords: remove one";
 const DATABASE: &str = "the URL's db is no number: write db=DB, where DB is the number that your other clients have, or 0";
@@ -80,15 +76,7 @@ pub(super) fn read(
             let value = decoded(value).ok_or(PARAMETERS)?;
             let earlier = parameters.insert(name.to_owned(), value.clone());
             if earlier.is_some_and(|earlier| earlier != value) {
-                match name {
-                    "init" => return Err(INIT_TWICE.to_owned()),
-                    "identity" => return Err(IDENTITY_TWICE.to_owned()),
-                    "pause" => return Err(PAUSE_TWICE.to_owned()),
-                    "stale" => return Err(STALE_TWICE.to_owned()),
-                    // In the URL of a socket, the last one counts.
-                    "db" if !extra.contains(&name) => return Err(CONFLICT.to_owned()),
-                    _ => {}
-                }
+                return Err(twice(name));
             }
             may_be_secret |= name.contains("pass");
         } else if !is_ignored(name) || value.contains(['@', '?']) {
@@ -102,6 +90,16 @@ pub(super) fn read(
         return Err(DATABASE.to_owned());
     }
     Ok(parameters)
+}
+
+/// The problem of a known parameter that has two values.
+fn twice(name: &str) -> String {
+    let advice = match name {
+        "prefix" | "identity" | "db" => ", and keep the one that your other clients have",
+        "pause" => ", as in ?init=30s&pause=5s",
+        _ => "",
+    };
+    format!("the URL has {name} with two values: remove one{advice}")
 }
 
 /// The problem of a parameter that may be named.
@@ -161,7 +159,8 @@ pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, String
         None => None,
         Some("test") => Some(Init::Test),
         Some(value) => Some(Init::MaxLease(time(value).ok_or_else(|| {
-            without_unit("init", value, |_| true, "").unwrap_or_else(|| INIT.to_owned())
+            let fits = |form: &str| time(form).is_some();
+            mistyped(("init", value), fits, INIT, "").unwrap_or_else(|| INIT.to_owned())
         })?)),
     };
     let Some(value) = all.get("pause") else { return Ok(init) };
@@ -174,8 +173,8 @@ pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, String
     let Some(Init::MaxLease(max_lease)) = init else { return Err(PAUSE_ALONE.to_owned()) };
     let with_pause = |pause| Init::with_pause(max_lease, pause);
     time(value).and_then(with_pause).map(Some).ok_or_else(|| {
-        let fits = |pause| with_pause(pause).is_some();
-        without_unit("pause", value, fits, ", as in ?init=30s&pause=5s")
+        let fits = |form: &str| time(form).and_then(with_pause).is_some();
+        mistyped(("pause", value.as_str()), fits, PAUSE, ", as in ?init=30s&pause=5s")
             .unwrap_or_else(|| PAUSE.to_owned())
     })
 }
@@ -184,23 +183,23 @@ pub(super) fn is_zero(time: &str) -> bool {
     parse_duration(time).is_some_and(|it| it.is_zero())
 }
 
-/// The problem of an invalid time that lacks only its unit. It offers the units with which the time `fits`.
-fn without_unit(
-    name: &str,
-    value: &str,
-    fits: impl Fn(Duration) -> bool,
+/// The problem of an invalid time that has a known mistake. It offers the forms that fit, or else the `bounds`, which
+/// follow the colon of a problem.
+pub(super) fn mistyped(
+    (name, value): (&str, &str),
+    fits: impl Fn(&str) -> bool,
+    bounds: &str,
     example: &str,
 ) -> Option<String> {
-    let forms = Some(with_units(value)).filter(|forms| !forms.is_empty())?;
-    let forms = forms.iter().filter(|(form, _)| time(form).is_some_and(&fits));
+    let (mistake, forms) = TimeMistake::of(value)?;
+    let forms = forms.iter().filter(|(form, _)| fits(form));
     let forms: Vec<_> = forms.map(|(form, _)| format!("{name}={form}")).collect();
     let remedy = if forms.is_empty() {
-        let (_, bounds) = (if name == "init" { INIT } else { PAUSE }).split_once(": ")?;
-        bounds.to_owned()
+        bounds.split_once(": ")?.1.to_owned()
     } else {
         format!("write {}{example}", forms.join(" or "))
     };
-    Some(format!("the URL's {name} lacks a unit: {remedy}"))
+    Some(format!("the URL's {name} {mistake}: {remedy}"))
 }
 
 /// A time that the marker can store: whole milliseconds, within the bounds of a maximum lease.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::parameters::is_zero;
+use super::parameters::{is_zero, mistyped};
 use crate::config::duration::parse_duration;
 use crate::protocol::members::statements::{DEFAULT_STALE_TIME, LONGEST_STALE_TIME, Statements};
 
@@ -17,13 +17,17 @@ pub(super) const REPLICA: &str = "the URL's replica is not known: it takes unche
 pub(super) const IN_A_CLUSTER: &str =
     "aof has no effect in a Redis Cluster: remove it from the URL";
 
-pub(super) fn read(all: &HashMap<String, String>) -> Result<Statements, &'static str> {
+pub(super) fn read(all: &HashMap<String, String>) -> Result<Statements, String> {
     let has = |name: &str, word: &str, problem| match all.get(name) {
         Some(value) if value != word => Err(problem),
         value => Ok(value.is_some()),
     };
+    let time = |value: &str| parse_duration(value).filter(|it| *it <= LONGEST_STALE_TIME);
     let stale_time = all.get("stale").map_or(Ok(DEFAULT_STALE_TIME), |value| {
-        parse_duration(value).filter(|it| *it <= LONGEST_STALE_TIME).ok_or(STALE)
+        time(value).ok_or_else(|| {
+            mistyped(("stale", value.as_str()), |form| time(form).is_some(), STALE, "")
+                .unwrap_or_else(|| STALE.to_owned())
+        })
     })?;
     Ok(Statements {
         is_fenced: has("failover", "fenced", FAILOVER)?,

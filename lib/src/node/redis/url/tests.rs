@@ -150,7 +150,6 @@ fn each_mistake_has_its_own_error() {
         ("unix:///r.sock?pass=a&secret=x", PARAMETERS),
         ("sentinel://a:26379/0;sentinel://b:26379/0", OF_CELERY),
         ("redis://a/0?db=2", parameters::CONFLICT),
-        ("redis://a?db=1&db=2", parameters::CONFLICT),
         ("redis://:x@a?password=y", parameters::CONFLICT),
         ("redis+cluster://a?db=1", NO_DATABASE),
         ("redis://a?ssl_cert_reqs=required", tls::NO_TLS),
@@ -162,13 +161,13 @@ fn each_mistake_has_its_own_error() {
         ("redis://a?init=9999999999", &parameters::INIT.replace("can't be used", "lacks a unit")),
         ("redis://a?init=0s", parameters::INIT),
         ("redis://a?init=1M", parameters::INIT),
-        ("redis://a?init=test&init=30s", parameters::INIT_TWICE),
+        ("redis://a?init=30S", "the URL's init has a unit with capitals: write init=30s"),
         ("redis://a?prefix=%0A", PREFIX),
         ("redis://a?prefix=ä", PREFIX),
         (&format!("redis://a?prefix={}", "x".repeat(65)), PREFIX),
         ("redis://a?protocol=4", PROTOCOL),
         ("redis://a?failover=yes", statements::FAILOVER),
-        ("redis://a?stale=45", statements::STALE),
+        ("redis://a?stale=45", "the URL's stale lacks a unit: write stale=45s or stale=45ms"),
         ("redis://a?stale=25h", statements::STALE),
         ("redis://a?aof=yes", statements::AOF),
         ("redis://a?replica=", statements::REPLICA),
@@ -176,6 +175,25 @@ fn each_mistake_has_its_own_error() {
     ] {
         assert_eq!(address(url), Err(problem.to_owned()), "{url}");
     }
+}
+
+#[test]
+fn no_parameter_takes_two_values() {
+    for (start, names) in [
+        ("redis://a", "prefix identity init pause stale failover aof replica protocol"),
+        ("redis://a", "db username password"),
+        ("rediss://a", "ssl_ca_certs ssl_certfile ssl_keyfile ssl_cert_reqs ssl_check_hostname"),
+        ("redis+sentinel://a,b/m", "prefix sentinel_username sentinel_password sentinel_tls"),
+        ("redis+cluster://a,b", "prefix"),
+        ("unix:///r.sock", "db user pass"),
+    ] {
+        for name in names.split(' ') {
+            let problem = address(&format!("{start}?{name}=1&{name}=2")).unwrap_err();
+            let expected = format!("the URL has {name} with two values: remove one");
+            assert!(problem.starts_with(&expected), "{start} {problem}");
+        }
+    }
+    assert_eq!(parse("redis://a?prefix=b:&prefix=b%3A").prefix, "b:");
 }
 
 #[test]
