@@ -108,7 +108,7 @@ pub struct AcquireOptions {
     pub(crate) max_hold: Option<Duration>,
     /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to 31 days. The lock is
     /// free when this time is over and the guard is released or dropped. If the process dies, it is free when this
-    /// time and the lease are over. By default zero. Locks without a guard ignore this.
+    /// time and the lease are over. By default zero. A request without a guard fails if it has one.
     ///
     /// Use it for a job that several machines start at about the same time, and that must run once.
     ///

@@ -78,7 +78,7 @@ pub enum Minimum {
     None,
     /// The nodes keep the lock for this time, also after its release.
     OnNodes(Duration),
-    /// The nodes don't know of it. The first lease of a guard covers it, and a lock without a guard ignores it.
+    /// The nodes don't know of it. The first lease of a guard covers it. A lock without a guard can't have it.
     ByLease(Duration),
 }
 

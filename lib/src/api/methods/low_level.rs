@@ -9,9 +9,9 @@ use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::guard::{Guard, Held, Outcome};
 use crate::client::hold::{Extension, Released};
-use crate::client::spec::{CallState, Locks, Spec};
+use crate::client::spec::{CallState, Locks, Minimum, Spec};
 use crate::config::AcquireOptions;
-use crate::error::Error;
+use crate::error::{ConfigError, Error};
 use crate::names::Resource;
 use crate::protocol::op::NewLease;
 
@@ -181,8 +181,11 @@ impl Redlock {
     {
         let name = name_of(resource)?;
         // In one statement, the future of each waiter would keep room for another copy of the request.
-        let acquiring =
-            self.acquire_tentatively(Locks::One(name), Spec::of(options)?, CallState::default());
+        let acquiring = self.acquire_tentatively(
+            Locks::One(name),
+            without_guard(options)?,
+            CallState::default(),
+        );
         acquiring.await.map(Tentative::take)
     }
 
@@ -201,7 +204,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let (locks, spec) = (Locks::Several(names_of(resources)?), Spec::of(options)?);
+        let (locks, spec) = (Locks::Several(names_of(resources)?), without_guard(options)?);
         self.acquire_tentatively(locks, spec, CallState::default()).await.map(Tentative::take)
     }
 
@@ -264,4 +267,12 @@ impl Redlock {
     pub(crate) fn drift_of(&self, lease: Duration) -> Duration {
         self.client.group().drift_of(lease)
     }
+}
+
+/// The request for a lock without a guard. It can't have a minimum hold, since the release of a grant keeps none.
+fn without_guard(options: AcquireOptions) -> Result<Spec, ConfigError> {
+    let spec = Spec::of(options)?;
+    let Minimum::ByLease(time) = spec.minimum else { return Ok(spec) };
+    let bounds = "0 ms for a lock without a guard; remove it, or use `lock` or `lock_all`";
+    Err(ConfigError::out_of_bounds("min_hold", &format!("{} ms", time.as_millis()), bounds))
 }

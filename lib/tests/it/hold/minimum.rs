@@ -222,7 +222,7 @@ async fn the_release_after_a_revocation_leaves_the_next_lock_of_the_owner() {
     client.revoke("r", None).await.unwrap();
     world.always(Mishap::ReplyDelayed(ms(20)));
     drop(guard);
-    let next = client.acquire("r", options).await.unwrap();
+    let next = client.acquire("r", options.min_hold(Duration::ZERO)).await.unwrap();
     sleep(SECOND).await;
     assert_eq!(world.held_by("r", next.owner()), 3);
     assert_eq!(world.holders("s"), [None, None, None]);
@@ -276,4 +276,18 @@ async fn the_first_job_of_an_idle_client_with_a_slow_clock_keeps_its_minimum() {
     assert_contended(&rival.acquire("r", once()).await);
     sleep(ms(200)).await;
     assert!(rival.acquire("r", once()).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_lock_without_a_guard_refuses_the_minimum_that_it_would_not_keep() {
+    let (cluster, client) = real_for_a_crowd(1).await;
+    for result in
+        [client.acquire("r", job(HOUR)).await, client.acquire_all(["r", "s"], job(HOUR)).await]
+    {
+        let error = result.unwrap_err().to_string();
+        assert!(error.starts_with("min_hold is 3600000 ms") && error.contains("`lock`"), "{error}");
+    }
+    assert_eq!(locks_left(&cluster), [""; 0]);
+    client.lock("r", job(HOUR)).await.unwrap().release().await.unwrap();
+    assert_contended(&client.acquire("r", once()).await);
 }

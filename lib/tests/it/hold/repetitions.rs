@@ -146,7 +146,7 @@ async fn a_job_ends_with_its_minimum_hold_although_an_extension_has_reached_only
     let (world, ..) = pair_of_format(3, 3).await;
     let ((client, links), (other, of_other)) =
         (world.client_with_links(3).await, world.client_with_links(4).await);
-    let grant = client.acquire("r", as_owner().min_hold(SECOND)).await.unwrap();
+    let grant = client.acquire("r", as_owner()).await.unwrap();
     links[1..].iter().for_each(|link| link.always(CUT));
     sleep(ms(10)).await;
     assert_unavailable(&client.extend(&grant, MINUTE).await);

@@ -20,9 +20,14 @@ async fn each_kind_of_holder_ends(holder: &Redlock, operator: &Redlock) {
         ("readers", once().shared(), 150, ListedKind::Shared),
         ("permits", once().permits(3), 3, ListedKind::Permits),
     ] {
-        let mut grants = Vec::new();
+        let (mut grants, mut guards) = (Vec::new(), Vec::new());
         for _ in 0..count {
-            grants.push(holder.acquire(key, options.clone()).await.unwrap());
+            if key == "minimum" {
+                guards.push(holder.lock(key, options.clone()).await.unwrap());
+                grants.push(Grant::clone(&guards[0]));
+            } else {
+                grants.push(holder.acquire(key, options.clone()).await.unwrap());
+            }
         }
         holder.extend(&grants[0], MINUTE).await.unwrap();
         holder.drained(SLOW_STEP).await;

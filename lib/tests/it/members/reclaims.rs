@@ -213,7 +213,7 @@ async fn a_reclaim_that_follows_the_release_stores_nothing() {
         let (client, other) = (connect(server.url(), 4).await, connect(server.url(), 4).await);
         let by_name = |grant: &Grant| LockRef::from((grant.resource(), grant.owner()));
         let stays = client.acquire("permit", held().permits(2)).await.unwrap();
-        let job = client.acquire("job", held().min_hold(60 * MINUTE)).await.unwrap();
+        let job = client.acquire("job", held()).await.unwrap();
         let permit = client.acquire("permit", held().permits(2)).await.unwrap();
         let reader = client.acquire("writer", held().upgradable()).await.unwrap();
         let writer =
