@@ -108,6 +108,7 @@ impl Code {
             // For example, the maximum lease was not known before the first node responded.
             Error::Config(
                 ConfigError::OutOfBounds { .. }
+                | ConfigError::ExtensionTooLong { .. }
                 | ConfigError::BadCursor { .. }
                 | ConfigError::ForeignLock,
             ) => Self::InvalidRequest,

@@ -37,7 +37,8 @@ pub struct ExtendRequest {
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000))]
     lease: Option<Number>,
     /// Milliseconds that are added to the lock's current expiry. A repeated request adds them again.
-    /// `lease` is then ignored. A deployment may have a lower maximum.
+    /// `lease` is then ignored. If the lock would then have more than the deployment's maximum lease left,
+    /// the request fails with status 400, and the lock is held as before.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 604_800_000))]
     extend_by: Option<Number>,
     /// Milliseconds that are left of the last `validity` when the request is sent. With it, the extension also

@@ -265,6 +265,21 @@ pub enum ConfigError {
         /// The allowed values.
         bounds: String,
     },
+    /// [`extend_by`](crate::Redlock::extend_by) can't add its whole time. The lock is valid as before.
+    #[error(
+        "{} ms can't be added to the {} ms that the lock has left, since the maximum lease is {} ms. The lock is still \
+         held as before: extend it with `lease` instead, which counts from now",
+        by.as_millis(), remaining.as_millis(), max_lease.as_millis()
+    )]
+    #[non_exhaustive]
+    ExtensionTooLong {
+        /// The time that was to be added.
+        by: Duration,
+        /// The rest of the lock's lease, or of its minimum hold.
+        remaining: Duration,
+        /// The cluster's maximum lease.
+        max_lease: Duration,
+    },
     /// A [list](crate::Redlock::list) can't continue at this cursor.
     #[error("the cursor {problem}: list again without a cursor")]
     #[non_exhaustive]
@@ -373,6 +388,7 @@ impl ConfigError {
         match self {
             Self::Name(_)
             | Self::OutOfBounds { .. }
+            | Self::ExtensionTooLong { .. }
             | Self::BadCursor { .. }
             | Self::ForeignLock => "invalid_request",
             _ => "configuration",

@@ -53,8 +53,9 @@ pub(crate) enum Operation {
     /// Extend a lock
     ///
     /// Lets the lock last for at least `lease` from now. If the response was lost, send the request
-    /// again. A request with `extendBy` adds to the remaining lease instead, up to the cluster's
-    /// maximum: if it is sent twice, it may add twice. A lock that has expired stays expired.
+    /// again. A request with `extendBy` adds to the remaining lease instead: if it is sent twice, it
+    /// may add twice. If the sum exceeds the maximum lease, it fails with status 400, and the lock is
+    /// held as before. A lock that has expired stays expired.
     Extend,
     /// Release a lock
     ///

@@ -358,7 +358,10 @@ impl NodeState {
             Some(Lock { entry, expires, .. }) => {
                 let (entry, remaining) = (*entry, expires.saturating_since(now));
                 let max_lease = reading.marker.map(StoredMarker::max_lease);
-                let remaining = lease.apply_to(remaining, max_lease.unwrap_or_default());
+                let Some(remaining) = lease.apply_to(remaining, max_lease.unwrap_or_default())
+                else {
+                    return reading.guarded(false).unwrap_or(Vote::TooLong { remaining });
+                };
                 self.set(resource, entry.held_at(number), owner, now.plus(remaining));
                 self.tokens.raise(resource, FencingToken::new(number));
                 Vote::Extended { remaining, since: Some(entry.since()) }

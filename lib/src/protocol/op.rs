@@ -350,19 +350,20 @@ impl Op {
 pub enum NewLease {
     /// At least this long from now. Repeating the request changes nothing.
     AtLeast(Duration),
-    /// The remaining lease plus this time. Each repetition adds the time again.
+    /// The remaining lease plus this time, unless that exceeds the maximum lease. Each repetition adds the time again.
     LongerBy(Duration),
 }
 
 impl NewLease {
     /// The new lease, if this much `remains` of the present one. It is never shorter than that, and never
-    /// extended beyond `max_lease`.
-    pub(crate) fn apply_to(self, remains: Duration, max_lease: Duration) -> Duration {
-        let asked = match self {
-            Self::AtLeast(lease) => lease,
-            Self::LongerBy(by) => remains.saturating_add(by),
-        };
-        remains.max(asked.min(max_lease))
+    /// extended beyond `max_lease`. `None` if only a part of an added time would fit.
+    pub(crate) fn apply_to(self, remains: Duration, max_lease: Duration) -> Option<Duration> {
+        match self {
+            Self::AtLeast(lease) => Some(remains.max(lease.min(max_lease))),
+            // A server counts whole milliseconds.
+            Self::LongerBy(by) => Some(remains.saturating_add(by))
+                .filter(|sum| sum.as_millis() <= max_lease.as_millis()),
+        }
     }
 }
 

@@ -63,6 +63,12 @@ pub enum Vote {
         /// When the lock was first taken, by the token clock; `None` if another client wrote the key.
         since: Option<u64>,
     },
+    /// The owner has the lock, but the time that it wants to add would exceed the maximum lease.
+    #[display("not extended beyond the maximum lease: {} ms remain", remaining.as_millis())]
+    TooLong {
+        /// The rest of the lease.
+        remaining: Duration,
+    },
     /// The owner's lock was released.
     #[display("released")]
     Released {

@@ -1,6 +1,7 @@
 //! Extending, keeping and releasing locks.
 
 pub(crate) mod aborted;
+mod added_time;
 mod alarms;
 mod applications;
 mod backlog;

@@ -30,7 +30,10 @@ pub(super) fn with_flags(failure: Failure) -> Failure {
         let message = format!("{failure}: check --base-url, and that `everlock serve` runs there");
         return failure.with("message", message);
     }
-    match of_time(&failure.to_string()).filter(|_| failure.code() == "invalid_request") {
+    let message = failure.to_string();
+    let of_addition =
+        || message.contains("with `lease`").then(|| message.replace("`lease`", "--lease"));
+    match of_time(&message).or_else(of_addition).filter(|_| failure.code() == "invalid_request") {
         Some(message) => failure.with("message", message),
         None => failure,
     }

@@ -22,8 +22,8 @@ pub(super) struct ExtendArgs {
     #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
     #[arg(required_unless_present = "by")]
     lease: Option<Duration>,
-    /// Add this time to the rest of the lease instead, up to the maximum lease. The request is not
-    /// repeated after an error, since it would add the time again
+    /// Add this time to the rest of the lease instead. That fails if the sum exceeds the maximum
+    /// lease. The request is not repeated after an error, since it would add the time again
     #[arg(long, value_name = "TIME", conflicts_with = "lease")]
     #[arg(value_parser = duration(Duration::from_millis(1), LONGEST_MAX_LEASE))]
     by: Option<Duration>,

@@ -122,6 +122,8 @@ pub enum Released {
 pub enum Extended {
     /// The lease ends after this time.
     For(Time),
+    /// The added time would exceed the maximum lease. Nothing is changed, and the lease ends after this time.
+    TooLong(Time),
     /// The owner does not have the lock.
     Nothing {
         /// Whether another owner has the lock.
@@ -247,7 +249,7 @@ impl Key {
         }
     }
 
-    /// Extends a lease that has not ended, to the maximum lease at most.
+    /// Extends a lease that has not ended, to the maximum lease at most. It adds all of a time, or none of it.
     pub fn extend(
         &mut self,
         now: Time,
@@ -266,6 +268,9 @@ impl Key {
             }
             Some(lock) if lock.owner == owner => {
                 let wanted = match extension {
+                    Extension::By(time) if lock.expires + time > now + marker.max_lease => {
+                        return Extended::TooLong(lock.expires - now);
+                    }
                     Extension::By(time) => lock.expires + time,
                     Extension::AtLeast(time) => lock.expires.max(now + time),
                 };

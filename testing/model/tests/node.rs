@@ -185,6 +185,9 @@ impl Both {
                     Extended::For(remaining) => {
                         Vote::Extended { remaining: Duration::from_micros(remaining), since: None }
                     }
+                    Extended::TooLong(remaining) => {
+                        Vote::TooLong { remaining: Duration::from_micros(remaining) }
+                    }
                     Extended::Nothing { held: true } => self.other(),
                     Extended::Nothing { held: false } => Vote::Absent,
                 };
@@ -331,7 +334,7 @@ fn the_library_replies_like_the_model() {
         }
     }
     // Each kind of command had each of its possible replies.
-    assert_eq!(seen.len(), 38, "{seen:#?}");
+    assert_eq!(seen.len(), 39, "{seen:#?}");
 }
 
 #[test]

@@ -227,10 +227,11 @@ impl Redlock {
         self.client.holds.extend_to(held.into(), NewLease::AtLeast(lease)).await
     }
 
-    /// Adds `by` to the remaining lease, up to the cluster's maximum.
+    /// Adds `by` to the remaining lease. If the sum exceeds the cluster's maximum lease, the error is
+    /// [`ExtensionTooLong`](crate::ConfigError::ExtensionTooLong), and the lock is valid as before.
     ///
     /// A retry may add the time twice. If the holder dies, its lock stays for that much longer. So prefer
-    /// [`Redlock::extend`], which has the same errors.
+    /// [`Redlock::extend`], which has the other errors, too.
     pub async fn extend_by(
         &self,
         held: impl Into<LockRef>,

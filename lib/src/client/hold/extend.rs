@@ -144,6 +144,10 @@ impl Keeper {
                 report(why);
                 Err(self.hold_error(why, &replies))
             }
+            Outcome::TooLong(remaining) => {
+                let (by, max_lease) = (renews_for, self.group.cluster_max_lease());
+                Err(ConfigError::ExtensionTooLong { by, remaining, max_lease }.into())
+            }
             Outcome::Expired => {
                 report(HoldOutcome::Unavailable);
                 Err(Error::Lost)

@@ -11,7 +11,9 @@
 //! In step 2, the refusal of a guarded node does not count. That node may have lost the lock, and
 //! then stored a repetition of its acquire.
 //!
-//! Invariant: the lock is stored on a node that lacks it only within its validity. So it was never free.
+//! Invariants:
+//! - The lock is stored on a node that lacks it only within its validity. So it was never free.
+//! - An extension that adds a time succeeds only with all of it.
 
 mod round;
 
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use self::round::{EndedRound, verdict};
+use self::round::{EndedRound, is_held_by_quorum, too_long, verdict};
 use super::copy_retry::{CopyRetry, to_fill};
 use super::receipt::ReceiptPart;
 use super::release::Bounds;
@@ -78,6 +80,8 @@ pub(crate) enum Outcome {
         why: HoldOutcome,
         replies: Box<Replies>,
     },
+    /// The lock is held, and this much of its lease is left. With the added time, that would exceed the maximum lease.
+    TooLong(Duration),
     /// The validity has ended during step 4.
     Expired,
 }
@@ -106,6 +110,8 @@ pub(crate) struct Extend {
     /// The repetitions of step 5.
     cutoffs: u32,
     has_caught_up: bool,
+    /// The lease of step 3, if the added time does not fit. The lock is still stored again.
+    unextended: Option<Duration>,
     effects: Vec<Effect>,
 }
 
@@ -131,6 +137,7 @@ impl Extend {
             may_copy_and_retry: true,
             cutoffs: 0,
             has_caught_up: false,
+            unextended: None,
             effects: Vec::new(),
         }
     }
@@ -182,8 +189,8 @@ impl Extend {
             return None;
         }
         let (acquisition, most) = client.reclaimable()?;
-        let left = client.valid_until()?.saturating_since(now);
-        let time = self.lease.apply_to(left.min(most), most);
+        let left = client.valid_until()?.saturating_since(now).min(most);
+        let time = self.lease.apply_to(left, most).unwrap_or_else(|| *self.unextended.insert(left));
         (self.wanted, self.lease) = (NewLease::AtLeast(time), NewLease::AtLeast(time));
         Some(State::Reclaiming(acquisition, time))
     }
@@ -209,13 +216,14 @@ impl Extend {
         round.extensions().map(|(remaining, _)| remaining).max().map(NewLease::AtLeast)
     }
 
-    /// Step 5: the lease for another round, after a cutoff or a value with a higher sequence number.
+    /// Step 5: the lease for another round, after a cutoff, a value with a higher sequence number, or a time that was added
+    /// to a shorter lease.
     fn catch_up(&mut self, round: &EndedRound) -> Option<NewLease> {
         if round.was_cut_off() {
             self.cutoffs += 1;
             round.after_cutoff(self.lease).filter(|_| self.cutoffs <= MAX_CUTOFFS)
         } else {
-            let lease = round.if_behind(self.lease).filter(|_| !self.has_caught_up)?;
+            let lease = round.if_behind(self.lease, self.drift).filter(|_| !self.has_caught_up)?;
             self.has_caught_up = true;
             Some(lease)
         }
@@ -229,6 +237,10 @@ impl Extend {
         round: &EndedRound,
         now: Moment,
     ) -> Option<State> {
+        // Another round would ask for the shorter lease of the nodes that have added the time.
+        if round.outcome == HoldOutcome::Unavailable && too_long(&round.replies).is_some() {
+            return None;
+        }
         if let Some(next) = self.after_refusal(round) {
             self.may_copy_and_retry |= matches!(last, State::CopyAndRetry { .. });
             return Some(next);
@@ -269,6 +281,16 @@ impl Extend {
         } else {
             round.outcome
         };
+        let unextended = match why {
+            HoldOutcome::Done => self.unextended,
+            HoldOutcome::Unavailable => {
+                too_long(&round.replies).filter(|_| is_held_by_quorum(&round.replies))
+            }
+            _ => None,
+        };
+        if let Some(remaining) = unextended {
+            return Outcome::TooLong(remaining);
+        }
         if why != HoldOutcome::Done {
             self.effects.extend(may_be_raised(round.replies.votes()).then_some(Effect::FindRaised));
             if why == HoldOutcome::Unavailable {

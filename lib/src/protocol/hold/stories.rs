@@ -58,6 +58,8 @@ fn answer((node, text): (usize, &str)) -> Option<(usize, Vote, Details)> {
         "silent" => return None,
         "deleted" => Vote::Released { since: acquired_at },
         "extended" => Vote::Extended { remaining: LEASE, since: acquired_at },
+        "lagging" => Vote::Extended { remaining: LEASE / 2, since: acquired_at },
+        "full" => Vote::TooLong { remaining: LEASE },
         "has" => Vote::Holder { owner: "me".into(), remaining: None, since: acquired_at },
         "newer" => Vote::Newer { number: number.unwrap() },
         "free" => Vote::Absent,
@@ -106,6 +108,7 @@ fn extended(run: &mut Scripted<Extend, ScriptedHolder>, story: &str) -> Result<u
     match tell(run, story) {
         extend::Outcome::Extended { step, .. } => Ok(step),
         extend::Outcome::Failed { why, .. } => Err(why),
+        extend::Outcome::TooLong(_) => panic!("it is too long"),
         extend::Outcome::Expired => panic!("it has expired"),
     }
 }
@@ -220,8 +223,36 @@ fn a_repeated_round_adds_no_time_again() {
     let story = "
         add at 10 if begun by 10: newer 12, extended, extended
         extend at 12 if begun by 12: extended, extended, extended";
+    assert_eq!(extended(&mut addition(), story), Ok(12));
+}
+
+fn addition() -> Scripted<Extend, ScriptedHolder> {
     let machine = Extend::new(None, NewLease::LongerBy(LEASE), 0, Drift::default());
-    assert_eq!(extended(&mut Scripted::new(machine, caller(3, None)), story), Ok(12));
+    Scripted::new(machine, caller(3, None))
+}
+
+#[test]
+fn a_node_that_has_added_the_time_to_a_shorter_lease_catches_up() {
+    let story = "
+        add at 10 if begun by 10: down, extended, lagging
+        extend at 10 if begun by 10: down, extended, extended";
+    assert_eq!(extended(&mut addition(), story), Ok(10));
+}
+
+#[test]
+fn a_time_is_too_long_if_a_quorum_has_the_lock_but_has_not_added_it() {
+    for answers in ["full, full, silent", "down, full, full", "full, down, lagging"] {
+        let outcome = tell(&mut addition(), &format!("add at 10 if begun by 10: {answers}"));
+        assert!(matches!(outcome, extend::Outcome::TooLong(LEASE)), "{answers}: {outcome:?}");
+    }
+    for (answers, expected) in [
+        ("full, extended, extended", Ok(10)),
+        ("full, down, free", Err(Unavailable)),
+        ("full, taken, taken", Err(HeldByAnother)),
+    ] {
+        let story = format!("add at 10 if begun by 10: {answers}");
+        assert_eq!(extended(&mut addition(), &story), expected, "{answers}");
+    }
 }
 
 /// History 1303141. One node has missed the lock behind a cut link, and another one has restarted.

@@ -24,7 +24,7 @@ impl NodeState {
         (lock, key): (&Resource, KeyState),
         id: &ShareId,
         (number, began_by): (u64, u64),
-        extend: impl FnOnce(Duration) -> Duration,
+        extend: impl FnOnce(Duration) -> Option<Duration>,
     ) -> Vote {
         if let Some(held) = self.held_by_another(lock, key, now) {
             return held;
@@ -39,21 +39,22 @@ impl NodeState {
         if self.stale.is_cut_off(lock, number) {
             return CUT_OFF;
         }
-        let mut remaining = holder.expires.saturating_since(now);
+        let remaining = holder.expires.saturating_since(now);
         if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.permits)) {
             return Vote::blocked_by(Blocker::Placeholder, remaining);
         }
         // An upgrade takes over the read lock. Its response may have been lost, so it keeps that lease.
         let reader = (Arc::clone(&id.0), false);
         let highest = holder.entry.number().max(number);
-        if let Some(read) =
-            self.entry_of(lock, &reader).filter(|it| id.1 && it.entry.number() < highest)
-        {
-            remaining = remaining.max(read.expires.saturating_since(now));
+        let read = self.entry_of(lock, &reader).filter(|it| id.1 && it.entry.number() < highest);
+        let read = read.map(|it| it.expires.saturating_since(now));
+        let remaining = remaining.max(read.unwrap_or_default());
+        let Some(remaining) = extend(remaining) else { return Vote::TooLong { remaining } };
+        if read.is_some() {
             self.remove_entry(lock, &reader, now);
         }
         self.tokens.raise(lock, FencingToken::new(number));
-        let (remaining, acquired_at) = (extend(remaining), Some(holder.entry.since()));
+        let acquired_at = Some(holder.entry.since());
         (holder.entry, holder.expires) = (holder.entry.held_at(number), now.plus(remaining));
         self.put_entry(lock, id.clone(), holder);
         Vote::Extended { remaining, since: acquired_at }

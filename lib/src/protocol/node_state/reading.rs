@@ -9,7 +9,7 @@ use crate::protocol::clocks::NodeClock;
 use crate::protocol::members::marker::NotVoting;
 use crate::protocol::members::marker::evictions::EVICTED;
 use crate::protocol::members::marker::stored::{Phase, ServerRun, StoredMarker};
-use crate::protocol::op::Op;
+use crate::protocol::op::{NewLease, Op};
 use crate::protocol::stored::stale::lost_up_to;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
@@ -138,6 +138,13 @@ impl Reading<'_> {
                 if op.confirms().is_some_and(|it| self.may_be_cut_off(it)) =>
             {
                 Vote::Guarded { remaining: Some(Duration::ZERO), taken: false }
+            }
+            (
+                Op::Extend { lease: NewLease::LongerBy(by), .. }
+                | Op::ExtendShare { lease: NewLease::LongerBy(by), .. },
+                Vote::Extended { remaining, .. },
+            ) if remaining.as_millis() > settings.max_lease.as_millis() => {
+                Vote::TooLong { remaining: remaining.saturating_sub(*by) }
             }
             (_, Vote::Extended { remaining, since: acquired_at }) => {
                 Vote::Extended { remaining: remaining.min(settings.max_lease), since: acquired_at }

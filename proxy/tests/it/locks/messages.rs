@@ -52,6 +52,16 @@ async fn times_above_the_maximum_lease_are_shown_as_they_are_typed() {
 }
 
 #[tokio::test]
+async fn a_time_that_cannot_be_added_names_the_flag_that_keeps_the_lock() {
+    in_each_mode(&[
+        ("acquire k --uuid u --lease 4m", 0, "uuid"),
+        ("extend k --uuid u --by 4m", 2, "still held as before: extend it with --lease instead"),
+        ("extend k --uuid u --lease 5m", 0, "extended"),
+    ])
+    .await;
+}
+
+#[tokio::test]
 async fn a_time_that_could_be_misread_is_refused_with_its_right_forms() {
     let commands = [
         ("acquire k --lease 60.000ms", 2, "write 60000ms or 60ms;"),

@@ -1,8 +1,9 @@
 //! `POST /lock/extend`
 
+use everlock_testkit::RedisCluster;
 use serde_json::json;
 
-use crate::support::Local;
+use crate::support::{Client, Local, Proxy, cluster};
 
 #[tokio::test]
 async fn extend_by_is_added_to_the_remaining_lease() {
@@ -13,6 +14,48 @@ async fn extend_by_is_added_to_the_remaining_lease() {
     assert_eq!(answer.json["extended"], true, "{answer:?}");
     let validity = answer.json["validity"].as_u64().unwrap();
     assert!((90_000..120_000).contains(&validity), "{validity}");
+}
+
+#[tokio::test]
+async fn extend_by_gives_its_whole_time_or_leaves_the_lock_as_it_was() {
+    for (count, has_dead_node) in [(1, false), (3, false), (3, true)] {
+        let nodes = RedisCluster::start(count);
+        let (status, output) = cluster("init", &nodes.urls(), &["--max-lease", "60s"]).await;
+        assert!(status.success(), "{output}");
+        let start =
+            async || Proxy::over_urls(&nodes.urls(), &["--node-timeout", "2s"]).await.ready().await;
+        let (one, other) = (start().await, start().await);
+        let (one, other) = (one.client(), other.client());
+        if has_dead_node {
+            nodes.kill(0);
+        }
+        for lock in [
+            json!({"key": "plain", "uuid": "a"}),
+            json!({"key": "permit", "uuid": "a", "permits": 2}),
+            json!({"key": "first", "uuid": "a", "also": ["second"]}),
+        ] {
+            let post = async |client: &Client, verb: &str, (field, time): (&str, u64), step| {
+                let mut body = lock.clone();
+                (body[field], body["step"]) = (time.into(), step);
+                client.post(&format!("/lock/{verb}"), body.to_string()).await
+            };
+            let acquired = post(&one, "acquire", ("lease", 40_000), json!(null)).await;
+            assert_eq!(acquired.status, 200, "{acquired:?}");
+            let step = || acquired.json["step"].clone();
+
+            let refused = post(&other, "extend", ("extendBy", 50_000), step()).await;
+            assert_eq!((refused.status, refused.code()), (400, "invalid_request"), "{refused:?}");
+            assert_eq!(refused.json["extended"], false);
+            let message = refused.message();
+            assert!(message.contains("still held") && message.contains("`lease`"), "{message}");
+
+            let added = post(&one, "extend", ("extendBy", 15_000), step()).await;
+            let validity = added.json["validity"].as_u64().unwrap_or_default();
+            assert!((40_000..55_000).contains(&validity), "{added:?}");
+            let renewed = post(&other, "extend", ("lease", 60_000), json!(null)).await;
+            assert!(renewed.json["validity"].as_u64() > Some(55_000), "{renewed:?}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -150,6 +150,12 @@ async fn the_documented_bounds_are_enforced() {
     let document = Document::of(&client).await;
     let mut checked = 0;
     for route in LOCK_ROUTES {
+        if route == "extend" {
+            // The acquires have left the longest minimum hold, to which no time can be added.
+            assert_eq!(client.release("k", "u").await.status, 200);
+            let lock = json!({"key": "k", "uuid": "u", "lease": 60_000});
+            assert_eq!(client.acquire(lock).await.status, 200);
+        }
         let request = document.request(route);
         let required = request["required"].as_array().unwrap();
         for (field, schema) in request["properties"].as_object().unwrap() {

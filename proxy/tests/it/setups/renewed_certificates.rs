@@ -84,8 +84,9 @@ async fn follows(variable: (&str, &Path), trusted: &Path, withdraw: impl Fn(&Tls
     let client = proxy.client();
     let lock = json!({"key": "k", "uuid": "u", "lease": 120_000, "wait": 10_000});
     assert_eq!(client.acquire(lock).await.status, 200);
+    let renewal = json!({"key": "k", "uuid": "u", "lease": 120_000});
+    let extend = async || client.post("/lock/extend", renewal.to_string()).await;
     let keeps_its_lock = async || {
-        let extend = async || client.extend("k", "u", 120_000).await;
         let is_extended = eventually(SOON, async || extend().await.status == 200).await;
         assert!(is_extended, "{:?}", extend().await);
     };
@@ -108,7 +109,7 @@ async fn follows(variable: (&str, &Path), trusted: &Path, withdraw: impl Fn(&Tls
     withdraw(&files);
     reconnect();
     let remedy = format!("add that authority to {place}, which needs no restart");
-    let is_refused = async || client.extend("k", "u", 120_000).await.status == 503;
+    let is_refused = async || extend().await.status == 503;
     assert!(eventually(SOON, is_refused).await);
     proxy.process.wait_for_line(|line| line.contains(&remedy), SOON).await;
     write(trusted, &new_ca).unwrap();

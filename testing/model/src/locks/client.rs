@@ -251,7 +251,7 @@ impl State {
                     Extended::For(_) if votes => Confirmation::Own,
                     Extended::Nothing { held: false } => Confirmation::Absent,
                     Extended::Nothing { held: true } => Confirmation::Other,
-                    Extended::For(_) => Confirmation::None,
+                    Extended::For(_) | Extended::TooLong(_) => Confirmation::None,
                 };
                 if one.extended && matches!(extended, Extended::Nothing { .. }) {
                     link.sent.push(Command::Repair(one.extension));

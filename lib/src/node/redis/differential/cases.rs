@@ -87,6 +87,10 @@ impl Client {
         self.op(|hold| hold.extend(number(at), ANY_TIME, NewLease::AtLeast(self.lease)))
     }
 
+    fn add(self, at: u64, time: Duration) -> Op {
+        self.op(|hold| hold.extend(number(at), ANY_TIME, NewLease::LongerBy(time)))
+    }
+
     fn release(self, at: u64) -> Op {
         self.op(|hold| hold.release(number(at), true, true))
     }
@@ -118,6 +122,25 @@ fn revocations() -> Vec<Vec<Op>> {
         cases.push([&revoked[..], &[it.copy(4, 2), it.copy(6, 5), it.extend(7)]].concat());
     }
     cases
+}
+
+/// The maximum lease is 8 s.
+fn added_times() -> Vec<Vec<Op>> {
+    let (reader, writer) = (Client::with(Access::UpgradableRead), Client::with(Access::Upgrade));
+    let (most, more) = (7 * SECOND, 7 * SECOND + Duration::from_millis(1));
+    let fills = |it: Client| vec![it.acquire(1), it.add(2, more), it.add(3, most)];
+    let reader = Client { lease: 5 * SECOND, ..reader };
+    vec![
+        fills(Client::WHOLE),
+        fills(Client::permit("o", 1)),
+        // The lease of the reader counts, and a refusal leaves its entry.
+        vec![
+            reader.acquire(1),
+            writer.acquire(2),
+            writer.add(3, 4 * SECOND),
+            writer.add(4, SECOND),
+        ],
+    ]
 }
 
 fn whole_locks() -> Vec<Vec<Op>> {
@@ -195,6 +218,7 @@ pub(super) fn all() -> Vec<Case> {
         [("o", 1), ("o 2", 1), ("owner#4", 5)].map(|(of, permit)| Client::permit(of, permit));
     // The entry of `a` expires beside that of `c`.
     let expired = |last| vec![(0, a.acquire(1)), (0, a.extend(2)), (0, c.acquire(3)), (2, last)];
-    let cases = [revocations(), whole_locks(), shared_locks(), vec![long_queue()]].concat();
+    let cases =
+        [revocations(), added_times(), whole_locks(), shared_locks(), vec![long_queue()]].concat();
     cases.into_iter().map(at_once).chain([a.extend(4), b.copy(4, 4)].map(expired)).collect()
 }

@@ -364,6 +364,7 @@ fn essence(op: &Op, (reply, details): (Reply, Details)) -> impl PartialEq + std:
         Vote::Held { remaining: Some(remaining), .. }
         | Vote::Holder { remaining: Some(remaining), .. }
         | Vote::Guarded { remaining: Some(remaining), .. }
+        | Vote::TooLong { remaining }
         | Vote::Extended { remaining, .. } => round_down(remaining),
         _ => {}
     }

@@ -192,6 +192,9 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
             let remaining = Duration::from_millis(number(left)?);
             counted(Vote::Extended { remaining, since: acquired_at(&lock(value)?) })?
         }
+        (Op::Extend { .. }, Some("too-long"), [left]) => {
+            counted(Vote::TooLong { remaining: Duration::from_millis(number(left)?) })?
+        }
         (Op::Extend { .. }, Some("held"), [left, value]) => counted(held(left, value)?)?,
         (Op::Extend { .. }, Some("absent"), []) => counted(Vote::Absent)?,
         (Op::Release { publish, .. } | Op::Finish { publish, .. }, None, [Value::BulkString(value)]) => {

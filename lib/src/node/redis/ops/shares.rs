@@ -296,6 +296,7 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         (Op::ExtendShare { .. }, "extended", [left, head, _, _]) => {
             Vote::Extended { remaining: millis(left)?, since: Some(entry(head)?.since()) }
         }
+        (Op::ExtendShare { .. }, "too-long", [left]) => Vote::TooLong { remaining: millis(left)? },
         (Op::CutOff { .. } | Op::CutOffOwner { .. }, "cut-off", []) => {
             Vote::Extended { remaining: Duration::ZERO, since: None }
         }

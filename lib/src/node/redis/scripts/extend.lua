@@ -3,8 +3,8 @@
 -- ARGV  for each lock, the key of its revocation. Then, for each lock: the owner; the token clock, 16 digits; the
 --       highest `acquired_at` to extend, 16 digits; the least remaining lease after the extension, in milliseconds. Unless that
 --       is all: the maximum lease, and 1 to add that time to the remaining lease
--- Replies  value (extended to that time) | extended ttl value | newer value | held ttl value | absent; for several
---          locks, a list of these. If all take the short path, their values are one text.
+-- Replies  value (extended to that time) | extended ttl value | too-long ttl | newer value | held ttl value | absent;
+--          for several locks, a list of these. If all take the short path, their values are one text.
 
 local KEYS, ARGV, call, try, sub = KEYS, ARGV, redis.call, redis.pcall, string.sub
 local tokens_key, count, answers, raised, last = KEYS[1], #KEYS - 1, {false}, {false, false}, 0
@@ -57,7 +57,11 @@ local function extend(lock_key, holder_id, asked_at, began_by, lease)
   end
 
   left = math.max(left, 0)
-  left = math.max(left, math.min(lease + (ARGV[5 * count + 2] == '1' and left or 0), max_lease or lease))
+  if ARGV[5 * count + 2] == '1' then
+    lease = left + lease
+    if lease > max_lease + 0 then return {'too-long', left} end
+  end
+  left = math.max(left, math.min(lease, max_lease or lease))
   -- A full server only lets scripts write that have written before.
   call('PEXPIRE', lock_key, left)
   if lock then call('SET', lock_key, pinned_at(lock, asked_at), 'PX', left) end

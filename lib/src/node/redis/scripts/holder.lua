@@ -1,7 +1,7 @@
 -- Extends, copies or finds one entry of a shared lock.
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation   ARGV[2]  the field
 -- extend   ARGV[3…7]  the sequence number, the highest `acquired_at` and the lease, as for extend.lua
---          Replies  extended ttl head total permits | newer head | held ttl value | refused ttl 0 | absent
+--          Replies  extended ttl head total permits | too-long ttl | newer head | held ttl value | refused ttl 0 | absent
 -- copy     ARGV[3…6]  the head, the lease in milliseconds, the total and the permits
 --          ARGV[7]  present if the entry has no other permits, unless its number is higher
 --          Replies  granted | exists | absent
@@ -37,11 +37,14 @@ if operation == 'extend' then
   local before = last_expiry()
   -- An upgrade takes over the read lock. Its response may have been lost, so it keeps that lease.
   local reader = own.total == 0 and read('s' .. sub(field, 2))
-  if reader and (reader.number < own.number or reader.number < ARGV[3]) then
-    left = math.max(left, reader.expiry - now_ms)
-    remove('s' .. sub(field, 2), reader)
+  local takes_over, lease = reader and (reader.number < own.number or reader.number < ARGV[3]), ARGV[5]
+  if takes_over then left = math.max(left, reader.expiry - now_ms) end
+  if ARGV[7] == '1' then
+    lease = left + lease
+    if lease > ARGV[6] + 0 then return {'too-long', left} end
   end
-  left = math.max(left, math.min(ARGV[5] + (ARGV[7] == '1' and left or 0), ARGV[6] or ARGV[5]))
+  if takes_over then remove('s' .. sub(field, 2), reader) end
+  left = math.max(left, math.min(lease, ARGV[6] or lease))
   write(field, pinned_at(own, ARGV[3]), now_ms + left, own.total, own.permits, own)
   settle(math.max(now_ms + left, before), before)
   -- A later acquire must get a higher sequence number. A rebuild finds locks by their names in this set.

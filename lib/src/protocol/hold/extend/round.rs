@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use crate::protocol::heal::copies::Confirmation;
 use crate::protocol::op::{Hold, NewLease};
-use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
+use crate::protocol::quorum::hold_outcome::{
+    Counts, HoldOutcome, confirmed_for, unless_not_a_lock,
+};
 use crate::protocol::quorum::replies::{Confirmed, Replies};
 use crate::protocol::step::began_after;
-use crate::protocol::vote::Vote;
+use crate::protocol::validity::Drift;
+use crate::protocol::vote::{Vote, majority};
 use crate::time::Moment;
 
 /// The outcome, once missing replies can't change it.
@@ -17,7 +20,25 @@ pub(super) fn verdict(replies: &Replies) -> Option<HoldOutcome> {
     let is_open = replies.pending() > 0
         && replies.has_other_permits()
         && !(outcome == HoldOutcome::Done && replies.rules_out_other_permits());
-    unless_not_a_lock(outcome, replies).filter(|_| !is_open)
+    // They may also show that a lock is still held whose added time a node has refused.
+    let may_be_held =
+        replies.pending() > 0 && too_long(replies).is_some() && !is_held_by_quorum(replies);
+    unless_not_a_lock(outcome, replies).filter(|_| !is_open && !may_be_held)
+}
+
+/// The longest lease of the nodes that have refused to add the time.
+pub(super) fn too_long(replies: &Replies) -> Option<Duration> {
+    let remaining = |vote| match vote {
+        Some(&Vote::TooLong { remaining }) => Some(remaining),
+        _ => None,
+    };
+    replies.votes().filter_map(remaining).max()
+}
+
+/// Whether a quorum has the owner's lock, extended or not.
+pub(super) fn is_held_by_quorum(replies: &Replies) -> bool {
+    let has_it = |vote: &&Vote| matches!(vote, Vote::Extended { .. } | Vote::TooLong { .. });
+    replies.counted().flatten().filter(has_it).count() >= majority(replies.votes().count())
 }
 
 /// A round that has ended.
@@ -67,9 +88,20 @@ impl EndedRound {
 
     /// The lease for another round, if this one has succeeded with a lower sequence number than the lock has. It may
     /// have counted a value of an earlier acquisition, whose release is still under way.
-    pub(super) fn if_behind(&self, asked: NewLease) -> Option<NewLease> {
-        let is_behind = self.outcome == HoldOutcome::Done && self.highest_number() > self.number;
+    ///
+    /// It is also behind if its quorum has a node that has added the time to a shorter lease than the lock had.
+    pub(super) fn if_behind(&self, asked: NewLease, drift: Drift) -> Option<NewLease> {
+        let is_cut = || matches!(asked, NewLease::LongerBy(_)) && self.has_lagging_node(drift);
+        let is_behind =
+            self.outcome == HoldOutcome::Done && (self.highest_number() > self.number || is_cut());
         is_behind.then(|| self.repeated(asked))
+    }
+
+    /// Whether a quorum has confirmed less than the longest lease, and the drift of the clocks does not explain that.
+    fn has_lagging_node(&self, drift: Drift) -> bool {
+        let confirmed = confirmed_for(self.replies.counted(), self.replies.votes().count());
+        let confirmed = confirmed.unwrap_or_default();
+        self.extensions().any(|(left, _)| left > confirmed + drift.of(left))
     }
 
     /// The lease for a repetition. Nodes that have added time must not add it again.

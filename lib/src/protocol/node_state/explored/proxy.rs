@@ -153,6 +153,7 @@ impl Proxy {
                 let end = run.answer(answers).map(|outcome| match outcome {
                     extend::Outcome::Extended { step, .. } => Next::Step(small(step)),
                     extend::Outcome::Failed { why, .. } => failed(why),
+                    extend::Outcome::TooLong(_) => unreachable!("a renewal adds no time"),
                     extend::Outcome::Expired => Next::Ended,
                 });
                 (end, Aside::default())

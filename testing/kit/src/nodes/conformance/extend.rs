@@ -49,7 +49,10 @@ pub async fn an_extension_cannot_exceed_the_maximum_lease(make: Make<'_>) {
     let bench = Bench::open(make).await;
     bench.ask(leased(bench.attempt("a", 1, 1), SECOND)).await;
     let longer = NewLease::LongerBy(SECOND);
-    for expected in [2 * SECOND, MAX_LEASE, MAX_LEASE] {
+    for expected in [2 * SECOND, MAX_LEASE] {
+        let vote = bench.extend("a", 2, NewLease::LongerBy(MAX_LEASE)).await;
+        let Vote::TooLong { remaining } = vote else { panic!("it is not refused: {vote:?}") };
+        assert_about(remaining, expected.saturating_sub(SECOND));
         let (remaining, _) = extended(&bench.extend("a", 2, longer).await);
         assert!(remaining <= MAX_LEASE, "{remaining:?}");
         assert_about(remaining, expected);
