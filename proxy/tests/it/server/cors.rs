@@ -130,7 +130,7 @@ async fn without_api_keys_a_page_cannot_use_the_proxy_under_its_own_name() {
         &[("host", "192.0.2.1"), ("origin", "http://192.0.2.1:8080")],
         &[named, ("origin", "https://192.0.2.1"), ("sec-fetch-site", "same-origin")],
     ] {
-        let body = r#"{"key":"k","uuid":"u","extendBy":60000}"#;
+        let body = r#"{"key":"k","uuid":"u","lease":60000}"#;
         let answer = client.send("POST", "/lock/extend", caller, body).await;
         assert_eq!(answer.status, 200, "{caller:?}: {answer:?}");
     }
