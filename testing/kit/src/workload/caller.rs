@@ -90,6 +90,13 @@ impl<P: Proxies> Caller<'_, P> {
         self.asked_until.fetch_max(until, Ordering::Relaxed);
     }
 
+    /// Whether the owner has asked for so much that these milliseconds, added at this time, may exceed the maximum lease.
+    /// Only then is it right to refuse them.
+    fn may_exceed_maximum(&self, at: u64, millis: u64) -> bool {
+        let left = self.asked_until.load(Ordering::Relaxed).saturating_sub(at) / 1_000;
+        left + millis > self.proxies.max_lease()
+    }
+
     fn record_stay(&self, millis: u64, is_attempt: bool) {
         let until = self.now() + (millis + millis / 50) * 1_000;
         self.record(|key, owner| Event::MayStay { key, owner, until, is_attempt });
@@ -174,6 +181,8 @@ impl<P: Proxies> Drop for Call<'_, P> {
         let is_attempt = self.what.starts_with("acquire");
         let millis = body["lease"].as_u64().or(body["extendBy"].as_u64()).unwrap_or(0);
         let (lease, minimum) = (millis * 1_000, body["minHold"].as_u64().unwrap_or(0));
+        let may_be_too_long =
+            !body["extendBy"].is_null() && caller.may_exceed_maximum(sent, millis);
         caller.note_asked(millis.max(minimum), !body["extendBy"].is_null());
         if !is_answered {
             let downgrade = body["downgrade"] == true;
@@ -236,6 +245,7 @@ impl<P: Proxies> Drop for Call<'_, P> {
         }
         if let Some(code) = self.response.as_ref().and_then(Response::code)
             && caller.turn.wish.is_some()
+            && !(may_be_too_long && code == "invalid_request")
         {
             caller.record(|key, owner| Event::Refused {
                 key,
