@@ -195,3 +195,9 @@ for (const [name, [sharing, waiting]] of Object.entries(precedences)) {
     await Promise.all([waiter, see(later)]);
   });
 }
+
+onBoth("an extension beyond the maximum lease is refused, and leaves the lock", async (everlock, see, key) => {
+  const { config } = await everlock.acquire({ key, ...once });
+  await see(everlock.extend({ key, uuid: config.uuid, extendBy: 11.5 * HOUR }));
+  await see(everlock.extend({ key, uuid: config.uuid, extendBy: HOUR }));
+});

@@ -51,7 +51,8 @@ export declare class Everlock implements AsyncDisposable {
      * Extends the lease of a lock: it lasts for at least `lease` from now.
      *
      * With `extendBy`, the time is added to the current expiry instead. If the response is then lost,
-     * this rejects with an error that is `ambiguous`, because a second request could add the time twice.
+     * this rejects with an error that is `ambiguous`, because a second request could add the time twice. If the sum
+     * exceeds the maximum lease, it rejects with an `InvalidRequestError`, and the lock is held as before.
      *
      * Rejects with a `NotHeldError` if the lock is not held.
      */

@@ -1,6 +1,6 @@
 /** Answers the operations of a client from the table of the test double. */
 
-import { EverlockError, NotHeldError } from "../errors.js";
+import { EverlockError, InvalidRequestError, NotHeldError } from "../errors.js";
 import type { ListedHolder, ListedLock } from "../listing.js";
 import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
@@ -8,7 +8,7 @@ import type { Service } from "../service.js";
 import type { ExtendOptions, Extended, ReleaseOptions, StatusResponse } from "../types.js";
 import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
-import type { Limits } from "./limits.js";
+import { type Limits, MAX_LEASE } from "./limits.js";
 import { type Holder, type Table, checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
 
 /** The holder of a key that the test has made busy. */
@@ -83,6 +83,11 @@ function extend(table: Table, options: ExtendOptions): Extended {
     return holder;
   });
   checkUnrevoked(holders);
+  const { extendBy } = options;
+  if (extendBy !== undefined && holders.some((holder) => remainingOf(holder) + extendBy > MAX_LEASE)) {
+    const reason = "extendBy and the remaining lease exceed the maximum lease. The lock is still held: extend it with lease";
+    throw refusal(InvalidRequestError, "invalid_request", reason, options.key);
+  }
   const step = table.nextNumber();
   for (const holder of holders) {
     const end = options.extendBy === undefined ? Date.now() + options.lease : holder.endsAt + options.extendBy;

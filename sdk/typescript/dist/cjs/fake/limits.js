@@ -1,7 +1,7 @@
 "use strict";
 /** Refuses the requests that every proxy refuses, whatever its settings. Times are in milliseconds. */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.Limits = void 0;
+exports.Limits = exports.MAX_LEASE = void 0;
 const default_lease_js_1 = require("../default-lease.js");
 const errors_js_1 = require("../errors.js");
 const names_js_1 = require("../names.js");
@@ -10,7 +10,8 @@ const waiting_js_1 = require("../waiting.js");
 const answers_js_1 = require("./answers.js");
 const HOUR = 3_600_000;
 const MIN_LEASE = 10;
-const MAX_LEASE = 12 * HOUR;
+/** The highest maximum lease that a proxy can have. */
+exports.MAX_LEASE = 12 * HOUR;
 const MAX_WAIT = 24 * HOUR;
 const MAX_MIN_HOLD = 31 * 24 * HOUR;
 const MAX_RETRIES = 100_000;
@@ -40,7 +41,7 @@ class Limits {
         checkConflicts(options);
         checkLease(lease);
         checkInteger("leaseUpTo", options.leaseUpTo, MIN_LEASE, default_lease_js_1.LONGEST_LEASE);
-        checkInteger("minHold", minHold, 0, (0, answers_js_1.hasLeaseAsMinimum)(options) ? MAX_LEASE : MAX_MIN_HOLD);
+        checkInteger("minHold", minHold, 0, (0, answers_js_1.hasLeaseAsMinimum)(options) ? exports.MAX_LEASE : MAX_MIN_HOLD);
         checkInteger("take", take, 1, upgradable || downgrade ? 1 : (0, answers_js_1.permitsOf)(options) ?? 1);
         checkWait(options);
     }
@@ -48,7 +49,7 @@ class Limits {
         const { lease, extendBy, validFor, permits, shared, minHold } = options;
         this.release({ ...options, minHold: (0, names_js_1.isGiven)(permits) || shared ? undefined : minHold });
         demand((0, names_js_1.isGiven)(extendBy ?? lease), "lease and extendBy are missing: it takes one of them");
-        checkInteger("extendBy", extendBy, 1, MAX_LEASE);
+        checkInteger("extendBy", extendBy, 1, exports.MAX_LEASE);
         checkLease((0, names_js_1.isGiven)(extendBy) ? undefined : lease);
         checkInteger("validFor", validFor, 0, MAX_MIN_HOLD);
     }
@@ -109,7 +110,7 @@ function checkConflicts(options) {
     }
 }
 function checkLease(lease) {
-    checkInteger("lease", lease, MIN_LEASE, MAX_LEASE);
+    checkInteger("lease", lease, MIN_LEASE, exports.MAX_LEASE);
 }
 function checkInteger(name, value, least, most) {
     if (typeof value === "number" && !Number.isFinite(value)) {

@@ -7,6 +7,7 @@ const names_js_1 = require("../names.js");
 const operations_js_1 = require("../operations.js");
 const answers_js_1 = require("./answers.js");
 const hold_js_1 = require("./hold.js");
+const limits_js_1 = require("./limits.js");
 const table_js_1 = require("./table.js");
 /** The holder of a key that the test has made busy. */
 const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
@@ -78,6 +79,11 @@ function extend(table, options) {
         return holder;
     });
     (0, table_js_1.checkUnrevoked)(holders);
+    const { extendBy } = options;
+    if (extendBy !== undefined && holders.some((holder) => (0, table_js_1.remainingOf)(holder) + extendBy > limits_js_1.MAX_LEASE)) {
+        const reason = "extendBy and the remaining lease exceed the maximum lease. The lock is still held: extend it with lease";
+        throw (0, answers_js_1.refusal)(errors_js_1.InvalidRequestError, "invalid_request", reason, options.key);
+    }
     const step = table.nextNumber();
     for (const holder of holders) {
         const end = options.extendBy === undefined ? Date.now() + options.lease : holder.endsAt + options.extendBy;

@@ -7,7 +7,8 @@ import { longestWaitOf } from "../waiting.js";
 import { READERS, hasLeaseAsMinimum, permitsOf, refusal } from "./answers.js";
 const HOUR = 3_600_000;
 const MIN_LEASE = 10;
-const MAX_LEASE = 12 * HOUR;
+/** The highest maximum lease that a proxy can have. */
+export const MAX_LEASE = 12 * HOUR;
 const MAX_WAIT = 24 * HOUR;
 const MAX_MIN_HOLD = 31 * 24 * HOUR;
 const MAX_RETRIES = 100_000;

@@ -1,9 +1,10 @@
 /** Answers the operations of a client from the table of the test double. */
-import { EverlockError, NotHeldError } from "../errors.js";
+import { EverlockError, InvalidRequestError, NotHeldError } from "../errors.js";
 import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
 import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
+import { MAX_LEASE } from "./limits.js";
 import { checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
 /** The holder of a key that the test has made busy. */
 const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
@@ -75,6 +76,11 @@ function extend(table, options) {
         return holder;
     });
     checkUnrevoked(holders);
+    const { extendBy } = options;
+    if (extendBy !== undefined && holders.some((holder) => remainingOf(holder) + extendBy > MAX_LEASE)) {
+        const reason = "extendBy and the remaining lease exceed the maximum lease. The lock is still held: extend it with lease";
+        throw refusal(InvalidRequestError, "invalid_request", reason, options.key);
+    }
     const step = table.nextNumber();
     for (const holder of holders) {
         const end = options.extendBy === undefined ? Date.now() + options.lease : holder.endsAt + options.extendBy;
