@@ -34,7 +34,9 @@ async fn job_comes_first(count: usize) -> bool {
     let lock = Lock::held("job", &proxy, USUAL_LEASE).await;
     if count > 1 {
         // Without `init`, a job can use only servers that have a marker.
-        servers.iter().for_each(|server| assert_eq!(server.command(&["SAVE"]), "OK"));
+        for server in &servers {
+            assert_eq!(server.command(&["SAVE"]), "OK");
+        }
     }
     proxy.process.signal(Signal::STOP);
     let restarted_at = Instant::now();
