@@ -93,10 +93,13 @@ impl Recorder {
             self.count(RESPONSES, &format!("proxy {proxy}"), "sent", 1);
             response.body["proxy"] = proxy.into();
         }
-        if !matches!(
+        // The specification checks that the added time can have exceeded the maximum lease.
+        let is_too_long = response.status == 400 && !body["extendBy"].is_null();
+        let is_expected = matches!(
             (response.status, path),
             (200 | 404 | 409 | 502..=504, _) | (429, "/lock/acquire")
-        ) {
+        );
+        if !is_expected && !is_too_long {
             self.fail(format!("an unexpected response to {path} {body}: {response:?}"));
         }
         Some(Response { status: response.status, body: response.body, dur: response.dur })
