@@ -184,7 +184,8 @@ check_manual() {
 # Only the tests that depend most on the server's version.
 check_servers() {
     if have micromamba; then
-        COMPATIBILITY_TESTS="node::conformance_redis acquire::other_clients members::append_only setups::node_acl sentinel::a_deletion" \
+        COMPATIBILITY_TESTS="node::conformance_redis acquire::other_clients members::append_only setups::node_acl sentinel::a_deletion \
+            cluster_mode_is_refused redis_cluster::each_kind_of_lock" \
             testing/platforms/servers
     else
         skip micromamba

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
+import { fileURLToPath } from "node:url";
 import { Everlock as HttpClient } from "../../typescript/dist/esm/index.js";
 import { Everlock } from "../dist/node/js/index.js";
 import { LONG, Program, QUIET, client, inWorker, isFree, source } from "./programs.mjs";
@@ -53,10 +54,11 @@ describe("a client", { concurrency: 4 }, () => {
   });
 
   test("uses all shards of a Redis Cluster", async () => {
+    const options = (await run(fileURLToPath(new URL("../../../scripts/bus-options", import.meta.url)))).match(/\S+/g) ?? [];
     const shards = await Promise.all([[0, 5_000], [5_001, 10_000], [10_001, 16_383]].map(async (slots) => {
       const address = await freeAddress();
       const { port: bus } = await freeAddress(address.host);
-      const server = await redisAt(address, ["--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-announce-ip", address.host]);
+      const server = await redisAt(address, ["--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-announce-ip", address.host, ...options]);
       await server.command("CLUSTER", "ADDSLOTSRANGE", ...slots);
       return Object.assign(server, { bus });
     }));

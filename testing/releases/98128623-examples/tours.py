@@ -4,7 +4,7 @@ import json
 import re
 import shlex
 
-from frozen import block
+from frozen import ROOT, block
 from terminal import PROXY, REDIS, Terminal, steps, stop, with_more_fields
 
 SYNCED = "--appendonly yes --appendfsync always"
@@ -342,7 +342,7 @@ def testing_a_failover(t: Terminal) -> None:
 def redis_cluster(t: Terminal) -> None:
     servers = [f"127.0.0.1:{port}" for port in (7101, 7102, 7103, 7104)]
     for port, bus in {7101: 8081, 7102: 8082, 7103: 9081, 7104: 9082}.items():
-        t.redis(port, f"--cluster-enabled yes --cluster-port {bus}")
+        t.redis(port, f"--cluster-enabled yes --cluster-port {bus} $({ROOT}/scripts/bus-options)")
     t.run(f"redis-cli --cluster create {' '.join(servers[:3])} --cluster-yes")
     for server in servers[:3]:
         t.until(f"redis-cli -u redis://{server} cluster info | grep cluster_state:ok")

@@ -110,6 +110,12 @@ impl RedisBuilder {
         }
     }
 
+    /// Whether the server opens the bus of a Redis Cluster.
+    pub(super) fn has_bus(&self) -> bool {
+        self.mode == Mode::Cluster
+            || self.directives.iter().any(|(name, _)| name == "cluster-enabled")
+    }
+
     /// The configuration file for a server in `dir`, on `port`. The title of its processes contains `tag`.
     pub(super) fn render(&self, dir: &Path, socket: &Path, port: u16, tag: &str) -> String {
         let (plain, tls) = if self.tls { (0, port) } else { (port, 0) };

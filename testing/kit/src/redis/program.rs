@@ -13,6 +13,7 @@ pub(super) struct Program {
     pub(super) path: String,
     /// The major version.
     major: u32,
+    bus_options: OnceLock<String>,
 }
 
 impl Program {
@@ -20,6 +21,16 @@ impl Program {
     /// they store the append-only file in its own directory.
     pub(super) fn is_modern(&self) -> bool {
         self.major >= 7
+    }
+
+    /// The options that it needs to join a Redis Cluster without TLS.
+    pub(super) fn bus_options(&self) -> &str {
+        self.bus_options.get_or_init(|| {
+            let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/bus-options");
+            let output = Command::new(script).arg(&self.path).output();
+            let output = output.unwrap_or_else(|error| panic!("{script}: {error}"));
+            String::from_utf8_lossy(&output.stdout).into_owned()
+        })
     }
 
     /// The `redis-cli` in the directory of the server program.
@@ -40,6 +51,6 @@ pub(super) fn program() -> &'static Program {
         let version = text.split_once(" v=").map_or("", |(_, version)| version);
         let major = version.split('.').next().and_then(|major| major.parse().ok());
         let major = major.unwrap_or_else(|| panic!("{path} is not a server: {text:?}"));
-        Program { path, major }
+        Program { path, major, bus_options: OnceLock::new() }
     })
 }

@@ -362,6 +362,8 @@ impl RedisServer {
         args.extend([program().path.as_str(), conf]);
         if self.builder.mode == Mode::Sentinel {
             args.push("--sentinel");
+        } else if self.builder.has_bus() {
+            args.extend(program().bus_options().split_whitespace());
         }
         let running = Watched::spawn(self.dir(), "env", &args);
         let pid = format!("process_id:{}\r\n", running.pid().as_raw_nonzero());
