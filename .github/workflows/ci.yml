@@ -20,6 +20,7 @@ jobs:
           # Earlier releases are built from their commits.
           fetch-depth: 0
       - uses: ./.github/actions/rust
+      - uses: ./.github/actions/languages
       # The scripts install servers and linters with it.
       - uses: mamba-org/setup-micromamba@v3
       - run: .ci/run

@@ -49,6 +49,7 @@ jobs:
           # Earlier releases are built from their commits.
           fetch-depth: 0
       - uses: ./.github/actions/rust
+      - uses: ./.github/actions/languages
       # The scripts install servers and linters with it.
       - uses: mamba-org/setup-micromamba@v3
       - run: ${{ matrix.command }}
@@ -72,6 +73,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
+      - uses: ./.github/actions/languages
       - run: scripts/release --target ${{ matrix.target }} ${{ matrix.parts }}
       - if: endsWith(matrix.target, 'linux-gnu')
         run: testing/docs/packages dist
@@ -92,9 +94,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - uses: actions/setup-python@v7
-        with:
-          python-version: "3.15"
+      - uses: ./.github/actions/languages
       - uses: actions/download-artifact@v8
         with:
           name: ${{ matrix.cpu }}-unknown-linux-gnu
@@ -114,7 +114,7 @@ jobs:
     runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
     services:
       redis:
-        image: redis:7
+        image: redis:8.12
     steps:
       - uses: actions/checkout@v7
         with:
@@ -143,7 +143,7 @@ jobs:
     runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
     services:
       redis:
-        image: redis:7
+        image: redis:8.12
     steps:
       - uses: actions/checkout@v7
         with:
@@ -169,6 +169,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: ./.github/actions/languages
       - uses: actions/download-artifact@v8
         with:
           name: ${{ matrix.cpu }}-apple-darwin
@@ -191,9 +192,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - uses: actions/setup-python@v7
-        with:
-          python-version: "3.15"
+      - uses: ./.github/actions/languages
       - uses: actions/download-artifact@v8
         with:
           name: x86_64-pc-windows-gnu
@@ -224,6 +223,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
+      - uses: ./.github/actions/languages
       - uses: actions/download-artifact@v8
         with:
           path: dist
