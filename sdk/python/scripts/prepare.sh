@@ -47,5 +47,5 @@ link_python() {
     rm -rf "$PYTHONPATH"
     mkdir -p "$PYTHONPATH/everlock"
     ln -s "$PWD"/python/everlock/*.py "$PYTHONPATH/everlock"
-    cp "$1/libeverlock_native.so" "$PYTHONPATH/everlock/_native.abi3.so"
+    cp "$1/libeverlock_native.so" "$PYTHONPATH/everlock/_native.abi3t.so"
 }

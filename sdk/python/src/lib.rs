@@ -24,6 +24,7 @@ mod statics;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+// The package has only been tested with the GIL, so a free-threaded Python must turn it on.
 #[pyo3::pymodule(name = "_native", gil_used = true)]
 mod native {
     use pyo3::prelude::*;
