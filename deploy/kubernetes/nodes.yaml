@@ -117,7 +117,7 @@ spec:
         # A sidecar, so that it runs during the next step and for the whole life of the pod.
         - name: redis
           restartPolicy: Always
-          image: redis:7.4-alpine
+          image: redis:8.12-alpine
           env:
             - name: REDISCLI_AUTH
               valueFrom:

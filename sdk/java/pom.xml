@@ -15,6 +15,7 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- The same sources result in the same jar. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
+    <!-- The latest release of both shedlock-core and shedlock-spring. -->
     <shedlock.version>7.12.0</shedlock.version>
     <spring.version>7.1.1</spring.version>
   </properties>
@@ -116,7 +117,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-enforcer-plugin</artifactId>
-        <version>3.7.0</version>
+        <version>3.8.0</version>
         <executions>
           <execution>
             <goals><goal>enforce</goal></goals>
@@ -193,6 +194,7 @@
         <artifactId>maven-dependency-plugin</artifactId>
         <version>3.11.0</version>
         <executions>
+          <!-- Applications may have these older versions, so tests run the client with them, too. -->
           <execution>
             <id>old-libraries</id>
             <phase>process-test-resources</phase>
