@@ -138,12 +138,23 @@ func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Loc
 	}
 	closings, watch := c.usage.timesClosed(), c.newStopwatch(ctx, wish)
 	lock, err := c.obtain(ctx, wish)
-	if err == nil {
-		lock.watch = watch
-		c.remember(lock, closings)
+	if err != nil {
+		watch.endWait(nil, err)
+		return nil, err
 	}
-	watch.endWait(lock, err)
-	return lock, err
+	// The hook or the logger may end this goroutine, as t.Fatal does. Nobody could release the lock then.
+	isHandedOver := false
+	defer func() {
+		if !isHandedOver {
+			lock.isUnused.Store(true)
+			_ = lock.Unlock(ctx)
+		}
+	}()
+	lock.watch = watch
+	c.remember(lock, closings)
+	watch.endWait(lock, nil)
+	isHandedOver = true
+	return lock, nil
 }
 
 func (c *Client) obtain(ctx context.Context, wish *wish) (*Lock, error) {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -170,6 +171,31 @@ func TestAHookThatPanicsChangesNoResult(t *testing.T) {
 	equal(t, statusOf(t, client, "a").Locked, false)
 	hasInOrder(t, log.String(), "event acquired", `lock=a panic="no exporter"`, "events_test.go", "event refused", "event released")
 	equal(t, strings.Count(log.String(), "\n"), 3)
+}
+
+// t.Fatal ends a goroutine in this way.
+func TestAHookThatEndsItsGoroutineLeavesNoLock(t *testing.T) {
+	withHooks(t, func(t *testing.T, clientWith func(hook) *everlock.Client) {
+		for name, options := range map[string][]everlock.Option{
+			"mutex": nil, "job": {everlock.MinHold(time.Hour)}, "permit": {everlock.Permits(2)},
+		} {
+			var kinds []string
+			client, ended := clientWith(func(_ context.Context, event everlock.LockEvent) {
+				kinds = append(kinds, event.Kind)
+				runtime.Goexit()
+			}), make(chan struct{})
+			go func() {
+				defer close(ended)
+				_, err := client.Lock(t.Context(), name, append(options, everlock.Wait(patience))...)
+				t.Error("Lock has returned with", err)
+			}()
+			<-ended
+			next, err := clientWith(nil).TryLock(t.Context(), name)
+			is(t, err, nil)
+			is(t, next.Unlock(t.Context()), nil)
+			equal(t, kinds, []string{"acquired", "released"})
+		}
+	})
 }
 
 func TestAHookThatBlocksBeyondTheLeaseCostsNoLock(t *testing.T) {

@@ -112,6 +112,9 @@ func (f *Fake) release(l *Lock) error {
 	for _, h := range f.holders {
 		if h.Lock == l && h.staysUntil.IsZero() {
 			stays := l.wish.minHold
+			if l.isUnused.Load() {
+				stays = 0
+			}
 			if err != nil {
 				stays = max(stays, time.Since(l.since)+l.wish.lease)
 				if l.limit != nil {

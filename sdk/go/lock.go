@@ -32,6 +32,7 @@ type Lock struct {
 
 	outer     *Lock // that of the context in which it was acquired
 	hasWarned atomic.Bool
+	isUnused  atomic.Bool // No work has run under it, so it must not stay for its minimum hold.
 
 	unlock   sync.Once
 	unlocked error
@@ -159,7 +160,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 		if l.limit != nil && l.limit.release != nil {
 			l.limit.release.Stop()
 		}
-		if l.isRevoked {
+		if l.isRevoked || l.isUnused.Load() {
 			fields.MinHold, left = 0, releaseWithin
 		}
 		l.mu.Unlock()
