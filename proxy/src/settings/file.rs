@@ -10,6 +10,8 @@ use toml::{Table, Value};
 
 use super::parse;
 
+/// The limit of the text. Parsing it takes up to 60 times as much memory.
+const MAX_KIB: usize = 256;
 /// The setting whose digits are octal.
 const SOCKET_MODE: &str = "socket-mode";
 
@@ -21,8 +23,14 @@ pub(super) struct SettingsFile {
 
 impl SettingsFile {
     pub(super) fn parse(path: PathBuf, text: &str) -> Result<Self, String> {
+        if text.len() > MAX_KIB << 10 {
+            let path = path.display();
+            return Err(format!(
+                "{path} has more than {MAX_KIB} KiB: give a file that has only the settings"
+            ));
+        }
         let table = text.parse::<Table>().map_err(|error| {
-            format!("{} is not TOML, {}", path.display(), parse::toml_problem(text, &error))
+            format!("{} is not TOML, {}", path.display(), parse::toml_problem(text, 1, &error))
         })?;
         let values = table.iter().map(|(key, value)| (key.clone(), texts(value)));
         let mut values: BTreeMap<_, _> = values.collect();

@@ -3,8 +3,21 @@
 //! Invariant: a password or the path of a socket that contains a separator stays whole, and so does a URL with
 //! several hosts.
 
-/// The items in the text, in their order.
-pub(super) fn items(text: &str) -> Vec<String> {
+/// The limit of a list. The time to split it grows with the square of its words.
+const MAX_WORDS: usize = 1_000;
+
+/// The items in all values of a setting, in their order.
+pub(super) fn split(values: &[String]) -> Result<Vec<String>, String> {
+    let words = values.iter().flat_map(|value| value.split(is_separator));
+    if words.filter(|word| !word.is_empty()).count() > MAX_WORDS {
+        return Err(format!(
+            "the list has more than {MAX_WORDS} parts between commas and spaces: give a shorter one"
+        ));
+    }
+    Ok(values.iter().flat_map(|value| items(value)).collect())
+}
+
+fn items(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut start = 0;
     for piece in text.split_inclusive(is_separator) {

@@ -106,7 +106,8 @@ impl NodeAccess {
 
     /// Like [`NodeAccess::load`] for a command. The error contains all problems.
     pub(crate) fn checked(mut self) -> Result<Self, String> {
-        self.node = self.node.iter().flat_map(|urls| lists::items(urls)).collect();
+        self.node = lists::split(&self.node)
+            .map_err(|problem| format!("the URLs of the nodes: {problem}"))?;
         let problems = self.load(&text::read_file).into_iter();
         let problems = problems.map(|(flag, problem)| match flag {
             "node" => problem,
@@ -127,7 +128,7 @@ impl NodeAccess {
         let node_password_file = password_file.or_else(|| self.node_password_file.clone());
         let new = Self { node: to.to_vec(), node_password_file, ..self.clone() };
         let has_tls = |nodes: &Self| {
-            nodes.node.iter().flat_map(|it| lists::items(it)).any(|it| is_secure(&it))
+            lists::split(&nodes.node).is_ok_and(|urls| urls.iter().any(|it| is_secure(it)))
         };
         let plain = |nodes: Self| Self { node_ca: None, node_cert: None, node_key: None, ..nodes };
         let old = if has_tls(&new) && !has_tls(&self) { plain(self) } else { self };

@@ -127,9 +127,9 @@ pub(crate) fn with_switch_value(arg: Arg) -> Arg {
 
 /// The line and the message of a TOML error. Its `Display` would also show the line's text, which may
 /// contain a password.
-pub(crate) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
+pub(crate) fn toml_problem(text: &str, first_line: usize, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
-    let line = before.map_or(1, |before| before.matches('\n').count() + 1);
+    let line = first_line + before.map_or(0, |before| before.matches('\n').count());
     format!("line {line}: {}", error.message())
 }
 

@@ -87,7 +87,7 @@ impl Sources {
         file: Option<&SettingsFile>,
     ) -> Option<(String, Vec<String>)> {
         let (flag, name) = super::names_of(arg)?;
-        let (source, values) = if let Some(values) = self.flags.get(flag) {
+        Some(if let Some(values) = self.flags.get(flag) {
             (format!("flag --{flag}"), values.clone())
         } else if let Some(value) = self.variable(name) {
             // A variable that was set from a file may have its line end. Spaces may be part of a path.
@@ -97,11 +97,7 @@ impl Sources {
             (format!("variable {name}"), vec![value.to_owned()])
         } else {
             file?.given(flag)?
-        };
-        if is_list(arg) {
-            return Some((source, values.iter().flat_map(|value| lists::items(value)).collect()));
-        }
-        Some((source, values))
+        })
     }
 }
 
@@ -145,10 +141,14 @@ impl<'a> Reader<'a> {
                 self.show(flag, value, None);
                 continue;
             };
-            if !is_list(arg) && values.len() != 1 {
-                self.problem_at(&source, "takes one value, not a list");
+            let values = match values.len() {
+                _ if is_list(arg) => lists::split(&values),
+                1 => Ok(values),
+                _ => Err("takes one value, not a list".to_owned()),
+            };
+            let Ok(values) = values.map_err(|problem| self.problem_at(&source, &problem)) else {
                 continue;
-            }
+            };
             if values.is_empty() && defaults.len() > 0 {
                 self.problem_at(&source, "is an empty list");
             }

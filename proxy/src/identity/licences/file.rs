@@ -24,6 +24,8 @@ use crate::identity::Identity;
 use crate::settings::{any_duration, text, toml_problem};
 
 const READ_EVERY: Duration = Duration::from_secs(2);
+/// The limit of the text from one licence to the next. Parsing it takes up to 60 times as much memory.
+const MAX_SECTION_MIB: usize = 1;
 /// The digits of a hash that are the reference of its licence. API keys contain them.
 const REFERENCE_CHARS: usize = 32;
 
@@ -169,17 +171,41 @@ fn read(path: &Path) -> Reading {
     text::decode(&bytes).map(Arc::from).map_err(unread)
 }
 
+/// Parses one section at a time, so that the memory of the parser does not grow with the file.
 fn parse(text: &str) -> Result<Listed, String> {
-    let document: Document = toml::from_str(text).map_err(|error| toml_problem(text, &error))?;
-    let mut listed = Listed::new();
-    for (index, entry) in document.licence.into_iter().enumerate() {
-        let at = |problem: &str| format!("licence {}: {problem}", index + 1);
-        let (hash, licence) = entry.check().map_err(at)?;
-        if listed.insert(licence.reference.clone(), (hash, Arc::new(licence))).is_some() {
-            return Err(at("its key-sha256 is given twice"));
+    let (mut listed, mut line) = (Listed::new(), 1);
+    for section in sections(text) {
+        if section.len() > MAX_SECTION_MIB << 20 {
+            return Err(format!(
+                "line {line}: more than {MAX_SECTION_MIB} MiB follow without a new licence: begin each licence with a \
+                 line [[licence]]"
+            ));
         }
+        let document: Document =
+            toml::from_str(section).map_err(|error| toml_problem(section, line, &error))?;
+        for entry in document.licence {
+            let number = listed.len() + 1;
+            let at = |problem: &str| format!("licence {number}: {problem}");
+            let (hash, licence) = entry.check().map_err(at)?;
+            if listed.insert(licence.reference.clone(), (hash, Arc::new(licence))).is_some() {
+                return Err(at("its key-sha256 is given twice"));
+            }
+        }
+        line += section.matches('\n').count();
     }
     Ok(listed)
+}
+
+/// Cuts the text before each line that begins a licence. No valid value has such a line.
+fn sections(mut rest: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let mut lines = rest.split_inclusive('\n');
+        let first = lines.next()?;
+        let others = lines.take_while(|line| !line.trim_start().starts_with("[["));
+        let section;
+        (section, rest) = rest.split_at(first.len() + others.map(str::len).sum::<usize>());
+        Some(section)
+    })
 }
 
 /// A date or a time as TOML writes it, in microseconds since 1970. A date is its beginning, and the default zone is UTC.
@@ -275,6 +301,7 @@ mod tests {
             (entry("rate = \"s3cret\""), "line 4: this takes a whole number"),
             (entry("allowance = -1"), "line 4: this takes a whole number"),
             (entry("rate = 0"), "licence 1: rate and max-waiters take numbers from 1"),
+            (entry("") + &entry("rate = true"), "line 8: this takes a whole number"),
             (entry("") + &entry(""), "licence 2: its key-sha256 is given twice"),
         ] {
             let error = parse(&text).unwrap_err();

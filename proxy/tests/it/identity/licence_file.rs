@@ -101,6 +101,7 @@ async fn the_lower_limit_of_licence_and_proxy_applies() {
                     holder.post(path, &json!({"key": "k", "uuid": "u", field: value})).await;
                 assert_eq!(answer.status, status, "{licence} {field} {value}: {answer:?}");
                 assert_eq!(answer.json["maxWait"] == wait, field == "wait" && value > most);
+                assert_eq!(answer.json["maxLease"] == most, field != "wait" && value > most);
             }
         }
     }
@@ -179,5 +180,29 @@ async fn wrong_settings_and_those_without_effect_are_refused() {
         let line = format!("serve --dev --listen 127.0.0.1:0 --auth {flags}");
         let (status, output) = run(&words(&line), &[(SECRETS_ENV, SECRET)]).await;
         assert!(!status.success() && output.contains(problem), "{flags}: {output}");
+    }
+}
+
+#[tokio::test]
+async fn the_limit_is_on_each_licence_of_a_large_file() {
+    let licences = || (0..14_000).map(|number| format!("L{number}"));
+    let inline =
+        licences().map(|key| format!("{{ key-sha256 = '{}', identity = 'a' }},\n", hash(&key)));
+    let file =
+        Scratch::with(&format!("licence = [\n{}]\n", inline.collect::<String>()), "licences.toml");
+    let line =
+        format!("serve --dev --listen 127.0.0.1:0 --auth licence --licence-file {}", file.path());
+    let (status, output) = run(&words(&line), &[(SECRETS_ENV, SECRET)]).await;
+    let advice = "line 1: more than 1 MiB follow without a new licence: begin each licence with a line [[licence]]";
+    assert!(!status.success() && output.contains(advice), "{output}");
+
+    let file = Scratch::with(
+        &licences().map(|key| entry(&key, "a", "")).collect::<String>(),
+        "licences.toml",
+    );
+    let proxy = serve(&file, "").await;
+    for key in ["L0", "L13999"] {
+        let held = holder(&proxy, key).await.post("/lock/acquire", &json!({"key": key})).await;
+        assert_eq!(held.status, 200, "{held:?}");
     }
 }

@@ -106,6 +106,30 @@ async fn a_file_beyond_the_limit_is_refused() {
     }
 }
 
+#[test]
+fn the_settings_file_has_a_limit_of_its_own() {
+    let file = |bytes: usize| format!("dev = true\n#{}", " ".repeat(bytes - 12)).into_bytes();
+    assert!(read(&file(256 << 10), &[]).unwrap().dev);
+    let problem = "flag --config: f has more than 256 KiB: give a file that has only the settings";
+    assert_eq!(read(&file((256 << 10) + 1), &[]).err().unwrap(), [problem]);
+}
+
+#[tokio::test]
+async fn a_list_has_a_limit() {
+    const REFUSAL: &str = "the list has more than 1000 parts";
+    let addresses =
+        |count: usize| (1..=count).map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>();
+    let in_file =
+        |count| read(format!("dev = true\nlisten = {:?}", addresses(count)).as_bytes(), &[]);
+    assert_eq!(in_file(1_000).unwrap().listen.len(), 1_000);
+    let in_variable = read(b"dev = true", &[("EVERLOCK_LISTEN", &addresses(1_001).join(","))]);
+    for problems in [in_file(1_001), in_variable].map(|settings| settings.err().unwrap()) {
+        assert!(problems.len() == 1 && problems[0].contains(REFUSAL), "{problems:?}");
+    }
+    let (status, output) = run(&["cluster", "status", "--node", &"a ".repeat(30_000)], &[]).await;
+    assert!(!status.success() && output.contains(REFUSAL), "{output}");
+}
+
 #[tokio::test]
 async fn ipv4_and_ipv6_can_share_a_port() {
     for addresses in [&["0.0.0.0", "[::]"][..], &["[::]", "127.0.0.1"], &["[::]"]] {
