@@ -2,7 +2,7 @@
 //!
 //! Invariant: if API keys are required, a request is accepted only with a key that this deployment
 //! signed and that is not deleted. The list of deleted keys was read from a majority of nodes within the
-//! last four seconds. `store` is the only module that sends commands to Redis.
+//! last four seconds. Only `store` and `sign` send commands to Redis.
 
 mod api_key;
 mod authenticator;
@@ -17,6 +17,7 @@ mod prefixes;
 mod restore;
 mod revocations;
 mod script;
+mod sign;
 mod storage;
 mod store;
 mod usage;
@@ -30,6 +31,7 @@ pub(crate) use self::limits::IdentityLimits;
 pub(crate) use self::prefixes::prefix_in_use;
 pub(crate) use self::restore::{Transfer, restore};
 pub(crate) use self::revocations::Revocations;
+pub(crate) use self::sign::{effect_of_sign, has_sign};
 pub(crate) use self::storage::{Storage, StorageLimit, Stored};
 pub(crate) use self::store::Store;
 pub(crate) use self::usage::reindex::reindex;

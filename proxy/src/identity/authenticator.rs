@@ -17,6 +17,7 @@ use super::forcing::Forcing;
 use super::licences::{Licence, Licences, Unlicensed};
 use super::links::{LinkedIdentities, Links};
 use super::revocations::Revocations;
+use super::sign::effect_of_sign;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, report};
 use crate::problem::Problem;
@@ -93,6 +94,9 @@ impl Authenticator {
         });
         for warning in &auth.warnings {
             tracing::warn!("{warning}");
+        }
+        if !store.nodes().is_empty() {
+            tracing::warn!("{}", effect_of_sign(prefix));
         }
         revocations.watch();
         let keys = Keys { secrets, revocations, endings, licensing: licensing.transpose()? };

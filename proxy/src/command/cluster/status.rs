@@ -17,8 +17,9 @@ use super::clients::Clients;
 use super::history::{Period, last_pause};
 use super::known_locks::KnownLocks;
 use super::row::NodeRow;
+use crate::identity::{effect_of_sign, has_sign};
 use crate::routes::common::pause::PauseNotice;
-use crate::settings::{NodeAccess, shown};
+use crate::settings::{GLOBAL_PREFIX_ENV, NodeAccess, shown, text};
 use crate::terminal::output::{JsonArg, Result, is_json};
 use crate::terminal::table::columns;
 
@@ -29,6 +30,10 @@ const NODE_TIME: Duration = Duration::from_secs(2);
 pub(in crate::command) struct ClusterStatusArgs {
     #[command(flatten)]
     nodes: NodeAccess,
+    /// Warn if a proxy with this global prefix requires API keys, which stops direct clients
+    /// without an identity
+    #[arg(long, env = GLOBAL_PREFIX_ENV, value_name = "TEXT", default_value = "Evermind")]
+    global_prefix: String,
     #[command(flatten)]
     json: JsonArg,
 }
@@ -39,12 +44,25 @@ impl ClusterStatusArgs {
         let cluster = nodes.for_operator().cluster()?;
         // Without an overview, the status of each node has the reason.
         let overview = cluster.overview().await.ok();
-        let (mut state, of_servers) =
-            tokio::join!(ClusterState::read(&cluster, overview), cluster.failover_warnings());
+        let (global_prefix, is_in_use) = (text::trim(&self.global_prefix), overview.is_some());
+        let (mut state, of_servers, is_signed) = tokio::join!(
+            ClusterState::read(&cluster, overview),
+            cluster.failover_warnings(),
+            async {
+                is_in_use
+                    && has_sign(
+                        &cluster.data_nodes().await.unwrap_or_default(),
+                        global_prefix,
+                        NODE_TIME,
+                    )
+                    .await
+            }
+        );
         let builder = nodes.builder();
         for row in &mut state.rows {
             let own = of_servers.iter().filter(|(server, _)| *server == row.node);
             row.warnings.extend(own.map(|(_, warning)| (*warning).to_owned()));
+            row.warnings.extend(is_signed.then(|| effect_of_sign(global_prefix)));
             row.warnings.extend(builder.prefix_warning());
             row.warnings.extend(builder.ignored_setting().map(str::to_owned));
         }

@@ -105,6 +105,39 @@ async fn running_clients_and_operators_go_on_when_a_proxy_with_keys_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn operators_learn_whom_the_sign_refuses() {
+    const EFFECT: &str =
+        "with the global prefix App and without an identity, is refused at its next start";
+    let (one, three) = (RedisServer::start(), RedisCluster::start(3));
+    let slots = ClusterMode::start(3, 0);
+    for urls in [vec![one.url() + "?prefix=app:"], three.urls(), vec![slots.url()]] {
+        init(&urls).await;
+        let status = async |flags: &str| {
+            let (code, output) = everlock(&format!("cluster status {flags}"), &urls).await;
+            assert_eq!(code, Some(0), "{output}");
+            output
+        };
+        assert!(!status("--global-prefix App").await.contains("API keys"), "no proxy runs yet");
+        let flags = ["--node-timeout", "2s", "--global-prefix", "App"];
+        let proxy = guarded(&urls, SECRET, &flags).await.ready().await;
+        for text in [
+            proxy.process.output(),
+            status("--global-prefix App").await,
+            status("--global-prefix App --json").await,
+        ] {
+            let warning = text.lines().find(|line| line.contains(EFFECT)).expect(&text);
+            let job = "lock job --global-prefix App -- true";
+            let (code, output) = everlock(job, &urls).await;
+            assert!(code == Some(2) && output.contains(REFUSAL), "{output}");
+            let cured = with_parameter(&urls, warning.split('`').nth(1).unwrap());
+            let (code, output) = everlock(job, &cured).await;
+            assert_eq!(code, Some(0), "{output}");
+        }
+        assert!(!status("").await.contains("API keys"), "no proxy has the default global prefix");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_sign_outlasts_one_fault_and_ends_without_a_proxy() {
     let nodes = RedisCluster::start(3);
     let urls = nodes.urls();
