@@ -157,6 +157,10 @@ pub struct ExtendResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub retry_after: Option<u64>,
+    /// With `invalid_request`, if `lease` or `extendBy` alone exceeds the maximum lease: that maximum in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub max_lease: Option<u64>,
 }
 
 impl ExtendResponse {

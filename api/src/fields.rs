@@ -86,16 +86,19 @@ pub(crate) fn integer(
     }
 }
 
-/// Like [`integer`] for a time that the maximum lease bounds. If it is too long, the error has the remedy.
+/// Like [`integer`] for a time that the maximum lease bounds. If it is too long, the error has that maximum and
+/// the remedy.
 pub(crate) fn lease_time(
     field: &str,
     given: Option<Number>,
     bounds: RangeInclusive<u64>,
 ) -> Result<Option<u64>, Invalid> {
-    let is_too_long = given.as_ref().and_then(Number::as_u64).is_some_and(|it| it > *bounds.end());
+    let most = *bounds.end();
+    let is_too_long = given.as_ref().and_then(Number::as_f64) > Number::from(most).as_f64();
     integer(field, given, bounds).map_err(|mut invalid| {
         if is_too_long {
             invalid.message += everlock::ConfigError::remedy_for_too_long(field);
+            invalid.max_lease = Some(most);
         }
         invalid
     })

@@ -9,10 +9,13 @@ pub struct Invalid {
     pub message: Cow<'static, str>,
     /// The longest wait in milliseconds, if the request has asked for more.
     pub max_wait: Option<u64>,
+    /// The maximum lease in milliseconds, if a time in the request is above it.
+    pub max_lease: Option<u64>,
 }
 
 impl Invalid {
-    pub(crate) fn new(message: impl Into<Cow<'static, str>>) -> Self {
-        Self { message: message.into(), max_wait: None }
+    /// An error that names no limit of the deployment.
+    pub fn new(message: impl Into<Cow<'static, str>>) -> Self {
+        Self { message: message.into(), max_wait: None, max_lease: None }
     }
 }

@@ -79,6 +79,9 @@ pub(crate) struct Problem {
     /// The longest wait in milliseconds, if the request has asked for more.
     #[schema(ignore)]
     pub(crate) max_wait: Option<u64>,
+    /// The maximum lease in milliseconds, if a time in the request is above it.
+    #[schema(ignore)]
+    pub(crate) max_lease: Option<u64>,
     /// The present step of the lock, if the request has named an earlier one.
     #[schema(ignore)]
     pub(crate) step: Option<Box<str>>,
@@ -97,6 +100,7 @@ impl Problem {
             message: message.into(),
             free_in: None,
             max_wait: None,
+            max_lease: None,
             step: None,
             header: None,
             soft_fail: false,
@@ -133,6 +137,9 @@ impl Problem {
         if let Some(millis) = self.max_wait {
             body["maxWait"] = millis.into();
         }
+        if let Some(millis) = self.max_lease {
+            body["maxLease"] = millis.into();
+        }
         if let Some(step) = &self.step {
             body["step"] = (**step).into();
         }
@@ -161,8 +168,8 @@ impl Problem {
 }
 
 impl From<Invalid> for Problem {
-    fn from(invalid: Invalid) -> Self {
-        Self { max_wait: invalid.max_wait, ..Self::invalid(invalid.message) }
+    fn from(Invalid { message, max_wait, max_lease }: Invalid) -> Self {
+        Self { max_wait, max_lease, ..Self::invalid(message) }
     }
 }
 

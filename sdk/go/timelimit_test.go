@@ -202,11 +202,28 @@ func TestARenewalBeyondACloserLimitKeepsTheReserveForClockDrift(t *testing.T) {
 
 func TestATimeLimitWorksWithALowMaximumLease(t *testing.T) {
 	t.Parallel()
-	client := connect(t, startCluster(t, 1, "--max-lease=6s").startProxy(t).url())
-	above, below := take(t, client, "a", everlock.TimeLimit(8*time.Second)), take(t, client, "b", everlock.TimeLimit(5*time.Second))
-	is(t, below.SetTimeLimit(t.Context(), 9*time.Second), nil)
-	awaitLimit(t, above)
-	awaitLimit(t, below)
+	proxy := startCluster(t, 1, "--max-lease=6s").startProxy(t)
+	// The field is enough, and so is the message of a proxy of 0.10.0.
+	for name, hidden := range map[string]string{"field": "whole number", "message": "maxLease"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			hide := func(r *http.Request) (*http.Response, error) {
+				response, err := http.DefaultTransport.RoundTrip(r)
+				if err != nil {
+					return nil, err
+				}
+				defer response.Body.Close()
+				text, err := io.ReadAll(response.Body)
+				response.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(string(text), hidden, "other")))
+				return response, err
+			}
+			client := connectWith(t, proxy, everlock.Config{Prefix: name, Transport: roundTripper(hide)})
+			above, below := take(t, client, "a", everlock.TimeLimit(8*time.Second)), take(t, client, "b", everlock.TimeLimit(5*time.Second))
+			is(t, below.SetTimeLimit(t.Context(), 9*time.Second), nil)
+			awaitLimit(t, above)
+			awaitLimit(t, below)
+		})
+	}
 }
 
 func TestATimeLimitIsMovedOnAnotherProxyAndInAnOutage(t *testing.T) {

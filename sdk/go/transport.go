@@ -71,6 +71,7 @@ type body struct {
 	Place         string            `json:"place"`
 	Precedence    string            `json:"precedence"`
 	MaxWait       *int64            `json:"maxWait"`
+	MaxLease      int64             `json:"maxLease"`
 	Holder        string            `json:"holder"`
 	LeaseLeft     int64             `json:"retryAfter"`
 	MinHoldLost   bool              `json:"minHoldLost"`
@@ -127,12 +128,16 @@ func (r *reply) isGone() bool {
 
 // maxLease returns the maximum lease if the proxy has refused a longer one, or else 0.
 func (r *reply) maxLease() time.Duration {
-	var asked, least, most int64
-	if r.Code != "invalid_request" {
-		return 0
+	most := r.MaxLease
+	if most == 0 {
+		// A proxy of 0.10.0 has it only in its message.
+		var asked, least int64
+		_, err := fmt.Sscanf(r.Message, "lease is %d: it takes a whole number from %d to %d", &asked, &least, &most)
+		if err != nil || asked <= most {
+			return 0
+		}
 	}
-	_, err := fmt.Sscanf(r.Message, "lease is %d: it takes a whole number from %d to %d", &asked, &least, &most)
-	if err != nil || asked <= most || millis(most) < minLease {
+	if r.Code != "invalid_request" || millis(most) < minLease {
 		return 0
 	}
 	return millis(most)

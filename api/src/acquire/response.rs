@@ -98,6 +98,11 @@ pub struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub max_wait: Option<u64>,
+    /// With `invalid_request`, if `lease` or `minHold` is refused for exceeding the maximum lease: that maximum in
+    /// milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub max_lease: Option<u64>,
     /// With `contended` and `fifo`: how many requests were before this one in the queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]

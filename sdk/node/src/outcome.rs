@@ -71,7 +71,11 @@ impl Failure {
 
 impl From<Invalid> for Failure {
     fn from(invalid: Invalid) -> Self {
-        Self::new(Code::InvalidRequest.name(), &invalid.message)
+        let mut failure = Self::new(Code::InvalidRequest.name(), &invalid.message);
+        if let Some(millis) = invalid.max_lease {
+            failure.0["maxLease"] = millis.into();
+        }
+        failure
     }
 }
 
@@ -116,7 +120,7 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Invalid> {
         let found =
             serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json));
         let option = found.err().map_or_default(|it| it.path().to_string());
-        Invalid { message: problem(&option, &error).into(), max_wait: None }
+        Invalid::new(problem(&option, &error))
     })
 }
 

@@ -46,8 +46,12 @@ export function checkTimeLimit(limit: number, { minHold = 0, maxHold }: Pick<Loc
 
 /** The maximum lease, if the server has refused a longer one. */
 export function maxLeaseOf(error: unknown): number | undefined {
-  const found = error instanceof InvalidRequestError && /^lease is \d+: it takes a whole number from \d+ to (\d\d+)/.exec(error.message);
-  return found ? Number(found[1]) : undefined;
+  if (!(error instanceof InvalidRequestError)) {
+    return undefined;
+  }
+  // A proxy of 0.10.0 has it only in its message.
+  const most = Number(error.body?.["maxLease"] ?? /^lease is \d+: it takes a whole number from \d+ to (\d+)/.exec(error.message)?.[1]);
+  return most >= MIN_LEASE ? most : undefined;
 }
 
 /** Says in the error of a renewal what has become of the limit. The background renewal keeps its own error. */

@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { after, before, test } from "node:test";
+import { type TestContext, after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { FakeEverlock, type Lock, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
+import { type ClientOptions, FakeEverlock, type Lock, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
 import { BESIDE_HUNG_NODES, Everlock, endpointOf, httpTest, isHttp } from "./client.js";
 import { type Cluster, SOON, built, eventually, proxyBeside, proxyOver, singleProxy } from "./servers.js";
 
@@ -227,16 +227,27 @@ test("the wait does not count if a gateway removes Server-Timing", async () => {
   assert.ok(performance.now() - freed > 8_000);
 });
 
-test("it works with a low maximum lease", async (t) => {
+async function withLowMaximum(t: TestContext, options: Partial<ClientOptions>): Promise<void> {
   const low = await singleProxy("6s", "--node-timeout=10s");
   t.after(() => low.stop());
-  const everlock = new Everlock({ endpoint: endpointOf(low) });
+  const everlock = new Everlock({ endpoint: endpointOf(low), ...options });
   const above = await everlock.lock({ key: "above", timeLimit: 8_000 });
   const below = await everlock.lock({ key: "below", timeLimit: 5_000 });
   const unrenewed = await everlock.lock({ key: "unrenewed", timeLimit: 5_000, renew: false });
   await Promise.all([below.setTimeLimit(9_000), unrenewed.setTimeLimit(9_000)]);
   await Promise.all([awaitLimit(above), awaitLimit(below)]);
-});
+}
+
+test("it works with a low maximum lease", (t) => withLowMaximum(t, {}));
+
+for (const [source, hidden] of Object.entries({ "the field of a refusal": "whole number", "the message of a proxy of 0.10.0": "maxLease" })) {
+  httpTest(`${source} is enough to learn the maximum lease`, (t) => withLowMaximum(t, {
+    async fetch(url, init) {
+      const response = await fetch(url, init);
+      return new Response((await response.text()).replace(hidden, "other"), response);
+    },
+  }));
+}
 
 httpTest("it is moved on another proxy, and in an outage", async () => {
   const first = await proxyBeside(server);

@@ -70,6 +70,11 @@ async fn invalid_bodies_are_refused_with_the_field_and_its_bounds() {
         if message.starts_with("wait is") || message.starts_with("retryAttempts ×") {
             expected["maxWait"] = 300_000.into();
         }
+        let time = message.strip_prefix("lease is ").or(message.strip_prefix("extendBy is "));
+        let time = time.and_then(|rest| rest.split_once(':')?.0.parse::<f64>().ok());
+        if time.is_some_and(|time| time > 300_000.0) {
+            expected["maxLease"] = 300_000.into();
+        }
         assert_eq!(answer.json, expected, "{row}");
     }
     let answer = client.try_acquire("k", "u").await;

@@ -34,8 +34,12 @@ function checkTimeLimit(limit, { minHold = 0, maxHold }, minimum) {
 }
 /** The maximum lease, if the server has refused a longer one. */
 function maxLeaseOf(error) {
-    const found = error instanceof errors_js_1.InvalidRequestError && /^lease is \d+: it takes a whole number from \d+ to (\d\d+)/.exec(error.message);
-    return found ? Number(found[1]) : undefined;
+    if (!(error instanceof errors_js_1.InvalidRequestError)) {
+        return undefined;
+    }
+    // A proxy of 0.10.0 has it only in its message.
+    const most = Number(error.body?.["maxLease"] ?? /^lease is \d+: it takes a whole number from \d+ to (\d+)/.exec(error.message)?.[1]);
+    return most >= schedule_js_1.MIN_LEASE ? most : undefined;
 }
 /** Says in the error of a renewal what has become of the limit. The background renewal keeps its own error. */
 function unconfirmed(error) {

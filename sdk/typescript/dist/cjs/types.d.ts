@@ -293,6 +293,8 @@ export interface NotAcquired extends Failure {
     place?: string;
     /** With `invalid_request`: the longest wait of one request, unless it is the default. The client splits longer waits. */
     maxWait?: number;
+    /** With `invalid_request`: the maximum lease, if a time in the request is above it. */
+    maxLease?: number;
     /** With `keepPrecedence`: for the next acquire. */
     precedence?: string;
 }
@@ -312,6 +314,8 @@ export interface Extended {
 /** The lock was not extended. */
 export interface NotExtended extends Failure {
     extended: false;
+    /** With `invalid_request`: the maximum lease, if a time in the request is above it. */
+    maxLease?: number;
 }
 /** The result of `extend` with `softFail`. */
 export type ExtendResponse = Extended | NotExtended;

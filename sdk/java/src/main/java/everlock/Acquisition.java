@@ -3,6 +3,7 @@ package everlock;
 import com.google.gson.JsonObject;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Function;
 
 /** Sends requests with one uuid until the lock is granted or the wait is over. Times are in milliseconds. */
 final class Acquisition {
@@ -28,12 +29,14 @@ final class Acquisition {
     private boolean mayHold;
     /** While the requests ask for the time limit instead of a longer lease: that lease, or 0 for the default. */
     private Long uncutLease;
+    private Function<Reply, RuntimeException> refusal;
 
     Acquisition(ProxyService client, JsonObject request, long wait) {
         this.client = client;
         this.transport = client.transport();
         this.request = request;
         this.wait = wait;
+        this.refusal = reply -> reply.exception(request);
     }
 
     /** If the request has no lease, lets the proxy choose one of up to this time for a lock that is renewed. */
@@ -51,6 +54,12 @@ final class Acquisition {
             uncutLease = lease;
             request.addProperty("lease", times.timeLimit());
         }
+        return this;
+    }
+
+    /** Replaces the exception for the reply that ends the wait. */
+    Acquisition failingWith(Function<Reply, RuntimeException> own) {
+        refusal = own;
         return this;
     }
 
@@ -119,7 +128,7 @@ final class Acquisition {
             }
             long pause = pauseAfter(reply, asked, asked == left);
             if (pause == GIVE_UP) {
-                throw reply.exception(request);
+                throw refusal.apply(reply);
             }
             Thread.sleep(Math.min(pause + ThreadLocalRandom.current().nextLong(pause / 2 + 1), left()));
         }

@@ -14,12 +14,7 @@ final class ProxyManualCalls implements ManualCalls {
 
     @Override
     public ManualGrant acquire(JsonObject request, long wait) throws InterruptedException {
-        Reply grant;
-        try {
-            grant = new Acquisition(client, request, wait).run();
-        } catch (IllegalArgumentException refusal) {
-            throw withOwnAdvice(refusal);
-        }
+        Reply grant = new Acquisition(client, request, wait).failingWith(reply -> refusalOf(request, reply)).run();
         warnOfShortPause(request, grant);
         long token = Json.number(grant.body(), "fencingToken");
         return new ManualGrant(Json.text(request, "uuid"), token, grant.validUntil().left());
@@ -48,15 +43,18 @@ final class ProxyManualCalls implements ManualCalls {
             throw LockLostException.of(fields, reply.failure());
         }
         if (!reply.isSuccess()) {
-            throw withOwnAdvice(reply.exception(fields));
+            throw refusalOf(fields, reply);
         }
     }
 
     /** The proxy answers a lease above the maximum with the advice that leases are renewed. */
-    private static RuntimeException withOwnAdvice(RuntimeException refusal) {
-        int advice = refusal.getMessage().indexOf("; ask for less");
-        return advice < 0 ? refusal : new IllegalArgumentException(refusal.getMessage().substring(0, advice)
-                + "; nothing renews a manual lock, so ask for less, and call extend in time");
+    private static RuntimeException refusalOf(JsonObject fields, Reply reply) {
+        if (reply.maxLease() == 0) {
+            return reply.exception(fields);
+        }
+        return new IllegalArgumentException(Quotes.key(fields) + ": the lease is " + Json.number(fields, "lease")
+                + " ms, but the maximum lease is " + reply.maxLease()
+                + " ms; nothing renews a manual lock, so ask for less, and call extend in time");
     }
 
     private void warnOfShortPause(JsonObject fields, Reply success) {

@@ -20,6 +20,7 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
     /** Stands for a release whose response was lost. */
     static final Reply RELEASED = new Reply(200, new JsonObject(), null, 0, null, null);
 
+    /** A proxy of 0.10.0 has the maximum lease only in its message. */
     private static final Pattern MAX_LEASE =
             Pattern.compile("lease is \\d+: it takes a whole number from \\d+ to (\\d{2,9})\\b");
     private static final Pattern HANDLED = Pattern.compile("(?:^|,)\\s*everlock;dur=(\\d{1,9})\\s*(?:,|$)");
@@ -103,8 +104,14 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
 
     /** The maximum lease if the proxy has refused a longer one, or else 0. */
     long maxLease() {
+        if (!is("invalid_request")) {
+            return 0;
+        }
+        if (body.has("maxLease")) {
+            return Json.number(body, "maxLease");
+        }
         Matcher found = MAX_LEASE.matcher(Json.text(body, "message"));
-        return is("invalid_request") && found.lookingAt() ? Long.parseLong(found.group(1)) : 0;
+        return found.lookingAt() ? Long.parseLong(found.group(1)) : 0;
     }
 
     boolean isGone() {

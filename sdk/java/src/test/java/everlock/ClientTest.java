@@ -13,16 +13,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.google.gson.JsonObject;
 import com.sun.net.httpserver.HttpServer;
 import java.net.InetSocketAddress;
-import java.net.URI;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.Test;
@@ -78,27 +74,9 @@ class ClientTest {
 
     /** Takes a lock through a relay that replaces a text in the proxy's responses. Returns the distinct waits. */
     private static List<Long> waitsOfAnAcquire(String url, String from, String to) throws Exception {
-        var waits = new CopyOnWriteArrayList<Long>();
-        var relay = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
-        relay.createContext("/", exchange -> {
-            String body = new String(exchange.getRequestBody().readAllBytes(), UTF_8);
-            if (exchange.getRequestURI().getPath().endsWith("acquire")) {
-                waits.addIfAbsent(Json.number(Json.parse(body), "wait"));
-            }
-            var request = HttpRequest.newBuilder(URI.create(url + exchange.getRequestURI()))
-                    .header("Content-Type", "application/json").POST(HttpRequest.BodyPublishers.ofString(body));
-            var response = Servers.HTTP.sendAsync(request.build(), HttpResponse.BodyHandlers.ofString()).join();
-            try (exchange) {
-                exchange.sendResponseHeaders(response.statusCode(), 0);
-                exchange.getResponseBody().write(response.body().replace(from, to).getBytes(UTF_8));
-            }
-        });
-        relay.start();
-        try (Everlock locks = Everlock.builder().urls("http://127.0.0.1:" + relay.getAddress().getPort()).build()) {
+        try (var relay = new Relay(url, from, to); Everlock locks = relay.client()) {
             locks.mutex("a").acquire().close();
-            return waits;
-        } finally {
-            relay.stop(0);
+            return relay.acquires.stream().map(body -> Json.number(Json.parse(body), "wait")).distinct().toList();
         }
     }
 

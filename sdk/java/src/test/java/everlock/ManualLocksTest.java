@@ -84,12 +84,15 @@ class ManualLocksTest {
 
     @Test
     void aLeaseAboveTheMaximumGetsAdviceForALockThatNothingRenews() throws Exception {
-        ManualLocks manual = proxy.client().manual();
-        Duration lease = ofHours(13);
-        for (Executable call : List.<Executable>of(
-                () -> manual.acquire("long", lease), () -> manual.extend("long", "owner", lease))) {
-            String message = assertThrows(IllegalArgumentException.class, call).getMessage();
-            assertTrue(message.contains("lease is") && message.endsWith("call extend in time"), message);
+        // The proxy's own words don't matter.
+        try (var relay = new Relay(proxy.url(), "ask for less", "other")) {
+            ManualLocks manual = relay.client().manual();
+            Duration lease = ofHours(13);
+            for (Executable call : List.<Executable>of(
+                    () -> manual.acquire("long", lease), () -> manual.extend("long", "owner", lease))) {
+                String message = assertThrows(IllegalArgumentException.class, call).getMessage();
+                assertTrue(message.contains("lease is") && message.endsWith("call extend in time"), message);
+            }
         }
     }
 

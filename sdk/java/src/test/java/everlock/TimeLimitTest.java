@@ -23,6 +23,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** The time limit, in the cases that testing/scenarios does not have. Each test has names of its own. */
 class TimeLimitTest {
@@ -153,10 +154,13 @@ class TimeLimitTest {
         }
     }
 
-    @Test
-    void itWorksWithALowMaximumLease() throws Exception {
-        try (var servers = new Servers(1, "--max-lease=8s")) {
-            Everlock client = servers.proxy().client();
+    /** The field is enough, and so is the message of a proxy of 0.10.0. */
+    @ParameterizedTest
+    @ValueSource(strings = {"whole number", "maxLease"})
+    void itWorksWithALowMaximumLease(String hidden) throws Exception {
+        try (var servers = new Servers(1, "--max-lease=8s");
+                var relay = new Relay(servers.proxy().url(), hidden, "other")) {
+            Everlock client = relay.client();
             Held above = client.mutex("a").timeLimit(ofSeconds(9)).acquire(PATIENCE);
             Held below = client.mutex("b").timeLimit(ofSeconds(7)).acquire(PATIENCE);
             below.setTimeLimit(ofSeconds(11));
