@@ -2,7 +2,6 @@
 //!
 //! It needs the feature `internal`. Any release may change it, so applications must not use it.
 
-#[cfg(feature = "tracing")]
 pub mod binding;
 pub(crate) mod methods;
 pub mod prelude;

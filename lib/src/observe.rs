@@ -7,3 +7,5 @@ pub mod metrics;
 pub mod observer;
 #[cfg(feature = "tracing")]
 pub mod tracing;
+#[cfg(any(feature = "tracing", feature = "internal"))]
+pub(crate) mod warning;

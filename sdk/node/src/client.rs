@@ -9,16 +9,14 @@ use std::time::Duration;
 
 use everlock::Redlock;
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::internal::binding::{ClientSettings, Connection, File, warnings_to};
+use everlock::internal::binding::{ClientSettings, Connection, File, Warnings};
 use everlock::internal::text::read_file;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::observer::{self, Observer};
-use everlock::tracing::TracingObserver;
 use everlock_api::millis;
 use napi_derive::napi;
 use serde::Deserialize;
 use tokio::runtime::Handle;
-use tracing::Dispatch;
 
 use crate::outcome::parse;
 use crate::queue::{Event, Queue};
@@ -85,24 +83,15 @@ pub(crate) fn max_lease(redlock: &Redlock) -> Duration {
     redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE)
 }
 
-/// Writes the warnings of one client to its own subscriber.
-struct Warnings(Dispatch, TracingObserver);
+/// Passes on the events that concern the servers.
+struct OfServers<O>(O);
 
-impl Observer for Warnings {
+impl<O: Observer> Observer for OfServers<O> {
     fn event(&self, event: &observer::Event<'_>) {
-        use observer::Event::{Acquired, Attempted, Extended, LockLost, Released, Revoking};
-        // The signal of a lock tells of its loss, and a revocation is what the caller has asked for. The events of each
-        // operation are no warnings, and are too many to look at.
-        if !matches!(
-            event,
-            LockLost { .. }
-                | Revoking { .. }
-                | Attempted { .. }
-                | Acquired { .. }
-                | Extended { .. }
-                | Released { .. }
-        ) {
-            tracing::dispatcher::with_default(&self.0, || self.1.event(event));
+        use observer::Event::{LockLost, Revoking};
+        // The signal of a lock tells of its loss, and a revocation is what the caller has asked for.
+        if !matches!(event, LockLost { .. } | Revoking { .. }) {
+            self.0.event(event);
         }
     }
 }
@@ -132,7 +121,7 @@ impl Client {
         let (runtime, queue) = (runtime.clone(), Arc::clone(queue));
         let warn = move |line| queue.push(Event::Warning(number, line, SystemClock.now()));
         let new_session = move || {
-            let observer = Arc::new(Warnings(warnings_to(warn.clone()), TracingObserver::new()));
+            let observer = Arc::new(OfServers(Warnings::new(warn.clone())));
             let (settings, has_started) = (Arc::clone(&settings), Arc::clone(&has_started));
             let warn = warn.clone();
             let connection =
@@ -152,6 +141,12 @@ impl Client {
             on_new(&session.connection);
             session
         }))
+    }
+
+    /// The maximum lease, as far as the present session knows it.
+    pub(crate) fn max_lease(&self) -> Duration {
+        let known = self.session.borrow().as_ref().and_then(|it| it.connection.max_lease());
+        known.unwrap_or(LONGEST_MAX_LEASE)
     }
 
     /// Leaves the present session to the calls and locks that have it.

@@ -15,7 +15,6 @@ use napi::{Env, Result};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tracing::Dispatch;
 
 use crate::acquire::{self, duration};
 use crate::calls::Calls;
@@ -29,7 +28,7 @@ fn runtime() -> std::io::Result<Handle> {
     static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
     match &mut *RUNTIME.lock() {
         Some(runtime) => Ok(runtime.clone()),
-        none => Ok(none.insert(start_thread(Dispatch::none())?).clone()),
+        none => Ok(none.insert(start_thread()?).clone()),
     }
 }
 
@@ -172,6 +171,13 @@ impl Port {
     #[napi(catch_unwind)]
     pub fn remaining(&self, lock: u32) -> f64 {
         self.0.borrow().lock(lock).map_or(0.0, |it| it.held.remaining().as_secs_f64() * 1_000.0)
+    }
+
+    /// The milliseconds of the longest lease that the calls of a client may ask for.
+    #[napi(catch_unwind)]
+    #[allow(clippy::unused_self, reason = "JavaScript reaches the addon only through its port")]
+    pub fn max_lease(&self, client: &Client) -> u32 {
+        u32::try_from(client.max_lease().as_millis()).unwrap_or(u32::MAX)
     }
 
     /// Why a lock is lost, if it is.

@@ -124,7 +124,12 @@ describe("a client", { concurrency: 4 }, () => {
     });
     assert.deepEqual(await keysOf(client(server.url, { globalPrefix: "", apiKey }), server, "bare"), ["bare"]);
     await eventually("the proxy has left its sign", async () => (await server.command("EXISTS", "App~keys-required")) === "1");
-    await assert.rejects(isFree(client(server.url, options), "job"), { name: "ConfigurationError", message: /requires API keys.*identity: "ID"/ });
+    const warnings = [];
+    const refused = client(server.url, { ...options, onWarning: (text) => warnings.push(text) });
+    await assert.rejects(isFree(refused, "job"), { name: "ConfigurationError", message: /requires API keys.*identity: "ID"/ });
+    await eventually("the client has warned", () => warnings.some((text) => text.includes("API keys")));
+    assert.match(warnings.join("\n"), /^Redis at \S+ can't be used: a proxy on these servers requires API keys/m);
+    assert.doesNotMatch(warnings.join("\n"), /is down/);
   });
 
   test("shares locks in memory with the other clients of its thread and identity", async () => {

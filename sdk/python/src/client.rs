@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use everlock::internal::binding::{ClientSettings, Connection, File};
-use everlock::tracing::TracingObserver;
+use everlock::internal::binding::{ClientSettings, Connection, File, Warnings};
 use everlock::{ConfigError, Error, Redlock};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -15,7 +14,8 @@ use tokio::runtime::Handle;
 use crate::call::{Call, duration};
 use crate::hold::{Enclosing, Hold, Request};
 use crate::local::Local;
-use crate::manual::{Uncollected, held_by};
+use crate::log::Log;
+use crate::manual::{Uncollected, held_by, with_own_advice};
 use crate::reports::{Holder, Lock, Status};
 use crate::runtime::Runtime;
 
@@ -78,6 +78,7 @@ impl Settings {
 struct Running {
     runtime: Handle,
     connection: Arc<Connection>,
+    log: Arc<Log>,
     has_warned_of_pause: Arc<AtomicBool>,
 }
 
@@ -117,18 +118,21 @@ impl Client {
 impl Client {
     #[new]
     fn new(runtime: &Runtime, settings: &Settings) -> PyResult<Self> {
+        let log = runtime.log()?;
+        let (of_events, of_settings) = (Arc::clone(&log), Arc::clone(&log));
         let connection = Connection::new(
             Arc::clone(&settings.checked),
             Arc::clone(&settings.has_started),
-            Arc::new(TracingObserver::new()),
-            |warning| tracing::warn!("{warning}"),
+            Arc::new(Warnings::new(move |warning| of_events.write(warning))),
+            move |warning| of_settings.write(warning.to_owned()),
         );
         let (runtime, has_warned_of_pause) = (runtime.handle()?, Arc::default());
-        Ok(Self(Local::new(Running { runtime, connection, has_warned_of_pause })))
+        Ok(Self(Local::new(Running { runtime, connection, log, has_warned_of_pause })))
     }
 
     fn acquire(&self, request: &Request, wait: f64, own: Option<&Hold>) -> PyResult<Call> {
-        let (request, enclosing) = (request.clone(), own.and_then(Hold::enclosing));
+        let log = &self.0.require()?.log;
+        let (request, enclosing) = (request.clone(), own.and_then(|own| own.enclosing(log)));
         let wait = duration(wait);
         self.call_within(Some(wait), move |redlock| async move {
             tokio::select! {
@@ -141,10 +145,11 @@ impl Client {
 
     fn acquire_manually(&self, request: &Request, wait: f64) -> PyResult<Call> {
         let (request, wait) = (request.clone(), duration(wait));
-        let has_warned = Arc::clone(&self.0.require()?.has_warned_of_pause);
+        let Running { log, has_warned_of_pause, .. } = self.0.require()?;
+        let (log, has_warned) = (Arc::clone(log), Arc::clone(has_warned_of_pause));
         self.call_within(Some(wait), move |redlock| async move {
             let grant = request.grant(&redlock, wait).await?;
-            Ok(Uncollected::new(redlock, grant, &has_warned))
+            Ok(Uncollected::new(redlock, grant, &log, &has_warned))
         })
     }
 
@@ -152,7 +157,12 @@ impl Client {
     fn extend_manually(&self, name: String, owner: String, lease: f64) -> PyResult<Call> {
         let (name, owner) = held_by(name, owner)?;
         self.call(move |redlock| async move {
-            Ok(redlock.extend((&name, &owner), duration(lease)).await?.remaining().as_secs_f64())
+            let lease = duration(lease);
+            let extended = redlock.extend((&name, &owner), lease).await;
+            Ok(extended
+                .map_err(|error| with_own_advice(error, &redlock, lease))?
+                .remaining()
+                .as_secs_f64())
         })
     }
 

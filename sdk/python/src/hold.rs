@@ -18,6 +18,8 @@ use crate::call::errors::LockLost;
 use crate::call::{Call, duration};
 use crate::local::Local;
 use crate::locked;
+use crate::log::Log;
+use crate::manual::with_own_advice;
 
 /// A caller that has waited this long for a name that it holds gets a warning.
 const NESTED_AFTER: Duration = Duration::from_secs(1);
@@ -51,19 +53,20 @@ pub(crate) struct Request {
 /// A lock with the name of a request, which its caller has acquired before.
 pub(crate) struct Enclosing {
     held: Held,
+    log: Arc<Log>,
     has_warned: Arc<AtomicBool>,
 }
 
 impl Enclosing {
     /// Warns if the request lasts, and never ends.
     pub(crate) async fn watch<T>(this: Option<Self>) -> T {
-        if let Some(Self { held, has_warned }) = this {
+        if let Some(Self { held, log, has_warned }) = this {
             tokio::time::sleep(NESTED_AFTER).await;
             if held.is_valid() && !has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
+                log.write(format!(
                     "'{}': this thread or task has the lock, and may wait for itself. Locks are not reentrant: remove the inner one, or set wait",
                     held.resource().as_str().escape_debug()
-                );
+                ));
             }
         }
         std::future::pending().await
@@ -85,10 +88,12 @@ impl Request {
     /// Acquires its lock without a guard.
     pub(crate) async fn grant(mut self, redlock: &Redlock, wait: Duration) -> Result<Grant, Error> {
         self.spec.wait = Wait::up_to(wait);
+        let lease = self.spec.lease;
         redlock
             .acquire_tentatively(self.locks, self.spec, CallState::default())
             .await
             .map(Tentative::take)
+            .map_err(|error| with_own_advice(error, redlock, lease))
     }
 }
 
@@ -204,9 +209,13 @@ impl Hold {
         }
     }
 
-    pub(crate) fn enclosing(&self) -> Option<Enclosing> {
+    pub(crate) fn enclosing(&self, log: &Arc<Log>) -> Option<Enclosing> {
         let Guarded { held, has_warned, .. } = self.guarded.get()?;
-        Some(Enclosing { held: held.clone(), has_warned: Arc::clone(has_warned) })
+        Some(Enclosing {
+            held: held.clone(),
+            log: Arc::clone(log),
+            has_warned: Arc::clone(has_warned),
+        })
     }
 
     /// Releases in the background a lock under which no work has run, so that it does not stay for its minimum hold.

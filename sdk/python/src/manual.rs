@@ -1,13 +1,31 @@
 //! The calls for a lock that one process takes and another releases. Nothing renews it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use everlock::internal::MIN_LEASE;
 use everlock::internal::prelude::*;
-use everlock::{Grant, OwnerId, Redlock, Resource};
+use everlock::{ConfigError, Error, Grant, OwnerId, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 use tokio::runtime::Handle;
+
+use crate::log::Log;
+
+/// Replaces the library's advice for a lease above the maximum, which is meant for locks that are renewed.
+pub(crate) fn with_own_advice(mut error: Error, redlock: &Redlock, lease: Duration) -> Error {
+    if let Error::Config(ConfigError::OutOfBounds { bounds, .. }) = &mut error
+        && let Some(most) = redlock.max_lease().filter(|most| lease > *most)
+    {
+        *bounds = format!(
+            "{} to {} ms; nothing renews a manual lock, so ask for less, and call extend in time",
+            MIN_LEASE.as_millis(),
+            most.as_millis()
+        );
+    }
+    error
+}
 
 /// A lock whose owner id Python has not collected yet. Nobody else could release it, so dropping it does.
 pub(crate) struct Uncollected {
@@ -17,13 +35,13 @@ pub(crate) struct Uncollected {
 }
 
 impl Uncollected {
-    pub(crate) fn new(redlock: Redlock, grant: Grant, has_warned: &AtomicBool) -> Self {
+    pub(crate) fn new(redlock: Redlock, grant: Grant, log: &Log, has_warned: &AtomicBool) -> Self {
         let has_short_pause = redlock.renew_within(grant.remaining()).is_some();
         if has_short_pause && !has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
+            log.write(format!(
                 "'{}': the server has a short pause, and nothing renews a manual lock. If the server loses its data, the lock can get a second holder. Remove pause from the server's URL, or use a lock that is renewed",
                 grant.resource().as_str().escape_debug()
-            );
+            ));
         }
         Self { grant: Some(grant), redlock, runtime: Handle::current() }
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use everlock::internal::binding::{start_thread, warnings_to};
+use everlock::internal::binding::start_thread;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
@@ -32,15 +32,17 @@ impl Runtime {
     pub(crate) fn handle(&self) -> PyResult<Handle> {
         Ok(self.0.require()?.handle.clone())
     }
+
+    pub(crate) fn log(&self) -> PyResult<Arc<Log>> {
+        Ok(Arc::clone(&self.0.require()?.log))
+    }
 }
 
 #[pymethods]
 impl Runtime {
     #[new]
     fn new() -> PyResult<Self> {
-        let log = Arc::<Log>::default();
-        let own = Arc::clone(&log);
-        let handle = start_thread(warnings_to(move |line| own.write(line)))?;
+        let (handle, log) = (start_thread()?, Arc::default());
         Ok(Self(Local::new(Thread { handle, log, pause: Mutex::default() })))
     }
 

@@ -51,13 +51,15 @@ def proxy_with_keys(nodes: list[Server]):
         yield
 
 
-def test_a_proxy_with_api_keys_calls_for_an_identity() -> None:
+def test_a_proxy_with_api_keys_calls_for_an_identity(caplog: pytest.LogCaptureFixture) -> None:
     with cluster() as nodes, proxy_with_keys(nodes):
         assert key_of(nodes, "order", "?identity=shop") == "Evermind:shop:order"
         with pytest.raises(ValueError, match="two identities"):
             key_of(nodes, "order", "?identity=shop", identity="other")
         with pytest.raises(ConfigurationError, match="requires API keys") as refusal:
             key_of(nodes, "order")
+        for line in until(lambda: [line for line in caplog.messages if "requires API keys" in line]):
+            assert "can't be used" in line and "is down" not in line
         assert keys_by_advice(nodes, "order", refusal.value) == ["Evermind:anonymous:order", "Evermind:ID:order"]
 
 

@@ -18,7 +18,7 @@ const DRAIN_WITHIN: Duration = Duration::from_secs(2);
 
 type Warn = Box<dyn Fn(&str) + Send + Sync>;
 
-/// A client in one process. Its methods must run on the library's thread.
+/// A client in one process. Its asynchronous methods must run on the library's thread.
 pub struct Connection {
     settings: Arc<ClientSettings>,
     has_started: Arc<AtomicBool>,
@@ -44,6 +44,11 @@ impl Connection {
     pub fn patience_for(&self, wait: Duration) -> Duration {
         let patience = self.settings.patience.unwrap_or_default();
         if wait.is_zero() { patience } else { patience.min(wait) }
+    }
+
+    /// The maximum lease, if the client has connected and knows it.
+    pub fn max_lease(&self) -> Option<Duration> {
+        self.redlock.get()?.max_lease()
     }
 
     /// Connects, unless it has done so before. While a Redis Cluster is out of reach, it tries `within` this time.

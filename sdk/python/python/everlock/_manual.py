@@ -151,8 +151,3 @@ class ManualLocks:
             name_ended_wait(error, "wait", end)
             error.args = (f"{self._key_of(name)!r}: {error}",)
             raise
-        except ValueError as error:
-            problem, is_too_long, _ = str(error).partition("; ask for less")
-            if is_too_long:
-                error.args = (f"{problem}; nothing renews a manual lock, so ask for less, and call extend in time",)
-            raise
