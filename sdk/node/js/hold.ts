@@ -10,6 +10,7 @@
 import { AsyncResource } from "node:async_hooks";
 import { untilAborted } from "../../typescript/src/clock.js";
 import { EverlockError, InvalidRequestError, type LockLostError, NotHeldError, UnavailableError } from "../../typescript/src/errors.js";
+import { READERS } from "../../typescript/src/kinds.js";
 import { describe } from "../../typescript/src/names.js";
 import { endsWithin } from "../../typescript/src/operations.js";
 import type { Releases } from "../../typescript/src/releases.js";
@@ -21,8 +22,6 @@ import { errorOf } from "./errors.js";
 import type { Change, LossCause } from "./native.js";
 import { type Holder, type Outcome, type Port, port } from "./port.js";
 
-/** The number of permits in the `config` of a reader. */
-export const READERS = 10_000;
 const GONE: ReadonlySet<string> = new Set(["not_held", "held_by_another", "revoked", "not_a_lock"]);
 
 const REASONS: Readonly<Record<LossCause, string>> = {

@@ -23,6 +23,7 @@ export interface NativePort {
   cancel(number: number): void;
   collect(): string;
   remaining(lock: number): number;
+  maxLease(client: NativeClient): number;
   loss(lock: number): LossCause | null;
   disown(lock: number): void;
 }

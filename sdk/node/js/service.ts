@@ -1,6 +1,8 @@
 /** The operations of a client on the addon. Their requests and responses are those of the HTTP API. */
 
 import { untilAborted } from "../../typescript/src/clock.js";
+import { READERS } from "../../typescript/src/kinds.js";
+import { Limits } from "../../typescript/src/limits.js";
 import type { ListResponse, RevokeResponse } from "../../typescript/src/listing.js";
 import { isGiven, namesOf, ownerOf } from "../../typescript/src/names.js";
 import { checkFinite, heldLock, stepOf } from "../../typescript/src/operations.js";
@@ -10,7 +12,7 @@ import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock, LockOptio
 import { longestWaitOf } from "../../typescript/src/waiting.js";
 import type { Warnings } from "../../typescript/src/warnings.js";
 import { bodyOf } from "./errors.js";
-import { NativeHold, READERS, type Source } from "./hold.js";
+import { NativeHold, type Source } from "./hold.js";
 import type { NativeClient, Operation } from "./native.js";
 import { FOREVER } from "./options.js";
 import { type Call, type Outcome, port } from "./port.js";
@@ -76,6 +78,7 @@ export function nativeService(settings: Settings): Service {
   }
 
   return {
+    check: (options, uuid) => new Limits(prefix, port().native.maxLease(client), Infinity).acquire(options, uuid),
     acquire: async (options) => grantOf(await wait("acquire", options), options, prefix),
     hold,
     extend(options) {

@@ -10,6 +10,7 @@ import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError }
 import { withEvents } from "./events.js";
 import { globalFetch } from "./global-fetch.js";
 import { callHook, checkHook } from "./hooks.js";
+import { Limits } from "./limits.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { describe, isGiven, ownerOf, quoted } from "./names.js";
@@ -354,7 +355,9 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
   const target = { endpoints, transport: transportOf(options) };
   checkPrefixVariable(options);
   const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
+  const limits = new Limits(prefixOf(options));
   return {
+    check: (request, uuid) => limits.acquire(request, uuid),
     acquire: async (request) => (await operations.acquire(request, ownerOf(request))).body,
     hold: (request, note, onReleaseFailure) => acquireHold(operations, request, ownerOf(request, note), onReleaseFailure),
     extend: async (request) => (await operations.extend(request)).body,

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ContendedError, FakeEverlock, type Fetch, type Lock, LockLostError, type LockOptions, UnavailableError } from "@everlock/client";
-import { Everlock, endpointOf, httpTest } from "./client.js";
+import { Everlock, endpointOf, httpTest, isHttp } from "./client.js";
 import { eventually, isFree, singleProxy } from "./servers.js";
 
 const LONG = 120_000;
@@ -87,6 +87,38 @@ onBoth("other keys, other owners and calls that send nothing leave a lock alone"
   assert.deepEqual([lock.signal.aborted, await isOpen(everlock, "k")], [false, true]);
 });
 
+const INVALID: readonly Partial<LockOptions>[] = [
+  { lease: 1 },
+  { lease: 604_800_001 },
+  { lease: NaN },
+  { wait: -1 },
+  { retryAttempts: 0.5 },
+  { permits: 0 },
+  { permits: 2, take: 3 },
+  { permits: 2, shared: true },
+  { also: ["other"], fifo: true },
+  { also: [""] },
+  { minHold: 1e10 },
+];
+
+for (const method of ["lock", "acquire"] as const) {
+  onBoth(`an invalid call of ${method} takes nothing over`, async (everlock, options) => {
+    const earlier = await everlock.lock(options);
+    // Only the addon knows the maximum lease of its servers, which is five minutes here.
+    const mistakes = isHttp ? INVALID : [...INVALID, { lease: 300_001 }, { shared: true, minHold: 300_001 }];
+    const calls = mistakes.map((mistake) => everlock[method]({ ...options, uuid: earlier.uuid, ...mistake }));
+    await Promise.all(calls.map((call) => assert.rejects(call, { name: "InvalidRequestError", code: "invalid_request" })));
+    assert.deepEqual([earlier.isHeld, await isOpen(everlock, "k")], [true, false]);
+    await earlier.release();
+    assert.ok(await isOpen(everlock, "k"));
+  });
+}
+
+onBoth("a call at the limits takes over", async (everlock, options) => {
+  const earlier = await everlock.lock(options);
+  await assertTakenOver(everlock, earlier, await everlock.lock({ ...options, uuid: earlier.uuid, lease: 300_000, wait: Infinity }));
+});
+
 onBoth("a nested withLock ends the outer lock before it frees the key", async (everlock, options) => {
   const outer = everlock.withLock(options, async (lock) => {
     await everlock.withLock({ ...options, uuid: lock.uuid }, () => assertLost(lock));
@@ -99,7 +131,8 @@ onBoth("a nested withLock ends the outer lock before it frees the key", async (e
 onBoth("a listener that releases the lost lock frees nothing", async (everlock, options) => {
   const earlier = await everlock.lock(options);
   earlier.signal.addEventListener("abort", () => void earlier.release().catch(() => {}));
-  await assert.rejects(everlock.lock({ ...options, uuid: earlier.uuid, lease: 1 }), { code: "invalid_request" });
+  // The loss also ends the later call, before that sends anything.
+  await assert.rejects(everlock.lock({ ...options, uuid: earlier.uuid, signal: earlier.signal }), LockLostError);
   await everlock.settled();
   assertLost(earlier);
   assert.equal(await isOpen(everlock, "k"), false);

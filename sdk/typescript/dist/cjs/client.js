@@ -13,6 +13,7 @@ const errors_js_1 = require("./errors.js");
 const events_js_1 = require("./events.js");
 const global_fetch_js_1 = require("./global-fetch.js");
 const hooks_js_1 = require("./hooks.js");
+const limits_js_1 = require("./limits.js");
 const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
 const node_http_js_1 = require("./node-http.js");
@@ -288,7 +289,9 @@ function proxyService(options, warnings) {
     const target = { endpoints, transport: transportOf(options) };
     (0, prefix_js_1.checkPrefixVariable)(options);
     const operations = new operations_js_1.Operations(target, policy, timeoutMs, (0, prefix_js_1.prefixOf)(options), warnings);
+    const limits = new limits_js_1.Limits((0, prefix_js_1.prefixOf)(options));
     return {
+        check: (request, uuid) => limits.acquire(request, uuid),
         acquire: async (request) => (await operations.acquire(request, (0, names_js_1.ownerOf)(request))).body,
         hold: (request, note, onReleaseFailure) => (0, acquiring_js_1.acquireHold)(operations, request, (0, names_js_1.ownerOf)(request, note), onReleaseFailure),
         extend: async (request) => (await operations.extend(request)).body,

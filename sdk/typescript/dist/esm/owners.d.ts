@@ -6,6 +6,7 @@
  *
  * Invariants:
  * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent. After an upgrade, it is lost at the grant.
+ * - A call that fails the check of its service takes nothing over.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 import type { Acquisition, Service } from "./service.js";

@@ -6,6 +6,7 @@
  *
  * Invariants:
  * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent. After an upgrade, it is lost at the grant.
+ * - A call that fails the check of its service takes nothing over.
  * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
  */
 import { ByName } from "./by-name.js";
@@ -16,16 +17,23 @@ const TAKEN_OVER = "a later call of this client has asked for it with the same u
 const RELEASED = "it was released with its uuid";
 /** The same operations, with the invariants of this file. */
 export function withOneLockPerOwner(service, claims) {
+    function takenOverBy(options) {
+        const earlier = claims.before(options);
+        if (earlier.length > 0) {
+            service.check(options, ownerOf(options));
+        }
+        return earlier;
+    }
     return {
         ...service,
-        acquire: (options) => takingOver(claims.before(options), options, () => service.acquire(options)),
+        acquire: async (options) => takingOver(takenOverBy(options), options, () => service.acquire(options)),
         async hold(options, defaultNote, onReleaseFailure) {
             if (!isGiven(options.uuid)) {
                 // No other call can have a new uuid before its grant.
                 const hold = await service.hold(options, defaultNote, onReleaseFailure);
                 return claims.grant(claims.add(options, hold.term.grant.config.uuid), hold);
             }
-            const earlier = claims.before(options);
+            const earlier = takenOverBy(options);
             const claim = claims.add(options, ownerOf(options));
             try {
                 return await takingOver(earlier, options, async () => claims.grant(claim, await service.hold(options, defaultNote, onReleaseFailure)));

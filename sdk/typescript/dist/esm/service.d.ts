@@ -8,6 +8,8 @@ export declare const SERVICE: unique symbol;
 export type OnReleaseFailure = ((error: EverlockError) => void) | undefined;
 /** The operations of a client, after it has checked their options. All failures are errors, also with `softFail`. */
 export interface Service {
+    /** Throws an `InvalidRequestError` if it is known without a request that this acquire would be refused as invalid. */
+    check(options: AcquireOptions, uuid: string): void;
     acquire(options: AcquireOptions): Promise<Acquired>;
     /** `defaultNote` is for a lock whose options have neither a `note` nor a `uuid`. */
     hold(options: LockOptions, defaultNote: string | undefined, onReleaseFailure: OnReleaseFailure): Promise<Acquisition>;

@@ -2,13 +2,11 @@
 
 import { DEFAULT_LEASE } from "../default-lease.js";
 import type { ErrorCode, EverlockError } from "../errors.js";
+import { hasLeaseAsMinimum, permitsOf } from "../kinds.js";
 import { isGiven } from "../names.js";
 import { heldBy } from "../response.js";
 import type { AcquireConfig, AcquireOptions, Acquired } from "../types.js";
 import type { Holders } from "./table.js";
-
-/** The number of permits that stands for a read lock. */
-export const READERS = 10_000;
 
 const STATUSES: Readonly<Record<string, number>> = { invalid_request: 400, not_held: 404, unavailable: 503 };
 
@@ -23,16 +21,6 @@ export function refusal(
   const which = key === undefined ? "" : ` (key ${JSON.stringify(String(key))})`;
   const body = { code, message: reason + which, ...fields };
   return new kind(code, (heldBy(body) ?? reason) + which, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body });
-}
-
-/** The permits that a request allows. Undefined if it holds the lock alone. */
-export function permitsOf({ shared, upgradable, downgrade, permits }: AcquireOptions): number | undefined {
-  return shared || upgradable || downgrade ? READERS : permits ?? undefined;
-}
-
-/** Whether only the lease keeps the minimum hold of this request. */
-export function hasLeaseAsMinimum(options: AcquireOptions): boolean {
-  return permitsOf(options) !== undefined || options.exclusive === true;
 }
 
 /** Whether `leaseUpTo` has an effect on this request. */

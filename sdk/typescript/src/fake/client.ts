@@ -6,7 +6,6 @@ import { checkNames } from "../names.js";
 import { prefixOf } from "../prefix.js";
 import { SERVICE } from "../service.js";
 import type { ClientOptions } from "../types.js";
-import { Limits } from "./limits.js";
 import { serviceOf } from "./service.js";
 import { Table } from "./table.js";
 
@@ -28,7 +27,7 @@ export class FakeEverlock extends Everlock {
   /** Of the options, only `prefix`, `processNote`, `onEvent`, `onWarning` and `onReleaseFailure` have an effect. */
   constructor(options: Partial<ClientOptions> = {}) {
     const table = new Table();
-    const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, new Limits(prefixOf(options))) };
+    const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, prefixOf(options)) };
     super(own);
     this.#table = table;
   }

@@ -4,11 +4,11 @@
  */
 
 import { type EverlockError, NotHeldError } from "../errors.js";
+import type { Limits } from "../limits.js";
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import { checkTimeLimit, unconfirmed } from "../time-limit.js";
 import type { Abortable, AcquireOptions, LockOptions } from "../types.js";
 import { grantOf } from "./answers.js";
-import type { Limits } from "./limits.js";
 import { type Holder, type Holders, type Table, tell } from "./table.js";
 
 /** What a `Lock` of the test double refers to. */

@@ -1,22 +1,27 @@
 /** Answers the operations of a client from the table of the test double. */
 
 import { EverlockError, InvalidRequestError, NotHeldError } from "../errors.js";
+import { READERS, permitsOf } from "../kinds.js";
+import { Limits } from "../limits.js";
 import type { ListedHolder, ListedLock } from "../listing.js";
 import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
 import type { Service } from "../service.js";
 import type { ExtendOptions, Extended, ReleaseOptions, StatusResponse } from "../types.js";
-import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
+import { grantOf, leaseOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
-import { type Limits, MAX_LEASE } from "./limits.js";
 import { type Holder, type Table, checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
 
+/** The highest maximum lease that new servers can get, 12 hours. */
+const MAX_LEASE = 43_200_000;
 /** The holder of a key that the test has made busy. */
 const STRANGER: ListedHolder = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
 
 /** The operations on a table. */
-export function serviceOf(table: Table, limits: Limits): Service {
+export function serviceOf(table: Table, prefix: string): Service {
+  const limits = new Limits(prefix, MAX_LEASE);
   return {
+    check: (options, uuid) => limits.acquire(options, uuid),
     async acquire(options) {
       const uuid = ownerOf(options);
       limits.acquire(options, uuid);

@@ -6,11 +6,12 @@
 
 import { MAX_DELAY, timer } from "../clock.js";
 import { ContendedError, type EverlockError, NotHeldError, UnavailableError } from "../errors.js";
+import { permitsOf } from "../kinds.js";
 import { stepOf } from "../operations.js";
 import { REACHED, lossOf } from "../time-limit.js";
 import type { AcquireOptions, HeldLock } from "../types.js";
 import { longestWaitOf } from "../waiting.js";
-import { configOf, leaseOf, permitsOf, refusal } from "./answers.js";
+import { configOf, leaseOf, refusal } from "./answers.js";
 
 /** Real tokens and steps are about the microseconds since 1970, and have gaps. */
 const FIRST_NUMBER = 1_800_000_000_000_000;

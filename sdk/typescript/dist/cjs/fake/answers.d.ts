@@ -2,17 +2,11 @@
 import type { ErrorCode, EverlockError } from "../errors.js";
 import type { AcquireConfig, AcquireOptions, Acquired } from "../types.js";
 import type { Holders } from "./table.js";
-/** The number of permits that stands for a read lock. */
-export declare const READERS = 10000;
 /** An error with a body, which `softFail` returns. */
 export declare function refusal(kind: typeof EverlockError, code: ErrorCode, reason: string, key?: string, fields?: {
     readonly retryAfter?: number;
     readonly [field: string]: unknown;
 }): EverlockError;
-/** The permits that a request allows. Undefined if it holds the lock alone. */
-export declare function permitsOf({ shared, upgradable, downgrade, permits }: AcquireOptions): number | undefined;
-/** Whether only the lease keeps the minimum hold of this request. */
-export declare function hasLeaseAsMinimum(options: AcquireOptions): boolean;
 /** The lease of a request, without its minimum hold. The default for renewed locks is that of a proxy with `--dev`. */
 export declare function leaseOf(options: AcquireOptions): number;
 /** The options with their defaults. */

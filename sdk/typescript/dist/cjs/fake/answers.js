@@ -1,18 +1,14 @@
 "use strict";
 /** The grants and errors of the test double, with the fields that a proxy sends. */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.READERS = void 0;
 exports.refusal = refusal;
-exports.permitsOf = permitsOf;
-exports.hasLeaseAsMinimum = hasLeaseAsMinimum;
 exports.leaseOf = leaseOf;
 exports.configOf = configOf;
 exports.grantOf = grantOf;
 const default_lease_js_1 = require("../default-lease.js");
+const kinds_js_1 = require("../kinds.js");
 const names_js_1 = require("../names.js");
 const response_js_1 = require("../response.js");
-/** The number of permits that stands for a read lock. */
-exports.READERS = 10_000;
 const STATUSES = { invalid_request: 400, not_held: 404, unavailable: 503 };
 /** An error with a body, which `softFail` returns. */
 function refusal(kind, code, reason, key, fields = {}) {
@@ -20,17 +16,9 @@ function refusal(kind, code, reason, key, fields = {}) {
     const body = { code, message: reason + which, ...fields };
     return new kind(code, ((0, response_js_1.heldBy)(body) ?? reason) + which, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body });
 }
-/** The permits that a request allows. Undefined if it holds the lock alone. */
-function permitsOf({ shared, upgradable, downgrade, permits }) {
-    return shared || upgradable || downgrade ? exports.READERS : permits ?? undefined;
-}
-/** Whether only the lease keeps the minimum hold of this request. */
-function hasLeaseAsMinimum(options) {
-    return permitsOf(options) !== undefined || options.exclusive === true;
-}
 /** Whether `leaseUpTo` has an effect on this request. */
 function mayRaiseLease(options) {
-    return (0, names_js_1.isGiven)(options.leaseUpTo) && !(options.minHold && hasLeaseAsMinimum(options));
+    return (0, names_js_1.isGiven)(options.leaseUpTo) && !(options.minHold && (0, kinds_js_1.hasLeaseAsMinimum)(options));
 }
 /** The lease of a request, without its minimum hold. The default for renewed locks is that of a proxy with `--dev`. */
 function leaseOf(options) {
@@ -40,18 +28,18 @@ function leaseOf(options) {
 /** The options with their defaults. */
 function configOf(options, uuid) {
     const { key, also, take, exclusive, wait } = options;
-    const [permits, minHold] = [permitsOf(options), options.minHold ?? 0];
+    const [permits, minHold] = [(0, kinds_js_1.permitsOf)(options), options.minHold ?? 0];
     const retryAttempts = options.retryAttempts ?? ((0, names_js_1.isGiven)(wait) ? undefined : 10);
     return {
         key,
         uuid,
-        lease: Math.max(leaseOf(options), hasLeaseAsMinimum(options) ? minHold : 0),
+        lease: Math.max(leaseOf(options), (0, kinds_js_1.hasLeaseAsMinimum)(options) ? minHold : 0),
         retryDelay: options.retryDelay ?? 500,
         retryJitter: options.retryJitter ?? 0,
         fifo: options.fifo ?? false,
         ...Object.fromEntries(Object.entries({ also, permits, take, wait, retryAttempts }).filter(([, value]) => (0, names_js_1.isGiven)(value))),
         ...(exclusive && { exclusive }),
-        ...(minHold > 0 && !hasLeaseAsMinimum(options) && { minHold }),
+        ...(minHold > 0 && !(0, kinds_js_1.hasLeaseAsMinimum)(options) && { minHold }),
     };
 }
 /** The result of the acquire that has made these holders. */

@@ -7,7 +7,6 @@ const client_js_1 = require("../client.js");
 const names_js_1 = require("../names.js");
 const prefix_js_1 = require("../prefix.js");
 const service_js_1 = require("../service.js");
-const limits_js_1 = require("./limits.js");
 const service_js_2 = require("./service.js");
 const table_js_1 = require("./table.js");
 /**
@@ -27,7 +26,7 @@ class FakeEverlock extends client_js_1.Everlock {
     /** Of the options, only `prefix`, `processNote`, `onEvent`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options = {}) {
         const table = new table_js_1.Table();
-        const own = { ...options, endpoint: "", [service_js_1.SERVICE]: (0, service_js_2.serviceOf)(table, new limits_js_1.Limits((0, prefix_js_1.prefixOf)(options))) };
+        const own = { ...options, endpoint: "", [service_js_1.SERVICE]: (0, service_js_2.serviceOf)(table, (0, prefix_js_1.prefixOf)(options)) };
         super(own);
         this.#table = table;
     }

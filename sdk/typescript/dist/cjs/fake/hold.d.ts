@@ -2,9 +2,9 @@
  * An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`
  * or at the time limit.
  */
+import type { Limits } from "../limits.js";
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import type { Abortable, AcquireOptions, LockOptions } from "../types.js";
-import type { Limits } from "./limits.js";
 import { type Holders, type Table } from "./table.js";
 /** What a `Lock` of the test double refers to. */
 export declare class FakeHold implements Acquisition {

@@ -1,6 +1,5 @@
 /** Answers the operations of a client from the table of the test double. */
 import type { Service } from "../service.js";
-import { type Limits } from "./limits.js";
 import { type Table } from "./table.js";
 /** The operations on a table. */
-export declare function serviceOf(table: Table, limits: Limits): Service;
+export declare function serviceOf(table: Table, prefix: string): Service;

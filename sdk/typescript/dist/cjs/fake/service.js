@@ -3,17 +3,22 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.serviceOf = serviceOf;
 const errors_js_1 = require("../errors.js");
+const kinds_js_1 = require("../kinds.js");
+const limits_js_1 = require("../limits.js");
 const names_js_1 = require("../names.js");
 const operations_js_1 = require("../operations.js");
 const answers_js_1 = require("./answers.js");
 const hold_js_1 = require("./hold.js");
-const limits_js_1 = require("./limits.js");
 const table_js_1 = require("./table.js");
+/** The highest maximum lease that new servers can get, 12 hours. */
+const MAX_LEASE = 43_200_000;
 /** The holder of a key that the test has made busy. */
 const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
 /** The operations on a table. */
-function serviceOf(table, limits) {
+function serviceOf(table, prefix) {
+    const limits = new limits_js_1.Limits(prefix, MAX_LEASE);
     return {
+        check: (options, uuid) => limits.acquire(options, uuid),
         async acquire(options) {
             const uuid = (0, names_js_1.ownerOf)(options);
             limits.acquire(options, uuid);
@@ -80,7 +85,7 @@ function extend(table, options) {
     });
     (0, table_js_1.checkUnrevoked)(holders);
     const { extendBy } = options;
-    if (extendBy !== undefined && holders.some((holder) => (0, table_js_1.remainingOf)(holder) + extendBy > limits_js_1.MAX_LEASE)) {
+    if (extendBy !== undefined && holders.some((holder) => (0, table_js_1.remainingOf)(holder) + extendBy > MAX_LEASE)) {
         const reason = "extendBy and the remaining lease exceed the maximum lease. The lock is still held: extend it with lease";
         throw (0, answers_js_1.refusal)(errors_js_1.InvalidRequestError, "invalid_request", reason, options.key);
     }
@@ -134,7 +139,7 @@ function statusOf(table, key) {
         ...(table.waiters(key).length > 0 && { waiters: table.waiters(key).length }),
         permitsHeld: holders.length,
         ...(holders.length > 0 && { holders }),
-        ...(holders.length > 0 && table.waiters(key).some((waiter) => (0, answers_js_1.permitsOf)(waiter) === undefined) && { writersWaiting: 1 }),
+        ...(holders.length > 0 && table.waiters(key).some((waiter) => (0, kinds_js_1.permitsOf)(waiter) === undefined) && { writersWaiting: 1 }),
         ...(writer?.isRevoked && { revoked: true }),
         ...(writer?.isFinished && { finished: true }),
     };
@@ -148,5 +153,5 @@ function kindOf(holder) {
     if (holder?.permits === undefined) {
         return holder?.isFinished ? "finished" : "exclusive";
     }
-    return holder.permits === answers_js_1.READERS ? "shared" : "permits";
+    return holder.permits === kinds_js_1.READERS ? "shared" : "permits";
 }

@@ -13,6 +13,7 @@ exports.checkUnrevoked = checkUnrevoked;
 exports.tell = tell;
 const clock_js_1 = require("../clock.js");
 const errors_js_1 = require("../errors.js");
+const kinds_js_1 = require("../kinds.js");
 const operations_js_1 = require("../operations.js");
 const time_limit_js_1 = require("../time-limit.js");
 const waiting_js_1 = require("../waiting.js");
@@ -179,13 +180,13 @@ class Table {
         const present = this.#present(keysOf(options));
         const first = present.reduce((one, other) => (one && remainingOf(one) <= remainingOf(other) ? one : other), present[0]);
         // A writer learns nothing about the readers or permits in its way.
-        const holder = first && (first.permits === undefined || (0, answers_js_1.permitsOf)(options) !== undefined) && noteOf(first);
+        const holder = first && (first.permits === undefined || (0, kinds_js_1.permitsOf)(options) !== undefined) && noteOf(first);
         const blocker = first && { retryAfter: remainingOf(first), ...(holder && { holder }) };
         const fields = { config: (0, answers_js_1.configOf)(options, uuid), lockAcquisitionAttempts: 1, ...blocker };
         return (0, answers_js_1.refusal)(errors_js_1.ContendedError, "contended", "the lock is busy", options.key, fields);
     }
     #grant(options, uuid, lost, waiter) {
-        const [keys, permits] = [keysOf(options), (0, answers_js_1.permitsOf)(options)];
+        const [keys, permits] = [keysOf(options), (0, kinds_js_1.permitsOf)(options)];
         const present = this.#present(keys);
         const own = ownAmong(present, options, uuid);
         const others = present.filter((holder) => !own.includes(holder));
@@ -223,7 +224,7 @@ class Table {
             if (other === waiter) {
                 break;
             }
-            const reserves = isHeld && ((0, answers_js_1.permitsOf)(earlier) === undefined || (earlier.take ?? 1) > 1);
+            const reserves = isHeld && ((0, kinds_js_1.permitsOf)(earlier) === undefined || (earlier.take ?? 1) > 1);
             if (keysOf(earlier).includes(String(options.key)) && (reserves || (earlier.fifo && options.fifo))) {
                 return false;
             }
@@ -255,7 +256,7 @@ function ownAmong(present, options, uuid) {
     if ((upgrade && !all[0]?.isUpgradable) || (downgrade && all.length === 0)) {
         throw (0, answers_js_1.refusal)(errors_js_1.NotHeldError, "not_held", `this owner has no ${upgrade ? "upgradable " : ""}lock to convert`, options.key);
     }
-    return all.filter(({ permits }) => upgrade || downgrade || (permits === undefined) === ((0, answers_js_1.permitsOf)(options) === undefined));
+    return all.filter(({ permits }) => upgrade || downgrade || (permits === undefined) === ((0, kinds_js_1.permitsOf)(options) === undefined));
 }
 /** The permits that a request gets beside other holders: none for a writer, and `undefined` if it must wait. */
 function freePermits(others, permits, take) {

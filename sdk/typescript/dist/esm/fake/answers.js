@@ -1,23 +1,14 @@
 /** The grants and errors of the test double, with the fields that a proxy sends. */
 import { DEFAULT_LEASE } from "../default-lease.js";
+import { hasLeaseAsMinimum, permitsOf } from "../kinds.js";
 import { isGiven } from "../names.js";
 import { heldBy } from "../response.js";
-/** The number of permits that stands for a read lock. */
-export const READERS = 10_000;
 const STATUSES = { invalid_request: 400, not_held: 404, unavailable: 503 };
 /** An error with a body, which `softFail` returns. */
 export function refusal(kind, code, reason, key, fields = {}) {
     const which = key === undefined ? "" : ` (key ${JSON.stringify(String(key))})`;
     const body = { code, message: reason + which, ...fields };
     return new kind(code, (heldBy(body) ?? reason) + which, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body });
-}
-/** The permits that a request allows. Undefined if it holds the lock alone. */
-export function permitsOf({ shared, upgradable, downgrade, permits }) {
-    return shared || upgradable || downgrade ? READERS : permits ?? undefined;
-}
-/** Whether only the lease keeps the minimum hold of this request. */
-export function hasLeaseAsMinimum(options) {
-    return permitsOf(options) !== undefined || options.exclusive === true;
 }
 /** Whether `leaseUpTo` has an effect on this request. */
 function mayRaiseLease(options) {

@@ -4,7 +4,6 @@ import { Everlock } from "../client.js";
 import { checkNames } from "../names.js";
 import { prefixOf } from "../prefix.js";
 import { SERVICE } from "../service.js";
-import { Limits } from "./limits.js";
 import { serviceOf } from "./service.js";
 import { Table } from "./table.js";
 /**
@@ -24,7 +23,7 @@ export class FakeEverlock extends Everlock {
     /** Of the options, only `prefix`, `processNote`, `onEvent`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options = {}) {
         const table = new Table();
-        const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, new Limits(prefixOf(options))) };
+        const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, prefixOf(options)) };
         super(own);
         this.#table = table;
     }

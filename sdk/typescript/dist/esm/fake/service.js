@@ -1,16 +1,21 @@
 /** Answers the operations of a client from the table of the test double. */
 import { EverlockError, InvalidRequestError, NotHeldError } from "../errors.js";
+import { READERS, permitsOf } from "../kinds.js";
+import { Limits } from "../limits.js";
 import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
-import { READERS, grantOf, leaseOf, permitsOf, refusal } from "./answers.js";
+import { grantOf, leaseOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
-import { MAX_LEASE } from "./limits.js";
 import { checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
+/** The highest maximum lease that new servers can get, 12 hours. */
+const MAX_LEASE = 43_200_000;
 /** The holder of a key that the test has made busy. */
 const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
 /** The operations on a table. */
-export function serviceOf(table, limits) {
+export function serviceOf(table, prefix) {
+    const limits = new Limits(prefix, MAX_LEASE);
     return {
+        check: (options, uuid) => limits.acquire(options, uuid),
         async acquire(options) {
             const uuid = ownerOf(options);
             limits.acquire(options, uuid);

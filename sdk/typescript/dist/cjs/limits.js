@@ -1,15 +1,21 @@
-/** Refuses the requests that every proxy refuses, whatever its settings. Times are in milliseconds. */
-import { LONGEST_LEASE } from "../default-lease.js";
-import { InvalidRequestError } from "../errors.js";
-import { describe, isGiven } from "../names.js";
-import { stepOf } from "../operations.js";
-import { longestWaitOf } from "../waiting.js";
-import { READERS, hasLeaseAsMinimum, permitsOf, refusal } from "./answers.js";
+"use strict";
+/**
+ * Refuses the requests that a proxy refuses, without asking one. Times are in milliseconds.
+ *
+ * Invariant: it accepts each request that a proxy with the same maximum lease and wait accepts.
+ */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Limits = void 0;
+const default_lease_js_1 = require("./default-lease.js");
+const errors_js_1 = require("./errors.js");
+const kinds_js_1 = require("./kinds.js");
+const names_js_1 = require("./names.js");
+const operations_js_1 = require("./operations.js");
+const waiting_js_1 = require("./waiting.js");
 const HOUR = 3_600_000;
 const MIN_LEASE = 10;
-/** The highest maximum lease that a proxy can have. */
-export const MAX_LEASE = 12 * HOUR;
-const MAX_WAIT = 24 * HOUR;
+/** No proxy allows a longer wait for one request. */
+const LONGEST_WAIT = 24 * HOUR;
 const MAX_MIN_HOLD = 31 * 24 * HOUR;
 const MAX_RETRIES = 100_000;
 const MAX_ALSO = 99;
@@ -26,28 +32,32 @@ const CONFLICTS = [
     ["downgrade", "fifo", "upgradable"],
 ];
 /** Each method throws an `InvalidRequestError`, or does nothing. */
-export class Limits {
+class Limits {
     #prefix;
-    constructor(prefix) {
+    #maxLease;
+    #maxWait;
+    constructor(prefix, maxLease = default_lease_js_1.LONGEST_LEASE, maxWait = LONGEST_WAIT) {
         this.#prefix = prefix;
+        this.#maxLease = maxLease;
+        this.#maxWait = maxWait;
     }
     acquire(options, uuid) {
         const { lease, minHold, take, upgradable, downgrade } = options;
         this.#lock({ ...options, uuid });
         FLAGS.forEach((name) => demand(typeof (options[name] ?? false) === "boolean", `${name} takes true or false`));
         checkConflicts(options);
-        checkLease(lease);
-        checkInteger("leaseUpTo", options.leaseUpTo, MIN_LEASE, LONGEST_LEASE);
-        checkInteger("minHold", minHold, 0, hasLeaseAsMinimum(options) ? MAX_LEASE : MAX_MIN_HOLD);
-        checkInteger("take", take, 1, upgradable || downgrade ? 1 : permitsOf(options) ?? 1);
-        checkWait(options);
+        checkInteger("lease", lease, MIN_LEASE, this.#maxLease);
+        checkInteger("leaseUpTo", options.leaseUpTo, MIN_LEASE, default_lease_js_1.LONGEST_LEASE);
+        checkInteger("minHold", minHold, 0, (0, kinds_js_1.hasLeaseAsMinimum)(options) ? this.#maxLease : MAX_MIN_HOLD);
+        checkInteger("take", take, 1, upgradable || downgrade ? 1 : (0, kinds_js_1.permitsOf)(options) ?? 1);
+        checkWait(options, this.#maxWait);
     }
     extend(options) {
         const { lease, extendBy, validFor, permits, shared, minHold } = options;
-        this.release({ ...options, minHold: isGiven(permits) || shared ? undefined : minHold });
-        demand(isGiven(extendBy ?? lease), "lease and extendBy are missing: it takes one of them");
-        checkInteger("extendBy", extendBy, 1, MAX_LEASE);
-        checkLease(isGiven(extendBy) ? undefined : lease);
+        this.release({ ...options, minHold: (0, names_js_1.isGiven)(permits) || shared ? undefined : minHold });
+        demand((0, names_js_1.isGiven)(extendBy ?? lease), "lease and extendBy are missing: it takes one of them");
+        checkInteger("extendBy", extendBy, 1, this.#maxLease);
+        checkInteger("lease", (0, names_js_1.isGiven)(extendBy) ? undefined : lease, MIN_LEASE, this.#maxLease);
         checkInteger("validFor", validFor, 0, MAX_MIN_HOLD);
     }
     release(options) {
@@ -61,11 +71,11 @@ export class Limits {
         if (prefix) {
             this.key(prefix, "prefix");
         }
-        demand(!isGiven(cursor), "the cursor is not from a list with this prefix: list again without a cursor");
+        demand(!(0, names_js_1.isGiven)(cursor), "the cursor is not from a list with this prefix: list again without a cursor");
     }
     revoke({ key, acquisition }) {
         this.key(key);
-        const isValid = typeof acquisition === "string" ? /^\d{16}$/.test(acquisition) : !isGiven(acquisition);
+        const isValid = typeof acquisition === "string" ? /^\d{16}$/.test(acquisition) : !(0, names_js_1.isGiven)(acquisition);
         demand(isValid, "acquisition is malformed: it takes the 16 digits that a list of locks shows");
     }
     key(key, name = "key") {
@@ -77,44 +87,42 @@ export class Limits {
         checkInteger("the number of keys in also", lock.also?.length, 0, MAX_ALSO);
         // An object, such as a database id, may be a string in JSON.
         checkText("uuid", JSON.parse(JSON.stringify(lock.uuid ?? null)), MAX_UUID_BYTES);
-        checkInteger("permits", lock.permits, 1, READERS);
-        demand(/^\d+$/.test(stepOf(lock) ?? "0"), "step is not valid: it takes the step of an earlier response");
+        checkInteger("permits", lock.permits, 1, kinds_js_1.READERS);
+        demand(/^\d+(\.\d+)*$/.test((0, operations_js_1.stepOf)(lock) ?? "0"), "step is not valid: it takes the step of an earlier response");
     }
 }
-function checkWait(options) {
+exports.Limits = Limits;
+function checkWait(options, maxWait) {
     const { retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, precedence } = options;
     const wait = options.wait === Infinity ? undefined : options.wait;
     // Without `retryAttempts`, the client splits a long wait.
-    checkInteger("wait", wait, 0, isGiven(retryAttempts) ? MAX_WAIT : Number.MAX_SAFE_INTEGER);
+    checkInteger("wait", wait, 0, (0, names_js_1.isGiven)(retryAttempts) ? maxWait : Number.MAX_SAFE_INTEGER);
     checkInteger("retryAttempts", retryAttempts, 0, MAX_RETRIES);
     checkInteger("retryDelay", retryDelay, 0, HOUR);
     checkInteger("retryJitter", retryJitter, 0, HOUR);
-    if (isGiven(retryAttempts)) {
-        checkInteger("retryAttempts × (retryDelay + retryJitter)", longestWaitOf(options), 0, MAX_WAIT);
+    if ((0, names_js_1.isGiven)(retryAttempts)) {
+        checkInteger("retryAttempts × (retryDelay + retryJitter)", (0, waiting_js_1.longestWaitOf)(options), 0, maxWait);
     }
     demand(fifo === true || !keepPlace, "keepPlace needs fifo: set it to true");
-    demand(!isGiven(place) || (fifo === true && /^[\da-f]{32}$/.test(place)), "place needs fifo, and the place of an earlier response");
-    if (isGiven(precedence)) {
+    demand(!(0, names_js_1.isGiven)(place) || (fifo === true && /^[\da-f]{32}$/.test(place)), "place needs fifo, and the place of an earlier response");
+    if ((0, names_js_1.isGiven)(precedence)) {
         checkText("precedence", precedence, MAX_PRECEDENCE_BYTES);
     }
 }
 function checkConflicts(options) {
     const given = { ...options, also: options.also?.some((key) => String(key) !== String(options.key)) };
-    const has = (name) => isGiven(given[name]) && given[name] !== false;
+    const has = (name) => (0, names_js_1.isGiven)(given[name]) && given[name] !== false;
     for (const [name, ...others] of CONFLICTS) {
         demand(!has(name) || !others.some(has), `${name} can't be combined with ${others.find(has)}`);
     }
 }
-function checkLease(lease) {
-    checkInteger("lease", lease, MIN_LEASE, MAX_LEASE);
-}
 function checkInteger(name, value, least, most) {
     if (typeof value === "number" && !Number.isFinite(value)) {
         // A client does not send these, so the error has no status.
-        throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a whole number`);
+        throw new errors_js_1.InvalidRequestError("invalid_request", `${name} is ${value}: it takes a whole number`);
     }
-    const isValid = !isGiven(value) || (Number.isInteger(value) && least <= value && value <= most);
-    demand(isValid, `${name} is ${describe(value)}: it takes a whole number from ${least} to ${most}`);
+    const isValid = !(0, names_js_1.isGiven)(value) || (Number.isInteger(value) && least <= value && value <= most);
+    demand(isValid, `${name} is ${(0, names_js_1.describe)(value)}: it takes a whole number from ${least} to ${most}`);
 }
 function checkText(name, value, most) {
     // Jest's jsdom has no `TextEncoder`.
@@ -123,6 +131,6 @@ function checkText(name, value, most) {
 }
 function demand(holds, message) {
     if (!holds) {
-        throw refusal(InvalidRequestError, "invalid_request", message);
+        throw new errors_js_1.InvalidRequestError("invalid_request", message, { status: 400, body: { code: "invalid_request", message } });
     }
 }

@@ -1,19 +1,22 @@
-/** Refuses the requests that every proxy refuses, whatever its settings. Times are in milliseconds. */
+/**
+ * Refuses the requests that a proxy refuses, without asking one. Times are in milliseconds.
+ *
+ * Invariant: it accepts each request that a proxy with the same maximum lease and wait accepts.
+ */
 
-import { LONGEST_LEASE } from "../default-lease.js";
-import { InvalidRequestError } from "../errors.js";
-import type { ListOptions, RevokeOptions } from "../listing.js";
-import { describe, isGiven } from "../names.js";
-import { stepOf } from "../operations.js";
-import type { AcquireOptions, ExtendOptions, HeldLock } from "../types.js";
-import { longestWaitOf } from "../waiting.js";
-import { READERS, hasLeaseAsMinimum, permitsOf, refusal } from "./answers.js";
+import { LONGEST_LEASE } from "./default-lease.js";
+import { InvalidRequestError } from "./errors.js";
+import { READERS, hasLeaseAsMinimum, permitsOf } from "./kinds.js";
+import type { ListOptions, RevokeOptions } from "./listing.js";
+import { describe, isGiven } from "./names.js";
+import { stepOf } from "./operations.js";
+import type { AcquireOptions, ExtendOptions, HeldLock } from "./types.js";
+import { longestWaitOf } from "./waiting.js";
 
 const HOUR = 3_600_000;
 const MIN_LEASE = 10;
-/** The highest maximum lease that a proxy can have. */
-export const MAX_LEASE = 12 * HOUR;
-const MAX_WAIT = 24 * HOUR;
+/** No proxy allows a longer wait for one request. */
+const LONGEST_WAIT = 24 * HOUR;
 const MAX_MIN_HOLD = 31 * 24 * HOUR;
 const MAX_RETRIES = 100_000;
 const MAX_ALSO = 99;
@@ -34,9 +37,13 @@ const CONFLICTS = [
 /** Each method throws an `InvalidRequestError`, or does nothing. */
 export class Limits {
   readonly #prefix: string;
+  readonly #maxLease: number;
+  readonly #maxWait: number;
 
-  constructor(prefix: string) {
+  constructor(prefix: string, maxLease: number = LONGEST_LEASE, maxWait: number = LONGEST_WAIT) {
     this.#prefix = prefix;
+    this.#maxLease = maxLease;
+    this.#maxWait = maxWait;
   }
 
   acquire(options: AcquireOptions, uuid: string): void {
@@ -44,19 +51,19 @@ export class Limits {
     this.#lock({ ...options, uuid });
     FLAGS.forEach((name) => demand(typeof (options[name] ?? false) === "boolean", `${name} takes true or false`));
     checkConflicts(options);
-    checkLease(lease);
+    checkInteger("lease", lease, MIN_LEASE, this.#maxLease);
     checkInteger("leaseUpTo", options.leaseUpTo, MIN_LEASE, LONGEST_LEASE);
-    checkInteger("minHold", minHold, 0, hasLeaseAsMinimum(options) ? MAX_LEASE : MAX_MIN_HOLD);
+    checkInteger("minHold", minHold, 0, hasLeaseAsMinimum(options) ? this.#maxLease : MAX_MIN_HOLD);
     checkInteger("take", take, 1, upgradable || downgrade ? 1 : permitsOf(options) ?? 1);
-    checkWait(options);
+    checkWait(options, this.#maxWait);
   }
 
   extend(options: ExtendOptions): void {
     const { lease, extendBy, validFor, permits, shared, minHold } = options;
     this.release({ ...options, minHold: isGiven(permits) || shared ? undefined : minHold });
     demand(isGiven(extendBy ?? lease), "lease and extendBy are missing: it takes one of them");
-    checkInteger("extendBy", extendBy, 1, MAX_LEASE);
-    checkLease(isGiven(extendBy) ? undefined : lease);
+    checkInteger("extendBy", extendBy, 1, this.#maxLease);
+    checkInteger("lease", isGiven(extendBy) ? undefined : lease, MIN_LEASE, this.#maxLease);
     checkInteger("validFor", validFor, 0, MAX_MIN_HOLD);
   }
 
@@ -92,20 +99,20 @@ export class Limits {
     // An object, such as a database id, may be a string in JSON.
     checkText("uuid", JSON.parse(JSON.stringify(lock.uuid ?? null)), MAX_UUID_BYTES);
     checkInteger("permits", lock.permits, 1, READERS);
-    demand(/^\d+$/.test(stepOf(lock) ?? "0"), "step is not valid: it takes the step of an earlier response");
+    demand(/^\d+(\.\d+)*$/.test(stepOf(lock) ?? "0"), "step is not valid: it takes the step of an earlier response");
   }
 }
 
-function checkWait(options: AcquireOptions): void {
+function checkWait(options: AcquireOptions, maxWait: number): void {
   const { retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, precedence } = options;
   const wait = options.wait === Infinity ? undefined : options.wait;
   // Without `retryAttempts`, the client splits a long wait.
-  checkInteger("wait", wait, 0, isGiven(retryAttempts) ? MAX_WAIT : Number.MAX_SAFE_INTEGER);
+  checkInteger("wait", wait, 0, isGiven(retryAttempts) ? maxWait : Number.MAX_SAFE_INTEGER);
   checkInteger("retryAttempts", retryAttempts, 0, MAX_RETRIES);
   checkInteger("retryDelay", retryDelay, 0, HOUR);
   checkInteger("retryJitter", retryJitter, 0, HOUR);
   if (isGiven(retryAttempts)) {
-    checkInteger("retryAttempts × (retryDelay + retryJitter)", longestWaitOf(options), 0, MAX_WAIT);
+    checkInteger("retryAttempts × (retryDelay + retryJitter)", longestWaitOf(options), 0, maxWait);
   }
   demand(fifo === true || !keepPlace, "keepPlace needs fifo: set it to true");
   demand(!isGiven(place) || (fifo === true && /^[\da-f]{32}$/.test(place)), "place needs fifo, and the place of an earlier response");
@@ -120,10 +127,6 @@ function checkConflicts(options: AcquireOptions): void {
   for (const [name, ...others] of CONFLICTS) {
     demand(!has(name) || !others.some(has), `${name} can't be combined with ${others.find(has)}`);
   }
-}
-
-function checkLease(lease: number | undefined): void {
-  checkInteger("lease", lease, MIN_LEASE, MAX_LEASE);
 }
 
 function checkInteger(name: string, value: number | undefined, least: number, most: number): void {
@@ -143,6 +146,6 @@ function checkText(name: string, value: unknown, most: number): void {
 
 function demand(holds: boolean, message: string): void {
   if (!holds) {
-    throw refusal(InvalidRequestError, "invalid_request", message);
+    throw new InvalidRequestError("invalid_request", message, { status: 400, body: { code: "invalid_request", message } });
   }
 }
