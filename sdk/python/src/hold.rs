@@ -47,6 +47,8 @@ enum Sharing {
 pub(crate) struct Request {
     locks: Locks,
     spec: Spec,
+    /// It is zero for the default.
+    lease: Duration,
     min_hold: f64,
 }
 
@@ -88,12 +90,11 @@ impl Request {
     /// Acquires its lock without a guard.
     pub(crate) async fn grant(mut self, redlock: &Redlock, wait: Duration) -> Result<Grant, Error> {
         self.spec.wait = Wait::up_to(wait);
-        let lease = self.spec.lease;
         redlock
             .acquire_tentatively(self.locks, self.spec, CallState::default())
             .await
             .map(Tentative::take)
-            .map_err(|error| with_own_advice(error, redlock, lease))
+            .map_err(|error| with_own_advice(error, redlock, self.lease))
     }
 }
 
@@ -123,7 +124,8 @@ impl Request {
         spec.time_limit = fields.time_limit.map(duration);
         (spec.fifo, spec.caller) = (fields.fifo, Caller::Handle);
         spec.check_note().map_err(|error| PyValueError::new_err(Error::from(error).to_string()))?;
-        Ok(Self { locks: names.into(), spec, min_hold })
+        let lease = fields.lease.map_or_default(duration);
+        Ok(Self { locks: names.into(), spec, lease, min_hold })
     }
 }
 
