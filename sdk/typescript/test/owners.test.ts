@@ -97,7 +97,7 @@ const INVALID: readonly Partial<LockOptions>[] = [
   { permits: 2, take: 3 },
   { permits: 2, shared: true },
   { also: ["other"], fifo: true },
-  { also: [""] },
+  { also: ["k".repeat(513)] },
   { minHold: 1e10 },
 ];
 
