@@ -58,7 +58,7 @@ def test_a_proxy_with_api_keys_calls_for_an_identity(caplog: pytest.LogCaptureFi
             key_of(nodes, "order", "?identity=shop", identity="other")
         with pytest.raises(ConfigurationError, match="requires API keys") as refusal:
             key_of(nodes, "order")
-        for line in until(lambda: [line for line in caplog.messages if "requires API keys" in line]):
+        for line in until(lambda: [text for text in caplog.messages if "requires API keys" in text]):
             assert "can't be used" in line and "is down" not in line
         assert keys_by_advice(nodes, "order", refusal.value) == ["Evermind:anonymous:order", "Evermind:ID:order"]
 
