@@ -249,10 +249,10 @@ async fn init_waits_only_for_temporary_problems() {
     assert_eq!(status.code(), Some(1), "{output}");
     assert!(output.contains("the same server"), "{output}");
     urls[2] = "redis://127.0.0.1:1".into();
-    let ((status, output), took) = timed(cluster("init", &urls, &["--wait", "1500ms"])).await;
+    let ((status, output), took) = timed(cluster("init", &urls, &["--wait", "1999ms"])).await;
     assert_eq!(status.code(), Some(1), "{output}");
     assert!(output.contains("waiting for 2 s more"), "{output}");
-    assert!(took >= Duration::from_millis(1_500), "{took:?}");
+    assert!(took >= Duration::from_millis(1_999), "{took:?}");
     for wait in ["25h", "a while"] {
         let (status, _) = cluster("init", &urls, &["--wait", wait]).await;
         assert_eq!(status.code(), Some(2), "{wait}");
