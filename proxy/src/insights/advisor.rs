@@ -30,6 +30,9 @@ use self::replay::{Replay, mean_step};
 const SATURATED: f64 = 0.8;
 /// The smallest number of waits for advice on the delay.
 const MIN_WAITS: u64 = 50;
+/// If more acquires gave up, nothing is predicted. With enough retries they hold the lock, too, and the samples don't show
+/// how much longer all others then wait.
+const MOST_GIVEN_UP: f64 = 0.05;
 /// One acquire in a thousand may give up.
 pub(crate) const DEFAULT_FAILURE: f64 = 0.001;
 /// The nodes fail more often than this, so retries can't reach a lower share.
@@ -132,11 +135,12 @@ fn polling(samples: &Samples, current: Setting, goals: &Goals) -> PollingAdvice 
         retries = retries.max(current.retries);
     }
     let advised = Setting { delay_ms: best.0, jitter_ms: best.1, retries, ..current };
+    let is_predictable = share(samples.contended, samples.decided()) <= MOST_GIVEN_UP;
     PollingAdvice {
         advised,
         change: advised != current,
-        expected: Point { advised: true, ..replay.point(best) },
-        curve: replay.curve(best),
+        expected: is_predictable.then(|| Point { advised: true, ..replay.point(best) }),
+        curve: if is_predictable { replay.curve(best) } else { Vec::new() },
     }
 }
 

@@ -71,8 +71,8 @@ fn settings(advice: &Advice) -> Option<[String; 3]> {
 
 /// The table of the estimates for delays near the current and the advised one.
 fn delays(advice: &Advice) -> Option<Vec<String>> {
-    let curve = &advice.polling.as_ref()?.curve;
-    let mut lines = vec![format!("  {:>9} {:>9} {:>9}", "delay", "attempts", "p99 wait")];
+    let curve = &advice.polling.as_ref().filter(|polling| polling.expected.is_some())?.curve;
+    let mut lines = vec![format!("  {:>9} {:>9}", "delay", "attempts")];
     for (at, point) in curve.iter().enumerate() {
         let mut near =
             curve[at.saturating_sub(NEIGHBOURS)..].iter().take(at.min(NEIGHBOURS) + 1 + NEIGHBOURS);
@@ -83,8 +83,7 @@ fn delays(advice: &Advice) -> Option<Vec<String>> {
                 (false, true) => "  advised",
                 (false, false) => "",
             };
-            let (delay, wait) = (shown(point.delay_ms), shown(point.p99_wait_ms));
-            lines.push(format!("  {delay:>9} {:>9.1} {wait:>9}{mark}", point.attempts));
+            lines.push(format!("  {:>9} {:>9.1}{mark}", shown(point.delay_ms), point.attempts));
         }
     }
     Some(lines)

@@ -81,8 +81,9 @@ pub(crate) struct PollingAdvice {
     pub(crate) advised: Setting,
     /// Whether it differs from the current setting.
     pub(crate) change: bool,
-    pub(crate) expected: Point,
-    /// The estimates for other delays, the shortest first.
+    /// `None` if too many acquires gave up for an estimate.
+    pub(crate) expected: Option<Point>,
+    /// The estimates for other delays, the shortest first. Empty without `expected`.
     pub(crate) curve: Vec<Point>,
 }
 
@@ -94,7 +95,6 @@ pub(crate) struct Point {
     pub(crate) jitter_ms: u64,
     /// Per acquire.
     pub(crate) attempts: f64,
-    pub(crate) p99_wait_ms: u64,
     pub(crate) current: bool,
     pub(crate) advised: bool,
 }

@@ -93,16 +93,13 @@ impl Findings<'_> {
         let (advised, expected, cost) = (polling.advised, polling.expected, self.advice.cost);
         let is_changed = advised.pause() != current.pause();
         if is_changed {
-            let text = format!(
-                "Use a delay of {} and a jitter of {}. That gives about {:.1} attempts per acquire \
-                 instead of {:.1}, and a p99 wait of {} instead of {}.",
-                shown(advised.delay_ms),
-                shown(advised.jitter_ms),
-                expected.attempts,
-                cost.attempts_per_acquire,
-                shown(expected.p99_wait_ms),
-                shown(cost.p99_wait_ms)
-            );
+            let gain = expected.map(|point| {
+                let (new, old) = (point.attempts, cost.attempts_per_acquire);
+                format!(" That gives about {new:.1} attempts per acquire instead of {old:.1}.")
+            });
+            let [delay, jitter] = [advised.delay_ms, advised.jitter_ms].map(shown);
+            let gain = gain.unwrap_or_default();
+            let text = format!("Use a delay of {delay} and a jitter of {jitter}.{gain}");
             self.add(Weight::Advice, Topic::Delay, text);
         } else {
             let text = format!("Keep the delay of {}.", shown(current.delay_ms));
@@ -111,8 +108,15 @@ impl Findings<'_> {
         if advised.retries != current.retries {
             let (new, old, failed) =
                 (advised.retries, current.retries, percent(cost.failure_share));
-            let text =
-                format!("Use {new} retries instead of {old}. {failed} of the acquires gave up.");
+            let waits_longer = advised.longest_wait_ms() > current.longest_wait_ms();
+            let price = if waits_longer && self.samples.contended > 0 {
+                " They will wait instead, so the longest waits will grow."
+            } else {
+                ""
+            };
+            let text = format!(
+                "Use {new} retries instead of {old}. {failed} of the acquires gave up.{price}"
+            );
             self.add(Weight::Advice, Topic::Retries, text);
         }
     }

@@ -1,13 +1,15 @@
-//! Estimates the cost of other delays, by replaying the times until the lock was free.
+//! Estimates the attempts with other delays, by replaying the times until the lock was free.
 //!
 //! These times depend on the holders, not on the delay, so the advice stays the same after it was followed.
 //! The estimates are scaled to match the measurements of the current setting: some requests wait for several
 //! holders, and releases wake others early.
+//!
+//! It predicts no waits. As long as releases wake the waiters, the holders decide how long these take.
 
 use super::advice::Point;
-use super::histogram::{Histogram, float, integer};
+use super::histogram::{Histogram, float};
 use super::samples::{Pause, Samples, Setting};
-use super::{p99, share};
+use super::share;
 
 /// The delays that are compared, in milliseconds.
 const DELAYS: [u64; 25] = [
@@ -18,6 +20,8 @@ const DELAYS: [u64; 25] = [
 const ATTEMPTS_WEIGHT: f64 = 1.5;
 /// Another delay is advised only if its cost is at most this share of the current one.
 const WORTH_A_CHANGE: f64 = 0.9;
+/// If this share of the waits ends with the lock before the first retry is due, releases wake the waiters.
+const WOKEN: f64 = 0.1;
 /// Bounds the estimates for implausible samples.
 const MAX_ESTIMATE: f64 = 1e9;
 const MAX_SCALE: f64 = 1e6;
@@ -27,7 +31,7 @@ pub(super) struct Replay<'a> {
     /// The share of acquires that found the lock held.
     held: f64,
     retries_scale: f64,
-    wait_scale: f64,
+    is_woken: bool,
     /// Whether several requests waited at the same time.
     needs_jitter: bool,
     current: Pause,
@@ -40,15 +44,13 @@ impl<'a> Replay<'a> {
             time_to_free: &samples.time_to_free,
             held: share(found_held, samples.decided()),
             retries_scale: 1.0,
-            wait_scale: 1.0,
+            is_woken: samples.waits.quantile(WOKEN).is_some_and(|wait| wait < current.delay_ms),
             needs_jitter: samples.most_waiters >= 2,
             current: current.pause(),
         };
         let retries = float(samples.attempts.saturating_sub(samples.acquires()));
         let retries = retries / float(found_held.max(1));
         replay.retries_scale = ratio(retries, replay.retries(replay.current));
-        let wait = samples.all_waits().mean(|wait| wait);
-        replay.wait_scale = ratio(wait, replay.wait(replay.current));
         replay
     }
 
@@ -59,7 +61,9 @@ impl<'a> Replay<'a> {
         let best = best.unwrap_or(self.current);
         let (delay, jitter) = self.current;
         let is_sound = delay > 0 && (jitter >= delay / 2 || !self.needs_jitter);
-        if is_sound && cost(best) > cost(self.current) * WORTH_A_CHANGE {
+        // For waiters that are woken, a shorter delay only adds attempts.
+        let is_useless = self.is_woken && best.0 <= delay;
+        if is_useless || is_sound && cost(best) > cost(self.current) * WORTH_A_CHANGE {
             self.current
         } else {
             best
@@ -67,15 +71,11 @@ impl<'a> Replay<'a> {
     }
 
     pub(super) fn point(&self, pause: Pause) -> Point {
-        let step = mean_step(pause);
-        let p99 = p99(self.time_to_free, self.held);
-        let wait = p99.map_or(0.0, |time| polls(float(time), step) * step * self.wait_scale);
         let retries = self.retries(pause) * self.retries_scale;
         Point {
             delay_ms: pause.0,
             jitter_ms: pause.1,
             attempts: (1.0 + self.held * retries).min(MAX_ESTIMATE),
-            p99_wait_ms: integer(wait.min(MAX_ESTIMATE)),
             current: pause == self.current,
             advised: false,
         }
@@ -90,7 +90,7 @@ impl<'a> Replay<'a> {
         all.into_iter().map(point).collect()
     }
 
-    /// The factor by which waits grow with this pause.
+    /// The factor by which waits grow with this pause, if no release wakes them.
     pub(super) fn stretch(&self, pause: Pause) -> f64 {
         ratio(self.wait(pause), self.wait(self.current))
     }

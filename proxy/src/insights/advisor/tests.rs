@@ -122,7 +122,8 @@ proptest! {
         prop_assert!(!text.contains("NaN") && !text.contains(" inf"), "{text}");
         prop_assert!(advice.lease.is_none_or(|lease| lease.advised_ms >= lease.p999_ms));
         if let Some(polling) = advice.polling {
-            prop_assert_eq!(polling.curve.iter().filter(|point| point.advised).count(), 1);
+            let advised = polling.curve.iter().filter(|point| point.advised).count();
+            prop_assert_eq!(advised, usize::from(polling.expected.is_some()));
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::admin::{ADMIN, dev};
 use crate::identity::Scratch;
 use crate::support::{SOON, run};
 
-/// What `everlock tune --json` of the first release printed for one group. Findings have no texts.
+/// What `everlock tune --json` of the first release printed for one group, without texts and predicted waits.
 const RECORDED: &str = include_str!("../../tune/b389d16.json");
 
 async fn tune(input: &str, flags: &[&str]) -> (Option<i32>, String) {
