@@ -12,6 +12,7 @@ tests_except() {
     shift
     usable postgresql || { skip postgresql; absent+=' or test(routes::fencing::)'; }
     usable promtool || { skip promtool; absent+=' or test(promtool)'; }
+    unshare --map-root-user --mount true 2>/dev/null || absent+=' or test(a_read_only_file_system)'
     tests --all-features --run-ignored all --filterset "not ($absent)" "$@"
 }
 

@@ -3,7 +3,10 @@
 //! Invariant: a line has no owner id and no API key, and is one line whatever the names and notes contain.
 
 mod file;
+mod holders;
+mod target;
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,6 +14,7 @@ use everlock::clock::{Clock as _, SystemClock};
 use serde::Serialize;
 
 use self::file::LogFile;
+use self::holders::Holders;
 use crate::{printable, timestamp};
 
 #[derive(Clone, Copy, Default, Serialize)]
@@ -58,17 +62,22 @@ pub(crate) struct Entry<'a> {
 }
 
 /// Dropping it waits a moment for the last lines.
-pub(crate) struct AuditLog(LogFile);
+pub(crate) struct AuditLog {
+    file: LogFile,
+    pub(crate) holders: Holders,
+}
 
 impl AuditLog {
-    /// `-` is standard output. `warn` gets the problems of later writes, on another thread.
+    /// `-` is standard output. `warn` gets the problems of later writes, on any thread.
     pub(crate) fn open(path: &Path, warn: fn(&str)) -> Result<Self, String> {
-        LogFile::open(path, warn).map(Self).map_err(|error| {
-            format!(
-                "--audit-log: {} can't be written: {error}. Name a file in a folder that this user may write to",
-                path.display()
-            )
-        })
+        let file = LogFile::open(path, warn).map_err(|error| {
+            let remedy = match error.kind() {
+                ErrorKind::ReadOnlyFilesystem => "Write to standard output with --audit-log -",
+                _ => "Name a file in a folder that this user may write to",
+            };
+            format!("--audit-log: {} can't be written: {error}. {remedy}", path.display())
+        })?;
+        Ok(Self { file, holders: Holders::default() })
     }
 
     /// Never waits for the file.
@@ -81,12 +90,12 @@ impl AuditLog {
         }
         let time = now();
         let line = serde_json::to_string(&Line { time, entry });
-        self.0.append(&printable::line(&line.expect("these types can be written as JSON")));
+        self.file.append(&printable::line(&line.expect("these types can be written as JSON")));
     }
 
-    /// Waits a moment for the lines so far.
+    /// Waits a moment for the last lines of the program.
     pub(crate) fn flush(&self) {
-        self.0.flush();
+        self.file.flush();
     }
 }
 

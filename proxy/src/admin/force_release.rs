@@ -8,13 +8,14 @@
 
 use everlock::internal::prelude::*;
 use everlock::{Error, FencingToken, LockRef, OwnerId};
-use everlock_api::{Code, check_acquisition};
+use everlock_api::{Code, check_acquisition, millis};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::inspect::{Inspection, NamedLock, TOKEN_STEP};
 use crate::app::App;
+use crate::audit::{Entry, Event};
 use crate::identity::Identity;
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Handled, Problem};
@@ -74,13 +75,24 @@ pub(super) async fn release(app: &App, request: ConsoleReleaseRequest) -> Handle
     log("is being ended by force");
     let released = app.redlock.release(lock).await;
     log(if released.is_ok() { "was ended by force" } else { "could not be ended by force" });
-    released.map_err(|error| match error {
+    let released = released.map_err(|error| match error {
         Error::Unavailable { .. } => {
             let message = "no quorum of nodes responded: the lock may be held until its lease ends";
             Problem::new(Code::Unavailable, message)
         }
         _ => changed(),
     })?;
+    if let Some(audit) = app.audit.get() {
+        audit.write(&Entry {
+            event: Event::ForceReleased,
+            identity: Some(identity),
+            key,
+            // Other clients may use `#` in secrets.
+            note: token.and(owner.note()),
+            held_for: released.held_for.map(millis),
+            ..Entry::default()
+        });
+    }
     let what = format!("was released by force from holder {shown}");
     app.insights.trouble(TroubleKind::Forced, &format!("{identity} {key}"), &what);
     app.insights.released(identity, key, holder.owner, None);

@@ -1,15 +1,16 @@
-//! Appends lines to a file on a thread of its own, so that a full or slow disk delays no lock.
+//! Appends lines to a [`Target`] on a thread of its own, so that a full or slow disk delays no lock.
 //!
-//! Each write opens the file anew and has only whole lines. So the file may be rotated, and several processes may share it.
+//! Invariant: no line is lost or held up without a warning. A second thread warns while the first one is blocked.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::target::Target;
 
 /// So many bytes may wait for the file. Further lines are lost.
 const MOST_WAITING: usize = 16 << 20;
@@ -17,15 +18,18 @@ const MOST_WAITING: usize = 16 << 20;
 const COLLECT_FOR: Duration = Duration::from_millis(20);
 /// The longest time by which the file delays the end of the program.
 const FLUSH_WITHIN: Duration = Duration::from_secs(1);
-const STANDARD_OUTPUT: &str = "-";
+/// A write that takes this long causes a warning.
+const BLOCKED_AFTER: Duration = Duration::from_secs(3);
 
-/// Its thread ends with the process.
+/// Its threads end with the process.
 pub(super) struct LogFile(Arc<Shared>);
 
-#[derive(Default)]
 struct Shared {
+    path: PathBuf,
+    warn: fn(&str),
     queue: Mutex<Queue>,
     has_lines: Condvar,
+    has_begun: Condvar,
     is_written: Condvar,
 }
 
@@ -34,24 +38,26 @@ struct Queue {
     text: String,
     /// The lines that had no room.
     dropped: usize,
-    is_writing: bool,
+    /// The number of the write that is under way.
+    writing: Option<u64>,
+    /// Whether a flush has waited in vain.
+    is_given_up: bool,
 }
 
 impl LogFile {
-    /// Fails for a wrong path, but not for a full disk.
     pub(super) fn open(path: &Path, warn: fn(&str)) -> io::Result<Self> {
-        use ErrorKind::{IsADirectory, NotADirectory, NotFound, PermissionDenied};
-        // A pipe without a reader must not delay the start.
-        let at_once = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-        if path != STANDARD_OUTPUT
-            && let Err(error) = open(path, at_once)
-            && matches!(error.kind(), NotFound | NotADirectory | IsADirectory | PermissionDenied)
-        {
-            return Err(error);
-        }
-        let (shared, path) = (Arc::<Shared>::default(), path.to_owned());
-        let own = Arc::clone(&shared);
-        std::thread::Builder::new().name("audit-log".into()).spawn(move || own.run(&path, warn))?;
+        let target = Target::open(path)?;
+        let shared = Arc::new(Shared {
+            path: path.to_owned(),
+            warn,
+            queue: Mutex::default(),
+            has_lines: Condvar::new(),
+            has_begun: Condvar::new(),
+            is_written: Condvar::new(),
+        });
+        let (writer, watcher) = (Arc::clone(&shared), Arc::clone(&shared));
+        thread::Builder::new().name("audit-log".into()).spawn(move || writer.write(target))?;
+        thread::Builder::new().name("audit-watch".into()).spawn(move || watcher.watch())?;
         Ok(Self(shared))
     }
 
@@ -65,43 +71,74 @@ impl LogFile {
         self.0.has_lines.notify_one();
     }
 
+    /// Waits for the last lines of the program, and warns once if they don't arrive.
     pub(super) fn flush(&self) {
-        let is_open = |queue: &mut Queue| queue.is_writing || !queue.text.is_empty();
-        self.0.is_written.wait_while_for(&mut self.0.queue.lock(), is_open, FLUSH_WITHIN);
+        let is_open = |queue: &mut Queue| {
+            !queue.is_given_up && (queue.writing.is_some() || !queue.text.is_empty())
+        };
+        let mut queue = self.0.queue.lock();
+        self.0.is_written.wait_while_for(&mut queue, is_open, FLUSH_WITHIN);
+        if is_open(&mut queue) {
+            queue.is_given_up = true;
+            drop(queue);
+            self.0.warn("takes no lines, so the last ones are lost. Check its disk, or the reader of its pipe");
+        }
     }
 }
 
 impl Shared {
-    fn run(&self, path: &Path, warn: fn(&str)) -> ! {
-        // The lines that the file lacks and has not been told of, and whether it ends within a line.
-        let (mut lost, mut is_torn) = (0, false);
-        loop {
+    fn warn(&self, problem: &str) {
+        (self.warn)(&format!("the audit log {} {problem}", self.path.display()));
+    }
+
+    fn write(&self, mut target: Target) {
+        // The lines that the file lacks and has not been told of.
+        let mut lost = 0;
+        for number in 0..=u64::MAX {
             let mut queue = self.queue.lock();
             self.has_lines.wait_while(&mut queue, |queue| queue.text.is_empty());
-            let Queue { text, dropped, .. } =
-                std::mem::replace(&mut *queue, Queue { is_writing: true, ..Queue::default() });
+            let (text, dropped) =
+                (std::mem::take(&mut queue.text), std::mem::take(&mut queue.dropped));
+            queue.writing = Some(number);
             drop(queue);
-            let gap = [if is_torn { "\n" } else { "" }, &notice_of(lost)].concat();
+            self.has_begun.notify_one();
+            let gap = notice_of(lost);
             let all = if gap.is_empty() { text } else { gap.clone() + &text };
             let mut rest = all.as_bytes();
-            let written = write(path, &mut rest);
+            let written = target.write(&mut rest);
             let done = all.len() - rest.len();
-            if let Some(last) = all.as_bytes()[..done].last() {
-                is_torn = *last != b'\n';
-            }
             if let (0, Err(error)) = (lost, &written) {
-                warn(&format!(
-                    "the audit log {} can't be written: {error}. Locks work as before, but their lines are lost",
-                    path.display()
+                self.warn(&format!(
+                    "can't be written: {error}. Locks work as before, but their lines are lost"
                 ));
             } else if lost == 0 && dropped > 0 {
-                warn(&format!("the audit log {} is too slow, so lines are lost", path.display()));
+                self.warn("is too slow, so lines are lost");
             }
             let unwritten = all.bytes().skip(done.max(gap.len())).filter(|byte| *byte == b'\n');
             lost = if done < gap.len() { lost } else { 0 } + dropped + unwritten.count();
-            self.queue.lock().is_writing = false;
+            self.queue.lock().writing = None;
             self.is_written.notify_all();
-            std::thread::sleep(COLLECT_FOR);
+            thread::sleep(COLLECT_FOR);
+        }
+    }
+
+    /// Warns once of each write that is blocked.
+    fn watch(&self) -> ! {
+        let problem = format!(
+            "takes no lines. Locks work as before, but only {} MiB of lines can wait. Check its disk, or the reader of \
+             its pipe",
+            MOST_WAITING >> 20
+        );
+        let mut queue = self.queue.lock();
+        loop {
+            self.has_begun.wait_while(&mut queue, |queue| queue.writing.is_none());
+            let watched = queue.writing;
+            let goes_on = |queue: &mut Queue| queue.writing == watched;
+            self.is_written.wait_while_for(&mut queue, goes_on, BLOCKED_AFTER);
+            if goes_on(&mut queue) {
+                MutexGuard::unlocked(&mut queue, || self.warn(&problem));
+                self.is_written.wait_while(&mut queue, goes_on);
+            }
         }
     }
 }
@@ -113,24 +150,4 @@ fn notice_of(lost: usize) -> String {
     }
     let time = super::now();
     format!("{{\"time\":\"{time}\",\"event\":\"lines_lost\",\"count\":{lost}}}\n")
-}
-
-/// Names may be personal data, so other users can't read a new file.
-fn open(path: &Path, flags: i32) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).mode(0o640).custom_flags(flags).open(path)
-}
-
-/// After an error, `rest` has what was not written.
-fn write(path: &Path, rest: &mut &[u8]) -> io::Result<()> {
-    let mut file: Box<dyn io::Write> =
-        if path == STANDARD_OUTPUT { Box::new(io::stdout()) } else { Box::new(open(path, 0)?) };
-    while !rest.is_empty() {
-        match file.write(rest) {
-            Ok(0) => return Err(ErrorKind::WriteZero.into()),
-            Ok(count) => *rest = &rest[count..],
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    file.flush()
 }

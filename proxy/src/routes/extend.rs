@@ -23,6 +23,7 @@ pub(crate) async fn handle(app: &App, caller: &Caller, request: ExtendRequest) -
     match &extended {
         Ok((extension, _)) => {
             app.insights.extended(identity, &held.key);
+            audit::renewed(app, &caller.identity, &held);
             limited::extended(app, caller, &held, extension.remaining());
         }
         Err(Error::NotHeld { .. } | Error::HeldByAnother { .. } | Error::Lost) => {

@@ -17,11 +17,12 @@ pub(in crate::routes) fn acquire(
     result: Result<&Grant, &Error>,
 ) {
     let Some(log) = app.audit.get() else { return };
-    let (identity, key, also) = (Some(identity.as_str()), &config.key, &config.also);
-    let entry = Entry { identity, key, also, ..Entry::default() };
+    let (name, key, also) = (identity.as_str(), &config.key, &config.also);
+    let entry = Entry { identity: Some(name), key, also, ..Entry::default() };
     match result {
         Ok(grant) => {
             let (note, token) = (grant.owner().note(), Some(grant.token().as_u64()));
+            log.holders.add((name, key, &config.uuid));
             log.write(&Entry { event: Event::Acquired, note, token, ..entry });
         }
         Err(error) => {
@@ -38,7 +39,9 @@ pub(in crate::routes) fn acquire(
     }
 }
 
-/// `result` has the time for which the lock was held.
+/// `result` has the time for which the lock was held, if the nodes had it.
+///
+/// Only a holder gets a line. A release of any other owner fails or, during the pause, succeeds in just the same way.
 pub(in crate::routes) fn release(
     app: &App,
     identity: &Identity,
@@ -46,12 +49,29 @@ pub(in crate::routes) fn release(
     result: Result<Option<Duration>, &Error>,
 ) {
     let Some(log) = app.audit.get() else { return };
+    let (holder, held_for) =
+        ((identity.as_str(), &*held.key, held.owner.as_str()), result.ok().flatten());
+    let is_known = log.holders.remove(holder);
+    // Only the response to a holder has a step.
+    if !is_known && held.step.is_none() && held_for.is_none() {
+        return;
+    }
+    if matches!(result, Err(Error::Unavailable { .. })) {
+        // The client may repeat the release.
+        log.holders.add(holder);
+    }
     log.write(&Entry {
         event: if result.is_ok() { Event::Released } else { Event::ReleaseRefused },
-        held_for: result.ok().flatten().map(millis),
+        held_for: held_for.map(millis),
         reason: result.err().map(reason),
         ..of_holder(identity, held)
     });
+}
+
+/// A renewal has no line.
+pub(in crate::routes) fn renewed(app: &App, identity: &Identity, held: &Held) {
+    let Some(log) = app.audit.get() else { return };
+    log.holders.add((identity.as_str(), &held.key, held.owner.as_str()));
 }
 
 pub(in crate::routes) fn refused_renewal(
