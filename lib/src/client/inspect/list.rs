@@ -20,7 +20,7 @@ use crate::client::group::Group;
 use crate::error::{ConfigError, Error};
 use crate::names::Resource;
 use crate::protocol::inspect::survey::{
-    ListedKind, is_blocked, is_unanimous, limit, owners, placeholders,
+    ListedKind, is_blocked, is_unanimous, limit, owners, permits_taken, placeholders,
 };
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::vote::Vote;
@@ -58,6 +58,8 @@ pub struct ListedLock {
     pub leftovers: Vec<Leftover>,
     /// The lowest number of permits that the holders of a semaphore have given as its limit.
     pub limit: Option<u16>,
+    /// The number of permits that the holders of a semaphore have together. It is 0 for other kinds.
+    pub permits_taken: u32,
 }
 
 impl Inspector {
@@ -199,6 +201,7 @@ async fn listed(
             kind,
             leftovers,
             limit: limit(&owners),
+            permits_taken: permits_taken(&owners),
             holders: owners.iter().map(|owner| ListedHolder::of(owner, now)).collect(),
             waiters: seen.iter().map(|node| node.waiters).max().unwrap_or_default(),
         })

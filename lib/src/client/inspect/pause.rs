@@ -13,7 +13,7 @@ use super::survey::{ListedHolder, SETTLE};
 use crate::cluster::Cluster;
 use crate::names::Resource;
 use crate::node::{Node, RecoveryClient};
-use crate::protocol::inspect::survey::{Seen, limit, owners};
+use crate::protocol::inspect::survey::{Seen, limit, owners, permits_taken};
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{Cause, NotVoting};
@@ -138,6 +138,7 @@ async fn lasting(node: &dyn Node, keys: Arc<[Resource]>) -> Result<Vec<ListedLoc
             waiters: second.waiters,
             leftovers: Vec::new(),
             limit: limit(&owners),
+            permits_taken: permits_taken(&owners),
         })
     };
     Ok(keys.iter().zip(first.iter().zip(&second)).filter_map(listed).collect())

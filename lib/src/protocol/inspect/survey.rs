@@ -90,6 +90,8 @@ pub(crate) struct SeenHolder {
     pub(crate) kind: ListedKind,
     /// The total that it has asked for; zero for an ordinary lock.
     pub(crate) total: u16,
+    /// How many permits it has; zero for an ordinary lock.
+    pub(crate) permits: u32,
     /// `None` if another Redlock client wrote the key.
     pub(crate) entry: Option<Entry>,
     /// `None` if the key never expires.
@@ -108,7 +110,8 @@ impl SeenHolder {
         let entry = Entry::parse(value);
         let owner = entry.map_or(value, |(_, owner)| owner).to_owned();
         let kind = ListedKind::of(&owner, total);
-        Self { owner, kind, total, entry: entry.map(|(entry, _)| entry), remaining, is_revoked }
+        let entry = entry.map(|(entry, _)| entry);
+        Self { owner, kind, total, permits: 0, entry, remaining, is_revoked }
     }
 
     pub(crate) fn acquired_at(&self) -> Option<u64> {
@@ -178,15 +181,21 @@ pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
     owners
 }
 
-/// The limit of a semaphore: the lowest total that these owners of permits have asked for. A node that has missed a
-/// release may have the total of an earlier acquisition, which does not count.
+/// The limit of a semaphore: the lowest total that these owners of permits have asked for.
 pub(crate) fn limit(owners: &[Owner<'_>]) -> Option<u16> {
-    let total = |owner: &Owner<'_>| {
-        let acquired_at = owner.acquired_at();
-        let present = owner.copies.iter().find(|copy| copy.acquired_at() == acquired_at)?;
-        (present.kind == ListedKind::Permits).then_some(present.total)
-    };
-    owners.iter().filter_map(total).min()
+    owners.iter().filter_map(present_permits).map(|present| present.total).min()
+}
+
+/// The permits of a semaphore that these owners have together.
+pub(crate) fn permits_taken(owners: &[Owner<'_>]) -> u32 {
+    owners.iter().filter_map(present_permits).map(|present| present.permits).sum()
+}
+
+/// An owner's entry in a semaphore. A node that has missed a release may have an earlier one, which does not count.
+fn present_permits<'a>(owner: &Owner<'a>) -> Option<&'a SeenHolder> {
+    let acquired_at = owner.acquired_at();
+    let present = owner.copies.iter().find(|copy| copy.acquired_at() == acquired_at)?;
+    (present.kind == ListedKind::Permits).then_some(present)
 }
 
 /// The placeholders of all nodes, as one owner.

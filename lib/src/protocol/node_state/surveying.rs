@@ -99,23 +99,25 @@ impl NodeState {
     /// The holders of a lock, and the length of its queue or the number of its reservations.
     pub(crate) fn survey(&mut self, name: &Resource, now: WallTime) -> Seen {
         let queued = self.queues.get_mut(name).map_or(0, |queue| count(queue.expire(now)));
-        let seen = |owner: &str, entry: Entry, expires: WallTime, total| SeenHolder {
+        let seen = |owner: &str, entry: Entry, expires: WallTime, total, permits| SeenHolder {
             owner: owner.to_owned(),
             kind: ListedKind::of(owner, total),
             total,
+            permits,
             entry: Some(entry),
             remaining: Some(expires.saturating_since(now)),
             is_revoked: self.if_revoked(name, owner, entry, now).is_some(),
         };
         let lock = self.lock(name, now);
         if lock.is_none_or(|lock| !StoredOwner::is_shares(lock.owner.as_str())) {
-            let holder = lock.map(|lock| seen(lock.owner.as_str(), lock.entry, lock.expires, 0));
+            let holder = lock.map(|lock| seen(lock.owner.as_str(), lock.entry, lock.expires, 0, 0));
             return Seen::new(Vec::from_iter(holder), queued);
         }
         let entries = self.shares.get(name).into_iter().flat_map(|all| &all.entries);
-        let holders = entries
-            .filter(|(_, holder)| holder.expires > now)
-            .map(|(id, holder)| seen(&id.0, holder.entry, holder.expires, holder.permits.total));
+        let holders = entries.filter(|(_, holder)| holder.expires > now).map(|(id, holder)| {
+            let permits = count(holder.permits.numbers.len());
+            seen(&id.0, holder.entry, holder.expires, holder.permits.total, permits)
+        });
         let reservations = self
             .reservations
             .get(name)

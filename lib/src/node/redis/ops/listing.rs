@@ -110,12 +110,13 @@ const fn numsub(connection: &Connection) -> &'static str {
 fn seen(lock: &Value) -> Option<Seen> {
     let (waiters, holders) = lock.as_sequence()?.split_first()?;
     let holder = |fields: &[Value]| {
-        let [value, left, is_revoked, total] = fields else { return None };
+        let [value, left, is_revoked, total, permits] = fields else { return None };
         let (remaining, is_revoked) =
             (number(left).map(Duration::from_millis), *is_revoked == Value::Int(1));
-        Some(SeenHolder::of(&values::lock(value)?, remaining, is_revoked, number(total)?))
+        let holder = SeenHolder::of(&values::lock(value)?, remaining, is_revoked, number(total)?);
+        Some(SeenHolder { permits: number(permits)?, ..holder })
     };
-    Some(Seen::new(holders.chunks(4).map(holder).collect::<Option<_>>()?, number(waiters)?))
+    Some(Seen::new(holders.chunks(5).map(holder).collect::<Option<_>>()?, number(waiters)?))
 }
 
 /// The pattern of Redis for all texts that begin like this.

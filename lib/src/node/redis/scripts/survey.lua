@@ -2,9 +2,9 @@
 -- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks
 -- ARGV[1]  the prefix of the node's keys   ARGV[2]  NUMSUB, or SHARDNUMSUB if channels are sharded
 -- ARGV[3]  about how many entries of shared locks to read   ARGV[4]  where to go on in the first lock, or 0
--- Replies  where to go on in the last lock that it has read, or 0; then for each of the first locks, its waiters and four
+-- Replies  where to go on in the last lock that it has read, or 0; then for each of the first locks, its waiters and five
 --          fields for each holder: its value, the rest of its lease or -1 if that never ends, whether it is revoked, and
---          its total if it is an entry of a shared lock or else 0
+--          its total and its number of permits if it is an entry of a shared lock or else 0 and 0
 
 --include companion.lua
 --include entry.lua
@@ -25,19 +25,20 @@ local function add_entries(lock, key, from)
   local clock = call('TIME')
   local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
   local hash, index = companion(key, '~holders'), companion(key, '~slots')
-  local function add_entry(head, expiry, total, owner)
+  local function add_entry(head, expiry, total, permits, owner)
     if head and expiry + 0 >= now then
       local value, at = head .. owner, #lock
       lock[at + 1], lock[at + 2], lock[at + 3], lock[at + 4] = value, expiry - now, revoked_flag(key, value), total + 0
+      lock[at + 5] = select(2, string.gsub(permits, '%d+', ''))
     end
   end
-  add_entry(string.match(call('HGET', hash, 'newest') or '', '^(%S+ )(.............)%d+ (%d+) %d+s(.*)'))
+  add_entry(string.match(call('HGET', hash, 'newest') or '', '^(%S+ )(.............)%d+ (%d+) (%d+)s(.*)'))
   from = string.format('%d', math.max(from, now))
   local last = call('ZRANGEBYSCORE', index, from, '+inf', 'WITHSCORES', 'LIMIT', room, 1)[2]
   for _, member in ipairs(call('ZRANGEBYSCORE', index, from, last or '+inf')) do
     local field = string.match(member, '^%d+(.*)')
-    local head, expiry, total = string.match(call('HGET', hash, field) or '', '^(%S+ )(%d+) (%d+)')
-    add_entry(head, expiry, total, sub(field, 2))
+    local head, expiry, total, permits = string.match(call('HGET', hash, field) or '', '^(%S+ )(%d+) (%d+)(.*)')
+    add_entry(head, expiry, total, permits, sub(field, 2))
     room = room - 1
   end
   lock[1] = math.max(lock[1], call('ZCOUNT', companion(key, '~marks'), string.format('%d', now), '+inf'))
@@ -66,7 +67,7 @@ for i = 2, #KEYS do
     reply[1] = add_entries(reply[i], key, i == 2 and ARGV[4] or 0)
   elseif value and not value.err then
     -- A table that is built at once need not grow.
-    reply[i] = {waiters, value, call('PTTL', key), revoked_flag(key, value), 0}
+    reply[i] = {waiters, value, call('PTTL', key), revoked_flag(key, value), 0, 0}
   elseif value and not string.find(value.err, 'WRONGTYPE') then
     return value
   else
