@@ -139,6 +139,7 @@ impl AdminState {
             "/console/console.js" => file(SCRIPT, include_str!("admin/console/page/console.js")),
             "/console/dom.js" => file(SCRIPT, include_str!("admin/console/page/dom.js")),
             "/console/locks.js" => file(SCRIPT, include_str!("admin/console/page/locks.js")),
+            "/console/dialogs.js" => file(SCRIPT, include_str!("admin/console/page/dialogs.js")),
             "/console/charts.js" => file(SCRIPT, include_str!("admin/console/page/charts.js")),
             "/console/uplot.js" => {
                 file(SCRIPT, include_str!("admin/console/uplot/uPlot.iife.min.js"))

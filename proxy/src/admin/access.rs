@@ -77,11 +77,12 @@ impl Access {
         let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, own)| own == host);
         let is_same_origin = text(FETCH_SITE).is_none_or(|site| site == "same-origin")
             && text(header::ORIGIN).is_none_or(is_own);
-        if is_same_origin && (self.token.is_some() || is_local_or_address(host)) {
+        let is_trusted = self.token.is_some() || is_local_or_address(host) || self.is_listed(host);
+        if is_same_origin && is_trusted {
             return Ok(());
         }
         let message = "pages of other sites may not send this request. Without an admin token, \
-                       the host must be localhost or an address";
+                       the host must be localhost, an address or a name in --admin-host";
         Err(Problem::new(Code::Forbidden, message))
     }
 }

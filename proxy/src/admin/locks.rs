@@ -25,7 +25,7 @@ use crate::routes::revoke::revoke_key;
 
 /// The locks in each table.
 const MAX_LOCKS: usize = 100;
-/// The holders of each of them.
+/// The holders of each of them, except for the one that the operator has opened.
 const MAX_HOLDERS: usize = 20;
 
 #[derive(Deserialize)]
@@ -36,6 +36,14 @@ pub(super) struct LocksRequest {
     partial: Option<bool>,
     /// Put each lock in one table only: `held` leaves out the locks with waiters, and the search applies to both.
     split: Option<bool>,
+    /// The lock that gets all of its holders and leftovers.
+    opened: Option<Opened>,
+}
+
+#[derive(Deserialize)]
+struct Opened {
+    identity: String,
+    key: String,
 }
 
 #[derive(Default)]
@@ -48,6 +56,7 @@ pub(super) struct Locks {
 struct FoundLock {
     lock: ListedLock,
     limit: Option<u16>,
+    permits_taken: u32,
     waited_ms: Option<u64>,
 }
 
@@ -58,34 +67,50 @@ struct LockRow {
     #[serde(flatten)]
     lock: ListedLock,
     holder_count: usize,
+    leftover_count: usize,
     /// The latest acquisition of all holders and leftovers, for a release by force.
     latest: String,
     /// The number of permits of a semaphore.
     limit: Option<u16>,
+    permits_taken: u32,
     /// How long the earliest waiter at this proxy has waited. The nodes don't report that of the others.
     waited_ms: Option<u64>,
 }
 
 impl LockRow {
     /// If not all holders fit, those that the search has found come first.
-    fn of(FoundLock { mut lock, limit, waited_ms }: FoundLock, search: &str) -> Self {
+    fn of(found: FoundLock, search: &str, opened: Option<&Opened>) -> Self {
+        let FoundLock { mut lock, limit, permits_taken, waited_ms } = found;
         let (identity, key) = lock.key.split_once(':').unwrap_or(("", &lock.key));
-        let (identity, key, holder_count) =
-            (identity.to_owned(), key.to_owned(), lock.holders.len());
+        let (identity, key) = (identity.to_owned(), key.to_owned());
+        let (holder_count, leftover_count) = (lock.holders.len(), lock.leftovers.len());
         let of_leftovers = lock.leftovers.iter().map(|it| &it.acquisition);
         let all = lock.holders.iter().map(|it| &it.acquisition).chain(of_leftovers);
         let latest = all.flatten().max().cloned().unwrap_or_else(|| format!("{:016}", 0));
-        keep_found(&mut lock.holders, |holder| holder.note.as_deref(), search);
-        keep_found(&mut lock.leftovers, |leftover| leftover.note.as_deref(), search);
-        Self { identity, lock: ListedLock { key, ..lock }, holder_count, latest, limit, waited_ms }
+        put_found_first(&mut lock.holders, |holder| holder.note.as_deref(), search);
+        put_found_first(&mut lock.leftovers, |leftover| leftover.note.as_deref(), search);
+        if opened.is_none_or(|it| it.identity != identity || it.key != key) {
+            lock.holders.truncate(MAX_HOLDERS);
+            lock.leftovers.truncate(MAX_HOLDERS);
+        }
+        let lock = ListedLock { key, ..lock };
+        Self {
+            identity,
+            lock,
+            holder_count,
+            leftover_count,
+            latest,
+            limit,
+            permits_taken,
+            waited_ms,
+        }
     }
 }
 
-fn keep_found<T>(all: &mut Vec<T>, note: impl Fn(&T) -> Option<&str>, search: &str) {
+fn put_found_first<T>(all: &mut [T], note: impl Fn(&T) -> Option<&str>, search: &str) {
     if all.len() > MAX_HOLDERS && !search.is_empty() {
         all.sort_by_cached_key(|one| !note(one).is_some_and(|note| contains(note, search)));
     }
-    all.truncate(MAX_HOLDERS);
 }
 
 fn matches(lock: &ListedLock, search: &str) -> bool {
@@ -119,7 +144,7 @@ impl Locks {
                 Err(error) => break error,
             }
             if cursor.is_none() {
-                return Ok(tables.answer(can_revoke, &search));
+                return Ok(tables.answer(can_revoke, &search, request.opened.as_ref()));
             }
         };
         if request.partial == Some(true)
@@ -128,7 +153,7 @@ impl Locks {
             let mut tables = Tables { is_split, is_partial: true, ..Tables::default() };
             if pause.locks(&start, |page| tables.add(app, page, &search)).await.is_ok() {
                 // Nodes that wait take no revocations.
-                return Ok(tables.answer(false, &search));
+                return Ok(tables.answer(false, &search, request.opened.as_ref()));
             }
         }
         if !matches!(error, Error::Unavailable { .. }) {
@@ -157,12 +182,12 @@ struct Tables {
 
 impl Tables {
     fn add(&mut self, app: &App, page: LockPage, search: &str) {
-        let limits: Vec<_> = page.locks.iter().map(|lock| lock.limit).collect();
+        let permits: Vec<_> = page.locks.iter().map(|it| (it.limit, it.permits_taken)).collect();
         let locks = ListResponse::of(page, app.start_of_keys().len()).locks;
-        for (lock, limit) in locks.into_iter().zip(limits) {
+        for (lock, (limit, permits_taken)) in locks.into_iter().zip(permits) {
             self.total += 1;
             let is_match = matches(&lock, search);
-            let mut found = FoundLock { lock, limit, waited_ms: None };
+            let mut found = FoundLock { lock, limit, permits_taken, waited_ms: None };
             let name = found.lock.key.split_once(':').filter(|_| found.lock.waiters > 0);
             if let Some((identity, key)) = name {
                 // The nodes know only one waiter of this proxy.
@@ -189,9 +214,9 @@ impl Tables {
         self.awaited.truncate(MAX_LOCKS);
     }
 
-    fn answer(self, can_revoke: bool, search: &str) -> Answer {
+    fn answer(self, can_revoke: bool, search: &str, opened: Option<&Opened>) -> Answer {
         let rows = |locks: Vec<FoundLock>| {
-            locks.into_iter().map(|lock| LockRow::of(lock, search)).collect::<Vec<_>>()
+            locks.into_iter().map(|lock| LockRow::of(lock, search, opened)).collect::<Vec<_>>()
         };
         let body = json!({
             "total": self.total, "matching": self.matching, "held": rows(self.held),

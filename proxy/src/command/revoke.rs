@@ -16,7 +16,8 @@ use crate::terminal::output::{JsonArg, Result, show_result};
 
 pub(super) const REVOKE_AFTER: &str = "\
 The holder learns it at its next renewal. The lock is free when the holder releases it or its lease
-ends, so the next holder does not overlap with it.
+ends, so the next holder does not overlap with it. A minimum hold ends, too, so a job that has ended
+can run again at once.
 
 Exit codes: 0 revoked, 1 no response or refused, 2 invalid arguments, 76 the lock is not held, or
 not by this acquisition.";

@@ -11,7 +11,7 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { chromium } from 'playwright-core';
 
-import { SOON, ask, cluster, everlock, freePort, load, proxy, until } from './servers.mjs';
+import { SOON, ask, cluster, everlock, freePort, load, proxy, redisCluster, underSentinel, until } from './servers.mjs';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const HOSTILE = '<img src=x onerror="window.pwned=1"><script>window.pwned=1</script>';
@@ -339,24 +339,24 @@ test('each lock is in one table, and a table says how many it leaves out', { tim
   await close();
 });
 
-test('a semaphore has its limit and its waiters once, and a row for each holder', { timeout: 3 * SOON }, async (t) => {
+test('a semaphore has its permits and its waiters once, and a row for each holder', { timeout: 3 * SOON }, async (t) => {
   const { proxies: [other, own] } = await quiet(t, 2);
-  const take = async (key, note, permits) => {
-    assert.equal((await ask(other, '/lock/acquire', { key, uuid: `id#${note}`, permits, lease: 300_000 })).acquired, true);
+  const take = async (key, note, permits, count = 1) => {
+    assert.equal((await ask(other, '/lock/acquire', { key, uuid: `id#${note}`, permits, take: count, lease: 300_000 })).acquired, true);
   };
   // The lowest limit of the holders is the one that counts.
   for (const [note, permits] of [['web-1', 3], [HOSTILE, 3], ['web-3', 5]]) await take('exports', note, permits);
-  for (let index = 0; index < 23; index += 1) await take('crawlers', `crawler-${index}`, 50);
+  for (let index = 0; index < 23; index += 1) await take('crawlers', `crawler-${index}`, 50, index === 7 ? 12 : 1);
   await ask(other, '/lock/acquire', { key: 'catalogue', shared: true, lease: 300_000 });
   waitAt(own, { key: 'exports', permits: 3 });
   await waitersAt(own, 'exports', 1);
   const { page, wrong, close } = await open({ url: own.admin });
   await page.waitForSelector('#awaited tr:nth-child(3)');
   assert.deepEqual(await cells(page, '#awaited', 'Waiters'), ['1']);
-  assert.deepEqual(await cells(page, '#awaited', 'Kind'), ['semaphore, limit 3, 3 holders']);
+  assert.deepEqual(await cells(page, '#awaited', 'Kind'), ['semaphore, 3 of 3 permits taken, 3 holders']);
   assert.deepEqual(await cells(page, '#awaited', 'Holder'), ['web-1', HOSTILE, 'web-3']);
-  assert.deepEqual(await cells(page, '#held', 'Kind'), ['semaphore, limit 50, 23 holders', 'shared']);
-  assert.equal((await cells(page, '#held', 'Holder'))[20], 'and 3 more holders');
+  assert.deepEqual(await cells(page, '#held', 'Kind'), ['semaphore, 34 of 50 permits taken, 23 holders', 'shared']);
+  assert.equal((await cells(page, '#held', 'Holder'))[20], 'and 3 more holders Show all');
   assert.deepEqual(await violations(page), []);
   await shoot(page, 'semaphore');
 
@@ -369,7 +369,8 @@ test('a semaphore has its limit and its waiters once, and a row for each holder'
   await close();
 });
 
-describe('controls and texts', { concurrency: true }, () => {
+// With more pages at a time, their requests time out on a busy machine.
+describe('controls and texts', { concurrency: 3 }, () => {
   test('the row of a holder ends only that one, and a row of its own ends all', { timeout: 3 * SOON }, async (t) => {
     const { proxies: [own] } = await quiet(t);
     const { page, wrong, close } = await open({ url: own.admin });
@@ -391,6 +392,92 @@ describe('controls and texts', { concurrency: true }, () => {
       assert.deepEqual(await revoked(), []);
     }
     assert.deepEqual(wrong, []);
+    await close();
+  });
+
+  test('a holder after the twentieth can be opened and revoked', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    for (let index = 0; index < 23; index += 1) {
+      await ask(own, '/lock/acquire', { key: 'catalogue', uuid: `id#reader-${index}`, shared: true, lease: 300_000 });
+    }
+    const { page, wrong, close } = await open({ url: own.admin });
+    await page.click('#held button:text-is("Show all")');
+    await page.click('#held tr:has-text("reader-22") button');
+    await page.click('#revoke-yes');
+    await page.waitForSelector('#held tr:has-text("reader-22") >> text="revoked"');
+    const { locks: [{ holders }] } = await ask(own, '/lock/list', {});
+    assert.deepEqual(holders.filter(({ revoked }) => revoked).map(({ note }) => note), ['reader-22']);
+    await shoot(page, 'opened');
+    await page.click('#held button:text-is("Show only 20")');
+    await page.waitForSelector('#held >> text=and 3 more holders');
+    assert.deepEqual(wrong, []);
+    await close();
+  });
+
+  test('the dialog for a job that has ended says that it can run again', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    const job = { key: 'report', uuid: 'id#web-1', minHold: 3_600_000 };
+    await ask(own, '/lock/acquire', { ...job, lease: 60_000 });
+    await ask(own, '/lock/release', job);
+    const runAgain = async () => (await ask(own, '/lock/acquire', { key: 'report', uuid: 'id#web-2', lease: 300_000, wait: 0 })).acquired;
+    const { page, close } = await open({ url: own.admin });
+    await page.click('#held button');
+    assert.match(await text(page, '#revoke'), /free at once, so the job can run again/);
+    assert.doesNotMatch(await text(page, '#revoke'), /keeps it until/);
+    await shoot(page, 'finished', { fullPage: false });
+    assert.equal(await runAgain(), false);
+    await page.click('#revoke-yes');
+    await page.waitForSelector('#revoked:visible:has-text("Its lock has ended")');
+    assert.equal(await runAgain(), true);
+    await page.click('#held tr:has-text("web-2") button');
+    assert.match(await text(page, '#revoke'), /^Revoke this holder\?[^]*keeps it until/);
+    assert.doesNotMatch(await text(page, '#revoke'), /free at once/);
+    await close();
+  });
+
+  test('a dialog sends one request, and offers no Cancel while that is under way', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    await hold('report', 'id#web-1', own);
+    const { page, wrong, close } = await open({ url: own.admin });
+    for (const [id, route, label, notice] of [
+      ['revoke', 'revoke', 'Revoke', 'is revoked'], ['force', 'force-release', 'Release by force', 'was released by force'],
+    ]) {
+      const sent = [];
+      await page.route(`**/console/${route}`, (request) => { sent.push(request); });
+      await page.click(`#held button:text-is("${label}")`);
+      await page.dblclick(`#${id}-yes`);
+      for (const key of ['Enter', 'Escape', 'Escape']) await page.keyboard.press(key);
+      await until('the request', () => sent.length);
+      assert.deepEqual([sent.length, await page.isVisible(`#${id}`), await page.isEnabled(`#${id}-no`)], [1, true, false]);
+      await shoot(page, `sent-${id}`, { fullPage: false });
+      await sent[0].continue();
+      await page.waitForSelector(`#revoked:visible:has-text("${notice}")`);
+      assert.deepEqual([sent.length, await page.isVisible(`#${id}`)], [1, false]);
+    }
+    assert.deepEqual((await ask(own, '/lock/list', {})).locks, []);
+    assert.deepEqual(wrong, []);
+
+    // A request without a response may have arrived.
+    await hold('report', 'id#web-2', own);
+    await page.route('**/console/revoke', (request) => request.abort());
+    await page.click('#held tr:has-text("web-2") button');
+    await page.click('#revoke-yes');
+    await page.waitForSelector('#revoke-error:has-text("may or may not have worked")');
+    await page.keyboard.press('Escape');
+    await page.waitForSelector('#revoke', { state: 'hidden' });
+    await close();
+  });
+
+  test('a name of --admin-host shows and revokes locks without a token', { timeout: 3 * SOON }, async (t) => {
+    // Chromium takes each name below localhost for loopback, without DNS.
+    const { proxies: [own] } = await quiet(t, 1, ['--admin-host', 'console.localhost']);
+    await hold('report', 'id#web-1', own);
+    const { page, wrong, close } = await open({ url: own.admin.replace('127.0.0.1', 'console.localhost') });
+    await page.click('#held tr:has-text("web-1") button');
+    await page.click('#revoke-yes');
+    await page.waitForSelector('#held >> text="revoked"');
+    assert.deepEqual(wrong, []);
+    assert.equal((await page.goto(own.admin.replace('127.0.0.1', 'other.localhost'))).status(), 400);
     await close();
   });
 
@@ -468,6 +555,55 @@ describe('controls and texts', { concurrency: true }, () => {
     assert.match(await text(page, ':target'), /may end in # and a note/);
     assert.deepEqual(wrong, []);
     await close();
+  });
+});
+
+describe('other kinds of servers', { concurrency: true }, () => {
+  /** Opens the console of a new proxy, and revokes a holder of a semaphore there. */
+  async function revokeOn(t, start) {
+    const servers = await start();
+    t.after(servers.stop);
+    const own = await proxy([...servers.flags, '--node-timeout', '5s', '--admin-listen', '127.0.0.1:0', '--allow-force-release']);
+    t.after(own.stop);
+    const lock = (note) => ({ key: 'exports', uuid: `id#${note}`, permits: 9, lease: 240_000 });
+    for (const note of ['web-1', 'web-2']) {
+      await until('a grant', async () => (await ask(own, '/lock/acquire', { ...lock(note), take: 2 })).acquired);
+    }
+    const { page, wrong, close } = await open({ url: own.admin });
+    t.after(close);
+    await page.waitForSelector('#verdict.good');
+    await page.click('#held tr:has-text("web-2") button');
+    assert.deepEqual(await cells(page, '#held', 'Kind'), ['semaphore, 4 of 9 permits taken, 2 holders']);
+    await page.click('#revoke-yes');
+    await page.waitForSelector('#held tr:has-text("web-2") >> text="revoked"');
+    assert.equal((await ask(own, '/lock/extend', lock('web-2'))).code, 'revoked');
+    assert.equal((await ask(own, '/lock/extend', lock('web-1'))).extended, true);
+    assert.deepEqual(wrong, []);
+    return { servers, own, page };
+  }
+
+  test('under Sentinel, it revokes a holder and shows the pause after a failover', { timeout: 4 * SOON }, async (t) => {
+    const { servers, page } = await revokeOn(t, underSentinel);
+    assert.equal(await text(page, '#verdict'), 'Quorum: 1 of 1 nodes vote');
+    await servers.failOver();
+    await page.waitForSelector('#verdict:text-is("Paused: no new locks")');
+    await page.waitForSelector('#nodes li[data-state=paused]');
+    assert.match(await text(page, '#paused'), /New locks return in/);
+    await shoot(page, 'sentinel');
+  });
+
+  test('on a Redis Cluster, it revokes a holder and shows the locks while a primary is down', { timeout: 4 * SOON }, async (t) => {
+    const { servers, own, page } = await revokeOn(t, redisCluster);
+    const groups = await page.locator('#nodes li[data-node^="group "][data-state=up]:has-text("3 of 3 nodes vote")').count();
+    assert.ok(groups > 0 && groups === await page.locator('#nodes li').count());
+    await servers.kill(0);
+    await until('all groups', async () => await page.locator('#nodes li[data-state=degraded]').count() === groups);
+    assert.equal(await text(page, '#verdict'), `Quorum, but only ${2 * groups} of ${3 * groups} nodes vote`);
+    // These names are spread over the groups.
+    for (let index = 0; index < 8; index += 1) assert.equal((await hold(`job:${index}`, 'id#web-3', own)).acquired, true);
+    await page.fill('#search', 'job:');
+    await page.waitForSelector('#locks-count:has-text("8 found among 9")');
+    await shoot(page, 'redis-cluster');
   });
 });
 

@@ -1,12 +1,13 @@
 // Starts real nodes and the real proxy on free ports. They are killed when this process exits.
 
-import { spawn, spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync, statSync } from 'node:fs';
+import { execFile, spawn, spawnSync } from 'node:child_process';
+import { existsSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
 
 // Only a failing test waits this long.
 export const SOON = 30_000;
@@ -59,40 +60,95 @@ function start(command, args, options = {}) {
   return child;
 }
 
-async function redis(folder, port, extra) {
+/** `first` has the arguments that must precede the others, such as a file of settings. */
+async function redis(folder, port, extra, first = []) {
   // scripts/test uses this tag to find processes that are left over.
   const tag = `everlock-test-${process.env.TESTKIT_RUN ?? process.pid}`;
-  const child = start('redis-server', ['--port', port, '--bind', '127.0.0.1', '--save', '', '--dir', folder, ...extra,
+  const child = start('redis-server', [...first, '--port', port, '--bind', '127.0.0.1', '--dir', folder, ...extra,
     '--proc-title-template', `{title} {listen-addr} ${tag}`].map(String));
-  await until('the node listens', () => child.output.includes('Ready to accept connections'));
+  await until('the server listens', () => {
+    if (child.exitCode !== null) throw new Error(child.output);
+    return /Ready to accept connections|\+monitor/.test(child.output);
+  });
   return child;
+}
+
+const NO_SNAPSHOTS = ['--save', ''];
+const run = promisify(execFile);
+const cli = async (port, ...args) => (await run('redis-cli', ['-p', port, ...args].map(String))).stdout;
+const replies = (port, command, text) => until(`${text} in ${command}`, async () => (await cli(port, ...command)).includes(text));
+const addresses = (ports) => ports.map((port) => `127.0.0.1:${port}`);
+const newFolder = () => mkdtempSync(join(tmpdir(), 'everlock-console-'));
+
+async function freePorts(count) {
+  const ports = new Set();
+  while (ports.size < count) ports.add(await freePort());
+  return [...ports];
+}
+
+/** Initialises the nodes with these URLs. The functions of the result take the position of a server in `servers`. */
+async function initialised(folder, ports, servers, urls) {
+  const flags = urls.flatMap((url) => ['--node', url]);
+  await run(binary(), ['cluster', 'init', '--new', '--wait', '20s', ...flags]);
+  return {
+    flags,
+    names: addresses(ports),
+    kill: async (number) => { servers[number].kill('SIGKILL'); await servers[number].ended; },
+    flush: (number) => spawnSync('redis-cli', ['-p', String(ports[number]), 'flushall']),
+    endPause: () => spawnSync(binary(), ['cluster', 'resume', ...flags]),
+    pause: (number) => servers[number].kill('SIGSTOP'),
+    resume: (number) => servers[number].kill('SIGCONT'),
+    stop: async () => {
+      servers.forEach((server) => server.kill('SIGKILL'));
+      await Promise.all(servers.map((server) => server.ended));
+      rmSync(folder, { recursive: true, force: true });
+    },
+  };
 }
 
 /** Starts Redis nodes and initialises them. */
 export async function cluster(count, { durable = false } = {}) {
-  const folder = mkdtempSync(join(tmpdir(), 'everlock-console-'));
-  const ports = [];
-  while (ports.length < count) ports.push(await freePort());
+  const [folder, ports] = [newFolder(), await freePorts(count)];
   const extra = (port) => (durable
     ? ['--appendonly', 'yes', '--appendfsync', 'always', '--appenddirname', `aof-${port}`] : []);
-  const nodes = await Promise.all(ports.map((port) => redis(folder, port, extra(port))));
-  const flags = ports.flatMap((port) => ['--node', `redis://127.0.0.1:${port}`]);
-  const init = spawnSync(binary(), ['cluster', 'init', '--new', '--wait', '20s', ...flags], { encoding: 'utf8' });
-  if (init.status !== 0) throw new Error(`can't initialise the nodes: ${init.stdout}${init.stderr}`);
-  return {
-    flags,
-    names: ports.map((port) => `127.0.0.1:${port}`),
-    kill: async (number) => { nodes[number].kill('SIGKILL'); await nodes[number].ended; },
-    flush: (number) => spawnSync('redis-cli', ['-p', String(ports[number]), 'flushall']),
-    endPause: () => spawnSync(binary(), ['cluster', 'resume', ...flags]),
-    pause: (number) => nodes[number].kill('SIGSTOP'),
-    resume: (number) => nodes[number].kill('SIGCONT'),
-    stop: async () => {
-      nodes.forEach((node) => node.kill('SIGKILL'));
-      await Promise.all(nodes.map((node) => node.ended));
-      rmSync(folder, { recursive: true, force: true });
-    },
+  const nodes = await Promise.all(ports.map((port) => redis(folder, port, [...NO_SNAPSHOTS, ...extra(port)])));
+  return initialised(folder, ports, nodes, addresses(ports).map((address) => `redis://${address}`));
+}
+
+/** Starts a primary, its replica and three Sentinels. `failOver` promotes the replica and stops the primary. */
+export async function underSentinel() {
+  const [folder, ports] = [newFolder(), await freePorts(5)];
+  const [primary, replica, ...sentinels] = ports;
+  const servers = [
+    await redis(folder, primary, [...NO_SNAPSHOTS, '--repl-diskless-sync-delay', 0]),
+    await redis(folder, replica, [...NO_SNAPSHOTS, '--replicaof', '127.0.0.1', primary]),
+  ];
+  // A Sentinel learns of replicas at its start, and then only every ten seconds.
+  await replies(replica, ['info', 'replication'], 'master_link_status:up');
+  servers.push(...await Promise.all(sentinels.map((port) => {
+    const file = join(folder, `${port}.conf`);
+    writeFileSync(file, `sentinel monitor locks 127.0.0.1 ${primary} 2\n`);
+    return redis(folder, port, [], [file, '--sentinel']);
+  })));
+  await Promise.all(sentinels.map((port) => replies(port, ['info', 'sentinel'], 'slaves=1,sentinels=3')));
+  const nodes = await initialised(folder, ports, servers, [`redis+sentinel://${addresses(sentinels)}/locks`]);
+  const failOver = async () => {
+    await replies(sentinels[0], ['sentinel', 'failover', 'locks'], 'OK');
+    await replies(replica, ['role'], 'master');
+    await nodes.kill(0);
   };
+  return { ...nodes, failOver };
+}
+
+/** Starts a Redis Cluster of three primaries. */
+export async function redisCluster() {
+  const [folder, ports] = [newFolder(), await freePorts(6)];
+  const buses = ports.splice(3);
+  const servers = await Promise.all(ports.map((port, index) => redis(folder, port, [...NO_SNAPSHOTS, '--cluster-enabled', 'yes',
+    '--cluster-port', buses[index], '--cluster-config-file', `${port}.conf`, '--cluster-require-full-coverage', 'no'])));
+  await run('redis-cli', ['--cluster', 'create', ...addresses(ports), '--cluster-yes']);
+  await Promise.all(ports.map((port) => replies(port, ['cluster', 'info'], 'cluster_state:ok')));
+  return initialised(folder, ports, servers, [`redis+cluster://${addresses(ports)}`]);
 }
 
 /** Starts a proxy. Returns the URLs of its API and of its admin listener. */

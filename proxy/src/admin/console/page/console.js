@@ -145,7 +145,7 @@ async function update() {
   if (insights.status === 401) return unlock();
   if (!insights.ok) throw new Error((await insights.json()).message);
   // Without a quorum the status is 503, with the same body.
-  // Behind a host name and without a token, the proxy refuses the routes that take POST. The tables of locks say so.
+  // Behind a gateway that changes the host name, the proxy refuses the routes that take POST. The tables of locks say so.
   const [readiness, activity] = await Promise.all([request('/readyz'), post('activity', {}).catch(() => null)]);
   showNodes(await readiness.json(), activity?.rebuilds ?? [], activity?.pause);
   showPause(activity?.pause);

@@ -29,6 +29,8 @@ export function say(id, text) {
   if (byId(id).textContent !== printable(text)) byId(id).textContent = printable(text);
 }
 
+export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
+
 /** A text without its middle if it is very long, so that it does not push other rows out of sight. */
 function shortened(text) {
   const chars = [...text];
@@ -95,7 +97,7 @@ export function request(path, { headers, ...options } = {}) {
   return fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT), ...options, headers: all });
 }
 
-/** Posts JSON to a route of the console, and returns that of the response. */
+/** Posts JSON to a route of the console, and returns that of the response. The `cause` of a refusal is that JSON. */
 export async function post(route, body, timeout = TIMEOUT) {
   const response = await request(`/console/${route}`, {
     method: 'POST',
@@ -104,6 +106,6 @@ export async function post(route, body, timeout = TIMEOUT) {
     signal: AbortSignal.timeout(timeout),
   });
   const answer = await response.json();
-  if (!response.ok) throw new Error(answer.message);
+  if (!response.ok) throw new Error(answer.message, { cause: answer });
   return answer;
 }

@@ -1,8 +1,9 @@
-// The held locks of the whole cluster, their search, and the dialogs that revoke one or release it by force.
+// The held locks of the whole cluster, their search, and their buttons.
 //
 // Each update reads all locks from the nodes. So the pause grows with the time of that, and a hidden page reads none.
 
-import { byId, duration, element, foldedTable, number, pause, post, say, time } from './dom.js';
+import { confirmForce, confirmRevoke } from './dialogs.js';
+import { byId, counted, duration, element, foldedTable, number, pause, post, say, time } from './dom.js';
 
 const SHORTEST_PAUSE = 3_000;
 /** The pause is this many times as long as an update. */
@@ -10,40 +11,50 @@ const PAUSE_FACTOR = 10;
 const TIMEOUT = 60_000;
 /** A search begins this long after the last key. */
 const TYPING = 300;
-/** The notice of a release by force is shown for this long. */
-const RELEASE_SHOWN = 30_000;
+/** The proxy sends this many holders of a lock that is not opened. */
+const FIRST_HOLDERS = 20;
 
 /** Ends the pause before the next update. */
 let wake = () => {};
 /** The notice of the operator's last action stays `until` then, and only while the tables have the `revoked` holder. */
 let notice = { until: 0 };
-
-const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
+/** The identity and the key of the lock that shows all of its holders. */
+let opened = null;
 
 /** `release` is shown in place of the button once the holder is revoked. */
-function action({ identity, key }, { acquisition, note, revoked }, canRevoke, release) {
+function action({ identity, key, kind }, { acquisition, note, revoked }, canRevoke, release) {
   if (revoked) return element('span', {}, element('span', { class: 'warn' }, 'revoked'), ' ', release);
   if (!canRevoke || !acquisition) return '';
-  const subject = JSON.stringify({ identity, key, acquisition, note });
+  const subject = JSON.stringify({ identity, key, kind, acquisition, note });
   return element('button', { type: 'button', 'data-subject': subject }, 'Revoke');
 }
 
 /** The button that frees a name, and so ends all of its holders and leftovers. */
 function force({ identity, key, latest, holders, holderCount, kind }, label) {
-  const notes = holders.map((holder) => holder.note ?? 'without a note').join(', ');
-  const unlisted = holderCount > holders.length ? ` and ${number(holderCount - holders.length)} more` : '';
+  const notes = holders.slice(0, FIRST_HOLDERS).map((holder) => holder.note ?? 'without a note').join(', ');
+  const unlisted = holderCount > FIRST_HOLDERS ? ` and ${number(holderCount - FIRST_HOLDERS)} more` : '';
   const held = kind === 'placeholder' || kind === 'leftover' ? 'none' : `${notes}${unlisted}`;
   return element('button', { type: 'button', 'data-force': JSON.stringify({ identity, key, latest, held, label }) }, label);
 }
 
-/** How a lock is held, such as `semaphore, limit 3, 2 holders`. */
-function kindOf({ kind, limit, holderCount }) {
+/** How a lock is held, such as `semaphore, 3 of 5 permits taken, 2 holders`. */
+function kindOf({ kind, limit, permitsTaken, holderCount }) {
   const isSemaphore = kind === 'permits';
   return [
     isSemaphore ? 'semaphore' : kind,
-    limit && `limit ${number(limit)}`,
+    limit && `${number(permitsTaken)} of ${counted(limit, 'permit')} taken`,
     (isSemaphore || holderCount > 1) && counted(holderCount, 'holder'),
   ].filter(Boolean).join(', ');
+}
+
+/** The row that opens or closes a lock with many holders or leftovers, if it has so many. */
+function foldRow({ identity, key, holders, holderCount, leftovers = [], leftoverCount }) {
+  if (Math.max(holderCount, leftoverCount) <= FIRST_HOLDERS) return [];
+  const unlisted = Object.entries({ 'more holder': holderCount - holders.length, 'more leftover': leftoverCount - leftovers.length })
+    .filter(([, count]) => count > 0).map(([noun, count]) => `and ${counted(count, noun)}`).join(' ');
+  const button = element('button', { type: 'button', 'data-open': JSON.stringify(unlisted ? { identity, key } : null) },
+    unlisted ? 'Show all' : `Show only ${FIRST_HOLDERS}`);
+  return [['', element('span', {}, element('small', {}, unlisted), ' ', button), '', '', '']];
 }
 
 /**
@@ -56,19 +67,18 @@ function kindOf({ kind, limit, holderCount }) {
 function rows(lock, waiters, canRevoke) {
   const leftovers = lock.leftovers ?? [];
   const holders = lock.kind === 'placeholder' && leftovers.length > 0 ? [] : lock.holders;
-  const unlisted = lock.holderCount - lock.holders.length;
   const isAlone = holders.length + leftovers.length === 1;
   const canForce = canRevoke && (holders.length === 0 || holders.some((holder) => holder.revoked));
   const release = canForce && isAlone ? force(lock, 'Release by force') : '';
-  const all = [holders.length && counted(lock.holderCount, 'holder'), leftovers.length && counted(leftovers.length, 'leftover')];
+  const all = [holders.length && counted(lock.holderCount, 'holder'), leftovers.length && counted(lock.leftoverCount, 'leftover')];
   return [
     ...holders.map((holder, index) => [
       index ? '' : kindOf(lock), holder.note ?? '–', duration(holder.heldFor), duration(holder.remaining), action(lock, holder, canRevoke, release),
     ]),
-    ...unlisted ? [['', element('small', {}, `and ${counted(unlisted, 'more holder')}`), '', '', '']] : [],
     ...leftovers.map(({ kind, nodes, note, remaining }) => [
       `${kind} on ${counted(nodes, 'node')}`, note ?? '–', '–', duration(remaining), release,
     ]),
+    ...foldRow(lock),
     ...canForce && !isAlone
       ? [['', element('strong', {}, `The whole lock: ${all.filter(Boolean).join(' and ')}`), '', '', force(lock, 'Release all by force')]] : [],
   ].map(([kind, ...ofHolder], index) => (index
@@ -79,10 +89,14 @@ function rows(lock, waiters, canRevoke) {
 /** A proxy measures only the waits of its own requests. */
 const waitersOf = ({ waiters, waitedMs }) => [number(waiters), waitedMs === null ? 'unknown' : duration(waitedMs)];
 
-function showNotice(text, until, revoked) {
-  notice = { until, revoked };
-  say('revoked', text);
-  byId('revoked').hidden = false;
+/** Follows a request of a dialog, which has a notice if it has succeeded. */
+function afterAction(success) {
+  if (success) {
+    notice = success;
+    say('revoked', notice.text);
+    byId('revoked').hidden = false;
+  }
+  wake();
 }
 
 const has = (locks, { identity, key, acquisition }) => locks.some((lock) => lock.identity === identity && lock.key === key
@@ -90,7 +104,7 @@ const has = (locks, { identity, key, acquisition }) => locks.some((lock) => lock
 
 async function update() {
   const search = byId('search').value.trim();
-  const { total, matching, held, withWaiters, awaited, canRevoke, partial } = await post('locks', { search, partial: true, split: true }, TIMEOUT);
+  const { total, matching, held, withWaiters, awaited, canRevoke, partial } = await post('locks', { search, opened, partial: true, split: true }, TIMEOUT);
   const both = { noun: 'locks', empty: partial ? 'None is known' : 'None' };
   foldedTable('awaited', awaited, (lock) => rows(lock, waitersOf(lock), canRevoke), { ...both, all: withWaiters });
   foldedTable('held', held, (lock) => rows(lock, [], canRevoke), { ...both, all: matching });
@@ -104,45 +118,6 @@ async function update() {
   if (notice.revoked && !has([...awaited, ...held], notice.revoked)) notice.until = 0;
 }
 
-/** Asks before it revokes. The dialog keeps its acquisition, also if the tables change behind it. */
-function confirm({ note, ...subject }) {
-  say('revoke-key', subject.key);
-  say('revoke-holder', `${note ?? 'without a note'} (${subject.identity}, acquisition ${subject.acquisition})`);
-  say('revoke-error', '');
-  byId('revoke-yes').onclick = async () => {
-    try {
-      const { holders: [{ remaining }] } = await post('revoke', subject, TIMEOUT);
-      const until = Date.now() + remaining;
-      showNotice(`The holder ${note ?? 'without a note'} of ${subject.key} is revoked. Its lease ends by ${time(until)}.`, until, subject);
-      byId('revoke').close();
-    } catch (error) {
-      say('revoke-error', `This failed: ${error.message}.`);
-    }
-    wake();
-  };
-  byId('revoke').showModal();
-}
-
-/** Asks before it releases by force. The proxy refuses if an owner has acquired the lock since the table was read. */
-function confirmForce({ held, label, ...subject }) {
-  say('force-h', `${label}?`);
-  say('force-yes', label);
-  say('force-key', `${subject.key} (${subject.identity})`);
-  say('force-holder', held);
-  say('force-error', '');
-  byId('force-yes').onclick = async () => {
-    try {
-      await post('force-release', { ...subject, confirm: subject.key }, TIMEOUT);
-      showNotice(`${subject.key} was released by force at ${time(Date.now())}.`, Date.now() + RELEASE_SHOWN);
-      byId('force').close();
-    } catch (error) {
-      say('force-error', `This failed: ${error.message}.`);
-    }
-    wake();
-  };
-  byId('force').showModal();
-}
-
 export async function followLocks() {
   let typing;
   byId('search').addEventListener('input', () => {
@@ -150,12 +125,14 @@ export async function followLocks() {
     typing = setTimeout(() => wake(), TYPING);
   });
   document.addEventListener('visibilitychange', () => wake());
-  byId('content').addEventListener('click', ({ target }) => {
-    if (target.dataset.subject) confirm(JSON.parse(target.dataset.subject));
-    if (target.dataset.force) confirmForce(JSON.parse(target.dataset.force));
+  byId('content').addEventListener('click', ({ target: { dataset } }) => {
+    if (dataset.subject) confirmRevoke(JSON.parse(dataset.subject), afterAction);
+    if (dataset.force) confirmForce(JSON.parse(dataset.force), afterAction);
+    if (dataset.open) {
+      opened = JSON.parse(dataset.open);
+      wake();
+    }
   });
-  byId('force-no').addEventListener('click', () => byId('force').close());
-  byId('revoke-no').addEventListener('click', () => byId('revoke').close());
   for (;;) {
     const woken = new Promise((done) => { wake = done; });
     const started = performance.now();
