@@ -144,8 +144,9 @@ export async function underSentinel() {
 export async function redisCluster() {
   const [folder, ports] = [newFolder(), await freePorts(6)];
   const buses = ports.splice(3);
+  const options = (await promisify(execFile)(join(ROOT, 'scripts/bus-options'))).stdout.match(/\S+/g) ?? [];
   const servers = await Promise.all(ports.map((port, index) => redis(folder, port, [...NO_SNAPSHOTS, '--cluster-enabled', 'yes',
-    '--cluster-port', buses[index], '--cluster-config-file', `${port}.conf`, '--cluster-require-full-coverage', 'no'])));
+    '--cluster-port', buses[index], '--cluster-config-file', `${port}.conf`, '--cluster-require-full-coverage', 'no', ...options])));
   await run('redis-cli', ['--cluster', 'create', ...addresses(ports), '--cluster-yes']);
   await Promise.all(ports.map((port) => replies(port, ['cluster', 'info'], 'cluster_state:ok')));
   return initialised(folder, ports, servers, [`redis+cluster://${addresses(ports)}`]);
