@@ -24,6 +24,7 @@ mod support {
     pub(crate) mod sim_route;
     pub(crate) mod sim_rules;
     pub(crate) mod sim_shares;
+    pub(crate) mod sim_sleepers;
     pub(crate) mod sim_terms;
     pub(crate) mod sim_weather;
     pub(crate) mod sim_world;

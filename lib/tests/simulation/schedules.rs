@@ -17,6 +17,7 @@ use strum::VariantArray as _;
 
 use crate::support::sim::run;
 use crate::support::sim_rules::Rule;
+use crate::support::sim_sleepers;
 use crate::support::sim_terms::Terms;
 use crate::support::sim_weather::NodeFault;
 
@@ -62,6 +63,25 @@ fn no_schedule_has_a_violation() {
     assert!(compared * 2 >= seeds, "{compared} grants while others waited");
     let (asked, acquired) = (tally.total("asked"), tally.total("acquired"));
     assert!(acquired * 3 >= asked, "{acquired} of {asked} acquired");
+}
+
+/// With `EVERLOCK_SEED`, this prints the trace of that schedule.
+#[test]
+fn no_waiter_sleeps_beside_a_free_lock() {
+    if let Some(seed) = number_in("EVERLOCK_SEED") {
+        let outcome = sim_sleepers::run(seed, true);
+        println!("{}", outcome.trace.join("\n"));
+        return assert_eq!(outcome.wrong, []);
+    }
+    let seeds = number_in("EVERLOCK_SEEDS").unwrap_or(SEEDS).div_ceil(4);
+    let (found, tally) = search(seeds, false, |seed| {
+        let outcome = sim_sleepers::run(seed, false);
+        (outcome.wrong.into_iter().next(), outcome.tally)
+    });
+    println!("{seeds} schedules\n{tally}");
+    let (all, shown) = (found.len(), &found[..found.len().min(10)]);
+    assert_eq!(all, 0, "replay one with EVERLOCK_SEED: {shown:?}");
+    tally.assert_has("node dies, node hangs, woken, rival gave up", seeds / 10);
 }
 
 #[test]

@@ -52,6 +52,29 @@ fn with_all_rules_every_promise_is_kept() {
 }
 
 #[test]
+fn an_attempt_keeps_its_promises_if_it_tries_once_is_deferred_or_lacks_a_node() {
+    let with = |before, tries_once, deferring, unreachable| {
+        move |config: &mut attempt::Config| {
+            attempt_after(before, false)(config);
+            (config.tries_once, config.deferring) = (tries_once, deferring);
+            config.unreachable = unreachable;
+        }
+    };
+    keep_promises(vec![
+        named("attempt-unreachable", SHORT, with(Before::Nothing, false, None, Some(2))),
+        named("attempt-once", SHORT, with(Before::DeadKey, true, None, None)),
+        named("attempt-once-unreachable", SHORT, with(Before::Nothing, true, Some(2), Some(2))),
+        named("attempt-once-deferred", SHORT, with(Before::DeadKey, true, Some(2), None)),
+        named("attempt-deferred", SHORT, with(Before::DeadKey, false, Some(0), None)),
+        named(
+            "attempt-deferred-unreachable",
+            SHORT,
+            with(Before::Nothing, false, Some(2), Some(0)),
+        ),
+    ]);
+}
+
+#[test]
 fn the_number_of_an_acquire_must_not_be_below_its_token() {
     breaks(again, KEPT, |rules| rules.number_follows_token = false);
 }

@@ -79,6 +79,8 @@ pub(crate) enum Wrong {
     Uncopied,
     /// A node does not vote again, although its peers and a client run.
     Stuck,
+    /// Nobody asks for a free lock, although requests wait for it.
+    Asleep,
 }
 
 /// The commands that were sent for one owner of a lock.
@@ -122,6 +124,36 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
+    pub(crate) fn new(terms: Terms, without: Option<Rule>, traced: bool) -> Arc<Self> {
+        Arc::new(Self {
+            origin: Instant::now(),
+            lines: Lines::new(majority(terms.nodes)),
+            terms,
+            history: Mutex::default(),
+            without,
+            running: Mutex::default(),
+            processes: AtomicU64::new(0),
+            settings: OnceLock::new(),
+            is_rolling: AtomicBool::new(false),
+            granted: Notify::new(),
+            numbers: Mutex::default(),
+            tally: Mutex::default(),
+            wrong: Mutex::default(),
+            trace: traced.then(Mutex::default),
+        })
+    }
+
+    /// Takes the records of a schedule that has ended.
+    pub(crate) fn outcome(&self) -> Outcome {
+        let trace = self.trace.as_ref();
+        let trace = trace.map(|trace| std::mem::take(&mut *trace.lock().unwrap()));
+        Outcome {
+            tally: std::mem::take(&mut *self.tally.lock().unwrap()),
+            wrong: std::mem::take(&mut *self.wrong.lock().unwrap()),
+            trace: trace.unwrap_or_default(),
+        }
+    }
+
     /// The true time.
     pub(crate) fn now(&self) -> u64 {
         micros(self.origin.elapsed())
@@ -235,30 +267,18 @@ pub(crate) struct Outcome {
 
 /// Runs the schedule of this seed, in which one rule may be broken.
 pub(crate) fn run(seed: u64, without: Option<Rule>, traced: bool) -> Outcome {
+    in_paused_time(simulate(seed, without, traced))
+}
+
+pub(crate) fn in_paused_time(schedule: impl Future<Output = Outcome>) -> Outcome {
     // With a driver for I/O, each step of the time would cost system calls.
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(simulate(seed, without, traced))
+    runtime.unwrap().block_on(schedule)
 }
 
 async fn simulate(seed: u64, without: Option<Rule>, traced: bool) -> Outcome {
-    let terms = Terms::draw(seed);
-    let notes = Arc::new(Notes {
-        origin: Instant::now(),
-        lines: Lines::new(majority(terms.nodes)),
-        terms,
-        history: Mutex::default(),
-        without,
-        running: Mutex::default(),
-        processes: AtomicU64::new(0),
-        settings: OnceLock::new(),
-        is_rolling: AtomicBool::new(false),
-        granted: Notify::new(),
-        numbers: Mutex::default(),
-        tally: Mutex::default(),
-        wrong: Mutex::default(),
-        trace: traced.then(Mutex::default),
-    });
+    let notes = Notes::new(Terms::draw(seed), without, traced);
     notes.count(notes.terms.failures.into());
     notes.trace(format_args!("{:?}", notes.terms));
     let world = World::open(seed, &notes).await;
@@ -281,11 +301,5 @@ async fn simulate(seed: u64, without: Option<Rule>, traced: bool) -> Outcome {
     world.settles().await;
     world.verdict();
     world.bury();
-    let trace = notes.trace.as_ref();
-    let trace = trace.map(|trace| std::mem::take(&mut *trace.lock().unwrap()));
-    Outcome {
-        tally: std::mem::take(&mut *notes.tally.lock().unwrap()),
-        wrong: std::mem::take(&mut *notes.wrong.lock().unwrap()),
-        trace: trace.unwrap_or_default(),
-    }
+    notes.outcome()
 }

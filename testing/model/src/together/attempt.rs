@@ -3,6 +3,8 @@
 //! The nodes execute its commands in any order among each other, and a reply arrives with its execution or never. At any
 //! point, its timer may fire and its caller may go away. Meanwhile a rival takes the lock on any nodes. If these are no
 //! quorum, the rival dies and leaves its values.
+//!
+//! A node that defers a round is one that executes it late. The attempt knows which node that is, and decides differently.
 
 use std::sync::Arc;
 
@@ -16,6 +18,8 @@ use super::{FREE, KEPT};
 
 /// The name of the promise in the output.
 pub const RISES: &str = "P2: a grant has a higher token than the grants before it";
+/// The name of the promise in the output.
+pub const AWAKE: &str = "a request sleeps until a release only if a rival has had a quorum";
 
 /// The sequence number of what the owner or a dead rival has on the nodes at first.
 const EARLIER: u8 = 2;
@@ -48,6 +52,12 @@ pub struct Config {
     pub reads: bool,
     /// What the nodes have at first.
     pub before: Before,
+    /// Whether the request has no retries.
+    pub tries_once: bool,
+    /// The node that defers the first round of a request.
+    pub deferring: Option<usize>,
+    /// The node that the owner can't connect to. The attempt learns that at any point of each round.
+    pub unreachable: Option<usize>,
     /// The most commands that are under way to one node.
     pub late: usize,
     /// The rules.
@@ -168,6 +178,13 @@ impl Config {
                 && !matches!(state.rival, Some((_, true)))
     }
 
+    /// A rival with a quorum publishes its release, or has a lease at whose end the request tries again.
+    fn is_awake(&self, state: &State) -> bool {
+        !state.run.expects_release
+            || state.rival.is_some()
+            || is_quorum(self.having(state, RIVAL, Kind::Whole))
+    }
+
     /// An attempt that has failed may have adopted the owner's lock, and spread it.
     fn is_free(&self, state: &State) -> bool {
         let has_ended = state.run.stage == Stage::Lost && state.links.iter().all(Vec::is_empty);
@@ -190,6 +207,8 @@ impl Model for Config {
                 least: 1,
                 adopts: false,
                 is_fresh,
+                tries_once: self.tries_once,
+                first: self.deferring.map(|node| ALL & !(1 << node)),
             };
             let run = self.attempts.start(ask);
             let (nodes, links) =
@@ -238,6 +257,14 @@ impl Model for Config {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         match action {
+            Action::Execute(node) | Action::ExecuteUnheard(node)
+                if self.unreachable == Some(node) =>
+            {
+                let order = state.links[node].remove(0);
+                if order == state.run.round && action == Action::Execute(node) {
+                    self.happen(&mut state, Happening::Unreachable(node));
+                }
+            }
             Action::Execute(node) | Action::ExecuteUnheard(node) => {
                 let order = state.links[node].remove(0);
                 let (next, _, reply) = self.nodes.execute(state.nodes[node], order, true);
@@ -268,6 +295,10 @@ impl Model for Config {
             Property::always(KEPT, Self::is_kept),
             Property::always(FREE, Self::is_free),
             Property::always(RISES, |_, state: &State| !state.has_low_token),
+            Property::always(AWAKE, Self::is_awake),
+            Property::sometimes("a rival's release is awaited", |config: &Self, state: &State| {
+                state.run.expects_release || config.before == Before::Held
+            }),
             Property::sometimes("a later round wins", |_, state: &State| {
                 state.run.stage == Stage::Taken && state.run.round.number > EARLIER + 1
             }),

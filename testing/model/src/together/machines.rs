@@ -64,6 +64,7 @@ pub(super) struct Run {
     id: usize,
     pub(super) stage: Stage,
     pub(super) round: Order,
+    pub(super) expects_release: bool,
 }
 
 /// The orders that an attempt sends, each with its nodes.
@@ -79,12 +80,12 @@ struct AttemptTables {
 
 impl AttemptTables {
     fn run(&mut self, attempt: Attempt) -> Run {
-        let Attempt { stage, round, .. } = attempt;
+        let Attempt { stage, round, expects_release, .. } = attempt;
         let id = *self.ids.entry(format!("{attempt:?}")).or_insert_with(|| {
             self.states.push(attempt);
             self.states.len() - 1
         });
-        Run { id, stage, round }
+        Run { id, stage, round, expects_release }
     }
 }
 
@@ -114,6 +115,7 @@ impl Attempts {
         let mut attempt = self.0.read().states[run.id].clone();
         let sent = attempt.handle(match happening {
             Happening::Reply(node, id) => Happening::Reply(node, read(id)),
+            Happening::Unreachable(node) => Happening::Unreachable(node),
             Happening::TimeOut => Happening::TimeOut,
             Happening::Leave => Happening::Leave,
             Happening::Take => Happening::Take,

@@ -148,6 +148,8 @@ impl Config {
             least,
             adopts: self.adopts(state, kind, on),
             is_fresh: false,
+            tries_once: false,
+            first: None,
         };
         let LastRound { acquire, has_won, granted, undone } = self.attempt(state, on, ask);
         let number = acquire.number;

@@ -9,7 +9,10 @@ use crate::protocol::machine::Work;
 use crate::protocol::machine::scripted::Scripted;
 use crate::protocol::op::{AcquireMode, Op};
 use crate::protocol::quorum::adoption::Adoption;
+use crate::protocol::quorum::replies::Details;
+use crate::protocol::quorum::vote_count::Failure;
 use crate::protocol::token::FencingToken;
+use crate::protocol::vote::{Fault, FaultKind, Vote};
 use crate::protocol::want::Want;
 
 /// A request for a lock, to a proxy.
@@ -29,6 +32,10 @@ pub struct Ask {
     pub adopts: bool,
     /// Whether it is the first attempt of its request, which may begin with plain commands.
     pub is_fresh: bool,
+    /// Whether its request has no retries.
+    pub tries_once: bool,
+    /// The nodes that a fresh attempt asks first, a bit each. The others defer its first round.
+    pub first: Option<u8>,
 }
 
 /// What happens to an attempt. `A` stands for an [`Answer`].
@@ -36,6 +43,8 @@ pub struct Ask {
 pub enum Happening<A = Answer> {
     /// This node answers the last round.
     Reply(usize, A),
+    /// The connection to this node fails before the last round is sent.
+    Unreachable(usize),
     /// The time that the attempt has given the nodes is over.
     TimeOut,
     /// The caller goes away, or does not take the lock that it has won.
@@ -66,6 +75,8 @@ pub struct Attempt {
     pub stage: Stage,
     /// The order of its last round.
     pub round: Order,
+    /// Whether it has failed for a holder, so that its request may sleep until the release.
+    pub expects_release: bool,
 }
 
 /// The models have no numbers in between, so the tokens of readers are rounded up.
@@ -85,12 +96,13 @@ impl Attempt {
         };
         let mut asker = Asker::new(name(), OwnerId::unchecked(OWNERS[0]), want, micros(ask.clock));
         asker.goal.adoption = if ask.adopts { Adoption::AtOnce } else { Adoption::IfNeeded };
+        (asker.goal.has_retries, asker.first) = (!ask.tries_once, ask.first.map(u64::from));
         let above = Some(FencingToken::new(micros(ask.least) - 1));
         let run = Scripted::new(
             Acquire::new(Start { above, is_fresh: ask.is_fresh, ..Asker::FRESH }),
             asker,
         );
-        Self { ask, round: order_of(ask, &run), run, stage: Stage::Voting }
+        Self { ask, round: order_of(ask, &run), run, stage: Stage::Voting, expects_release: false }
     }
 
     /// Returns the orders that the attempt then sends, each with its nodes as bits. Copies are left out.
@@ -100,6 +112,10 @@ impl Attempt {
         match happening {
             Happening::Reply(node, answer) => {
                 is_over = run.reply(node, answer.vote, answer.details) && is_voting;
+            }
+            Happening::Unreachable(node) => {
+                let vote = Vote::Failed(Fault::unsent(FaultKind::Refused, ""));
+                is_over = run.reply(node, vote, Details::default()) && is_voting;
             }
             Happening::TimeOut => is_over = run.time_out() && is_voting,
             Happening::Leave => {
@@ -139,12 +155,12 @@ impl Attempt {
             let order = Order { number: rounded(round_id.number()), verb, ..self.round };
             Some((nodes.iter().map(|(node, _)| 1 << node).sum(), order))
         };
-        let sent = run
-            .effects()
-            .into_iter()
-            .filter_map(undo)
-            .chain(next.map(|order| (0b111, order)))
-            .collect();
+        let effects = run.effects();
+        self.expects_release |= effects.iter().any(|effect| {
+            matches!(effect, Effect::Fail { reason: Failure::Contended { split: false, .. }, .. })
+        });
+        let sent =
+            effects.into_iter().filter_map(undo).chain(next.map(|order| (0b111, order))).collect();
         self.round = next.unwrap_or(self.round);
         sent
     }
