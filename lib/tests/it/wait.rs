@@ -3,6 +3,7 @@
 pub(crate) mod attacks_waiting;
 pub(crate) mod coordination;
 pub(crate) mod crowds;
+mod dead_node;
 pub(crate) mod fairness;
 pub(crate) mod fifo;
 pub(crate) mod fifo_cost;

@@ -18,6 +18,7 @@ use crate::node::Purpose;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::shared::{Access, MOST_PERMITS};
+use crate::protocol::vote::Vote;
 
 /// Requests for up to this many permits cost a node little more than any other.
 const FEW: u16 = 10;
@@ -124,7 +125,10 @@ async fn until_quorum_has_caught_up(group: &Group) {
     let (now, nodes) = (group.clock.now(), group.nodes.len());
     let mut broadcast = Broadcast::new(now + LONGEST_REST).with_purpose(Purpose::Barrier);
     broadcast.send(&group.nodes, &Op::Ping);
-    let has_quorum =
-        |replies: &Replies| (nodes - replies.pending() >= group.quorum()).then_some(());
+    // A dead node fails at once, which says nothing about the backlog of the others.
+    let has_quorum = |replies: &Replies| {
+        let answers = replies.votes().flatten().filter(|vote| !matches!(vote, Vote::Failed(_)));
+        (answers.count() >= group.quorum() || replies.pending() == 0).then_some(())
+    };
     broadcast.outcome(&*group.clock, &mut Replies::new(nodes, now), has_quorum).await;
 }

@@ -19,8 +19,8 @@ use crate::protocol::token::{FencingToken, TokenClock};
 use crate::protocol::vote::Vote;
 use crate::time::Moment;
 
-/// After a refusal, a round with a ticket waits this long for the remaining nodes. So does a try-lock, or for as long as
-/// the round has taken if that is longer.
+/// After a refusal, a round with a ticket waits this long for the remaining nodes. So do others that need them, or for
+/// as long as the round has taken if that is longer.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A round that was sent.
@@ -54,7 +54,7 @@ pub(super) enum Phase {
     /// It waits for that minority until its end.
     Listening,
     /// It was refused, but a missing reply still matters.
-    Refused(Failure),
+    Refused,
     Decided(Result<Won, Failure>),
 }
 
@@ -82,11 +82,11 @@ impl Round {
         effects: &mut Vec<Effect>,
     ) -> RoundWait {
         let goal = client.goal();
-        if let Phase::Refused(reason) = self.phase {
+        if matches!(self.phase, Phase::Refused) {
             return if self.needs_more_refusals(goal, votes) {
                 RoundWait::On
             } else {
-                self.decide(Err(reason))
+                self.decide(Err(votes.contention()))
             };
         }
         let may_show_holder = goal.share.is_none() && goal.tries_once();
@@ -111,11 +111,11 @@ impl Round {
     ) -> RoundWait {
         match self.phase {
             Phase::Keeping if now < self.end => self.undo_and_listen(client, votes, effects),
-            Phase::Refused(reason) => {
+            Phase::Refused => {
                 if client.goal().is_downgrade() {
                     votes.replies_mut().time_out();
                 }
-                self.decide(Err(reason))
+                self.decide(Err(votes.contention()))
             }
             _ => {
                 let result = votes.time_out(now);
@@ -193,10 +193,8 @@ impl Round {
             Err(Failure::Unavailable) if now >= votes.valid_until() => {
                 self.decide(Err(Failure::Late))
             }
-            Err(reason @ Failure::Contended { .. })
-                if self.needs_more_refusals(client.goal(), votes) =>
-            {
-                self.phase = Phase::Refused(reason);
+            Err(Failure::Contended { .. }) if self.needs_more_refusals(client.goal(), votes) => {
+                self.phase = Phase::Refused;
                 let time =
                     if self.has_ticket { STRAGGLER_TIMEOUT } else { STRAGGLER_TIMEOUT.max(took) };
                 RoundWait::Until(if client.goal().is_downgrade() { self.end } else { now + time })
@@ -205,15 +203,19 @@ impl Round {
         }
     }
 
-    /// Whether a round that was refused waits for missing replies. They don't change the result.
+    /// Whether a round that was refused waits for missing replies. They can't make it win.
     ///
     /// - A downgrade waits for all nodes. If N1 and N2 refuse it, N3 may still convert the lock, and no undo reverses
     ///   that. Without N3's reply, the caller must not be told that nothing has changed.
     /// - A try-lock waits briefly, to tell a holder from a collision. If N1 has a value of B and N2 one of C, only N3
     ///   shows whether B or C has a quorum. If neither has, the lock may be free in a moment.
+    /// - So does any request beside a node that has failed. If N3 is dead, the refusal of N1 decides the round, but only N2
+    ///   shows the holder. Without that reply, a waiter would keep trying for as long as the lock is held.
     /// - A request with a ticket waits briefly, since it must wait anyway. A node that refuses in time needs no undo.
     fn needs_more_refusals(&self, goal: &Goal, votes: &VoteCount) -> bool {
-        let may_be_collision = || goal.tries_once() && votes.is_refused_by_quorum().is_none();
+        let may_be_collision = || {
+            (goal.tries_once() || votes.has_silent_node()) && votes.is_refused_by_quorum().is_none()
+        };
         votes.replies().pending() > 0
             && (goal.is_downgrade() || self.has_ticket || may_be_collision())
     }

@@ -217,7 +217,7 @@ fn the_round_after_that_keeps_its_nodes_until_the_timeout() {
         N2 grants => undo 6400 on N2 N3, ask 6464
         N1 has owner 1
         N3 grants
-        time is up => fail for a holder, undo 6464 on N2 N3";
+        time is up => fail in a collision, undo 6464 on N2 N3";
     tell(asker(Want::Whole), Start { keep: Keep::NotAtAll, ..RETRY }, story);
 }
 

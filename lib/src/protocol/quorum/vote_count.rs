@@ -178,6 +178,11 @@ impl VoteCount {
         self.is_quorum(self.most_nodes_of_another_owner() + queued)
     }
 
+    /// Whether a node has failed, or does not vote.
+    pub(crate) fn has_silent_node(&self) -> bool {
+        self.votes().any(|vote| matches!(vote, Vote::Failed(_) | Vote::Guarded { .. }))
+    }
+
     /// Whether a quorum of nodes that vote has replied. If that decides nothing, one of them has not granted the lock.
     pub(crate) fn has_quorum_of_voters(&self) -> bool {
         let quorum = majority(self.terms.nodes);
@@ -256,12 +261,15 @@ impl VoteCount {
                 Failure::NotALock
             };
         }
-        // A node with earlier waiters in its queue counts as one where another owner holds the lock.
-        let held =
-            self.most_nodes_of_another_owner() + count(|vote| matches!(vote, Vote::Queued { .. }));
-        // The same owner may hold the lock on nodes that can't vote, too. Missing replies don't count: if they matter,
-        // several owners have tried at the same time.
-        let split = held + silent < quorum;
+        self.contention()
+    }
+
+    /// The failure of a round that others have kept from its quorum, by the replies so far.
+    ///
+    /// Only answers show a holder. Suppose that N3 is dead, and the rounds of A and B take N1 and N2. If each counted N3 for
+    /// the other, both would undo their rounds, and then wait for a release that never comes.
+    pub(crate) fn contention(&self) -> Failure {
+        let split = self.is_refused_by_quorum() != Some(true);
         Failure::Contended { free_in: if split { None } else { self.replies.free_in() }, split }
     }
 

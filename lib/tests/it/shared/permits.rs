@@ -189,6 +189,25 @@ async fn requests_for_all_permits_take_turns_and_others_pass_them() {
     assert!(before <= 1, "{before}");
 }
 
+#[tokio::test]
+async fn a_dead_node_does_not_end_the_rest_of_a_slow_one() {
+    let cluster = RedisCluster::start(3);
+    let builder = builder(&cluster).node_timeout(ms(500)).initialise_new(Some(MAX_LEASE));
+    let client = builder.connect().await.unwrap();
+    cluster.kill(2);
+    cluster.pause(1);
+    let take_all = || client.acquire("r", once().permits(1_000).take(1_000));
+    assert_unavailable(&take_all().await);
+    let ended = Instant::now();
+    let resume = async {
+        sleep(SECOND).await;
+        cluster.resume(1);
+    };
+    drop(tokio::join!(take_all(), resume));
+    // The rest is four times as long as the round and the time until a quorum has caught up, up to 5 s.
+    assert!(ended.elapsed() > 5 * SECOND, "{:?}", ended.elapsed());
+}
+
 /// The server runs for a tenth of the time, so each request for all permits outlasts the node timeout.
 #[tokio::test]
 async fn holders_outlast_requests_for_all_permits_on_a_server_that_is_short_of_cpu() {
