@@ -107,6 +107,11 @@ impl Group {
     }
 
     pub(crate) async fn ask_with(&self, broadcast: Broadcast, op: &Op) -> Vec<Reply> {
+        self.send_to_known(&broadcast, op);
+        broadcast.all(&*self.clock, self.nodes.len()).await
+    }
+
+    fn send_to_known(&self, broadcast: &Broadcast, op: &Op) {
         for (number, node) in self.nodes.iter().enumerate() {
             if node.admission().is_some() {
                 broadcast.send_to(&**node, number, op.clone());
@@ -115,7 +120,6 @@ impl Group {
                 broadcast.sender(number).fail(fault);
             }
         }
-        broadcast.all(&*self.clock, self.nodes.len()).await
     }
 
     /// Sends a command to all nodes, and waits until their replies give a `verdict`. After the node timeout, the missing

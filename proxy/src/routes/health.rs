@@ -11,11 +11,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::NodeId;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::majority;
 use everlock::internal::prelude::*;
-use everlock::protocol::{Fault, FaultKind, Vote};
+use everlock::protocol::{FaultKind, Vote};
 use everlock_api::{Code, millis_up};
 use hyper::StatusCode;
 use serde::Serialize;
@@ -29,9 +28,6 @@ use crate::problem::{Answer, Problem};
 /// How long the state of the nodes is cached. Shorter than the interval of any health check. Floods of health
 /// checks don't reach the nodes.
 const FRESH: Duration = Duration::from_millis(200);
-/// The timeout of a probe, independent of `--node-timeout`. Load balancers give up after about two
-/// seconds.
-const PROBE_TIME: Duration = Duration::from_millis(1500);
 
 /// The process runs.
 #[derive(Serialize, ToSchema)]
@@ -187,31 +183,9 @@ pub(crate) async fn check_nodes(app: &App) -> Arc<[everlock::operator::Readiness
     {
         return Arc::clone(state);
     }
-    let state = tokio::time::timeout(PROBE_TIME, app.redlock.group_readiness()).await;
-    let state: Arc<[_]> =
-        state.map_or_else(|_| timed_out(app, last.as_ref().map(|(_, state)| &**state)), Into::into);
+    let state: Arc<[_]> = app.redlock.group_readiness().await.into();
     *last = Some((SystemClock.now(), Arc::clone(&state)));
     state
-}
-
-/// The state if no node has answered. Only an earlier state has their names.
-fn timed_out(
-    app: &App,
-    earlier: Option<&[everlock::operator::Readiness]>,
-) -> Arc<[everlock::operator::Readiness]> {
-    let timeout = |(id, _): &(NodeId, Vote)| {
-        (id.clone(), Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, "")))
-    };
-    let group = |nodes: &[(NodeId, Vote)], quorum| everlock::operator::Readiness {
-        nodes: nodes.iter().map(timeout).collect(),
-        guards: Vec::new(),
-        clocks_disagree: false,
-        quorum,
-    };
-    match earlier {
-        Some(groups) => groups.iter().map(|seen| group(&seen.nodes, seen.quorum)).collect(),
-        None => Arc::new([group(&[], majority(app.redlock.node_count()))]),
-    }
 }
 
 /// The pause of a proxy's nodes, if there is one.

@@ -46,15 +46,16 @@ impl Redlock {
     /// Asks each node whether it may vote, and guarded nodes for the cause. The node timeout applies to each
     /// response. In a Redis Cluster, this is the group that has the fewest votes.
     pub async fn readiness(&self) -> Readiness {
-        let mut groups = self.group_readiness().await;
+        let mut groups = join_all(self.client.groups.iter().map(|group| group.readiness())).await;
         groups.sort_by_key(|group| (group.is_ready(), group.votes()));
         groups.swap_remove(0)
     }
 
     /// The [readiness](Self::readiness) of each group of nodes. A Redis Cluster has several, and each has a part of
-    /// the locks. All other deployments have one.
+    /// the locks. All other deployments have one. This is for health checks, so it ends within two seconds, and soon after
+    /// a quorum has answered.
     pub(crate) async fn group_readiness(&self) -> Vec<Readiness> {
-        join_all(self.client.groups.iter().map(|group| group.readiness())).await
+        join_all(self.client.groups.iter().map(|group| group.probe())).await
     }
 
     /// The server, the clock and the marker of each node, for operators. `time` is the timeout of each

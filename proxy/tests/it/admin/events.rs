@@ -1,6 +1,7 @@
 //! Hazard: the stream of events stops, misses an outage, or uses up the admin listener.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use everlock_testkit::{RedisCluster, eventually};
 use serde_json::{Value, json};
@@ -8,7 +9,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::TcpStream;
 
 use super::{ADMIN, admin_of, dev};
-use crate::support::{Proxy, SOON};
+use crate::support::{Proxy, SOON, timed};
 
 struct Stream(Lines<BufReader<TcpStream>>);
 
@@ -61,6 +62,39 @@ async fn the_stream_shows_requests_and_the_outage_of_a_node() {
         (&json!("k"), &json!(1))
     );
     assert_eq!(seen["usage"][0]["identity"], "anonymous");
+}
+
+#[tokio::test]
+async fn one_hung_node_of_three_is_the_only_one_down_whatever_the_node_timeout() {
+    let nodes = RedisCluster::start(3);
+    let flags = [ADMIN, ["--node-timeout", "10s"]].concat();
+    let mut proxy = Proxy::over(&nodes, &flags).await.ready().await;
+    let (admin, client) = (admin_of(&mut proxy).await, proxy.client());
+    let mut stream = Stream::open(admin).await.unwrap();
+    let has = |states: [&'static str; 3]| {
+        move |event: &Value| (0..3).all(|it| event["quorum"]["nodes"][it]["state"] == states[it])
+    };
+    stream.until(has(["up"; 3])).await;
+
+    nodes.pause(2);
+    // HAProxy gives a check as much time as lies between two, which is a second in deploy/haproxy.cfg.
+    let mut fastest = Duration::MAX;
+    for path in ["/readyz", "/readyz?for=holders"].repeat(3) {
+        // The proxy shares the result of a probe for 200 ms.
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        let (answer, took) = timed(client.get(path)).await;
+        assert_eq!(answer.status, 200, "{answer:?}");
+        fastest = fastest.min(took);
+    }
+    assert!(fastest < Duration::from_secs(1), "{fastest:?}");
+    stream.until(has(["up", "up", "down"])).await;
+    assert_eq!(client.try_acquire("k", "a").await.status, 200);
+
+    nodes.pause(1);
+    client.until_ready(503).await;
+    stream.until(has(["up", "down", "down"])).await;
+    (1..3).for_each(|node| nodes.resume(node));
+    client.until_ready(200).await;
 }
 
 #[tokio::test]
