@@ -117,7 +117,13 @@ impl Keeper {
         lease: NewLease,
     ) -> Result<Extension, Error> {
         let (NewLease::AtLeast(renews_for) | NewLease::LongerBy(renews_for)) = lease;
-        if let Some(look_ups) = self.group.due_look_ups(Some(renews_for)) {
+        // Only the nodes know the lease that added time gives.
+        let longest = if matches!(lease, NewLease::LongerBy(_)) {
+            self.group.max_lease()
+        } else {
+            renews_for
+        };
+        if let Some(look_ups) = self.group.due_look_ups(Some(longest)) {
             look_ups.await;
         }
         let pass = if held.validity().is_none() { self.turn_to_extend(held).await } else { None };

@@ -57,3 +57,28 @@ async fn a_refused_extension_stores_the_lock_again_after_a_restart() {
     assert!(grant.is_valid() && (1..=50_000).contains(&server.ttl_ms("r")));
     assert!(client.extend_by(&grant, SECOND).await.is_ok());
 }
+
+#[tokio::test]
+async fn while_look_ups_fail_added_time_is_whole_or_not_confirmed() {
+    let server = RedisServer::start();
+    let name = FaultProxy::in_front_of(&server).await;
+    let url = format!("{}?init=60s", name.url());
+    let builder = || bare().node_urls([&url]).node_timeout(SLOW_STEP);
+    builder().cluster().unwrap().init_new(Some(MINUTE)).await.unwrap();
+    let client = builder().connect().await.unwrap();
+    let grant = client.acquire("r", once().lease(50 * SECOND)).await.unwrap();
+    name.door(Door::Closed).await;
+    // A successor could grant the lock about 62 s after the last look-up.
+    sleep(9 * SECOND).await;
+    let before = grant.valid_until();
+    let extension = client.extend_by(&grant, 5 * SECOND).await.unwrap();
+    assert!(extension.valid_until() > before + 3 * SECOND);
+    let refused = client.extend_by(&grant, 12 * SECOND).await;
+    assert_unavailable(&refused);
+    assert!(refused.unwrap_err().to_string().contains("look-ups") && grant.is_valid());
+
+    name.door(Door::Open).await;
+    assert!(all_vote(&client, SLOW_STEP).await);
+    client.extend_by(&grant, SECOND).await.unwrap();
+    assert!(grant.valid_until() > before + 10 * SECOND);
+}

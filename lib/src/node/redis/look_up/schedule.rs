@@ -35,7 +35,7 @@ use crate::node::redis::dns::delay::DnsDelay;
 use crate::protocol::confirmation::{ServerConfirmation, SuccessorTerms};
 use crate::protocol::members::settings::SHORT_DISCOVERY;
 use crate::protocol::members::succession::visit::Visit;
-use crate::protocol::op::Op;
+use crate::protocol::op::{NewLease, Op};
 use crate::protocol::vote::look_up_faults;
 use crate::protocol::vote::look_up_faults::{is_slow_dns, slow_dns};
 use crate::protocol::vote::{Fault, FaultKind, Vote};
@@ -302,10 +302,21 @@ impl LookUpSchedule {
         self.with_peers().covers(op, now)
     }
 
-    /// Limits the lease of such a renewal, since its key may last longer than it has asked for.
+    /// Whether an extension has added its time to so long a lease that it needs a look-up after all.
     ///
     /// A key has 20 s left, and `extend_by` adds 15 s. Only these 15 s were checked. The node reports 35 s, but S2 may
-    /// grant the lock in 22 s.
+    /// grant the lock in 22 s. A shorter validity would not help a caller that counts on its added time.
+    pub(crate) fn is_outlasted(&self, op: &Op, vote: &Vote, now: Moment) -> bool {
+        let adds_time = matches!(
+            op,
+            Op::Extend { lease: NewLease::LongerBy(_), .. }
+                | Op::ExtendShare { lease: NewLease::LongerBy(_), .. }
+        );
+        let longest = self.with_peers().longest_lease(now);
+        adds_time && matches!(vote, Vote::Extended { remaining, .. } if *remaining > longest)
+    }
+
+    /// Limits the lease of a renewal that is [covered](Self::covers), since its key may last longer than it has asked for.
     pub(crate) fn limit(&self, vote: &mut Vote, now: Moment) {
         if let Vote::Extended { remaining, .. } = vote {
             *remaining = self.with_peers().longest_lease(now).min(*remaining);

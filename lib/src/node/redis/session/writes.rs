@@ -247,7 +247,7 @@ impl Session<'_> {
             *vote = Vote::Failed(Fault::maybe_executed(FaultKind::FailedOver, SEEN_TO_MOVE));
         }
         self.withhold(op, vote, now);
-        if is_late && self.look_ups.covers(op, now) {
+        if is_late && self.look_ups.covers(op, now) && !self.look_ups.is_outlasted(op, vote, now) {
             self.look_ups.limit(vote, now);
             return false;
         }
