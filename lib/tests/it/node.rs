@@ -5,6 +5,7 @@ pub(crate) mod conformance_memory;
 pub(crate) mod conformance_redis;
 pub(crate) mod connecting;
 pub(crate) mod credentials;
+mod full_server;
 pub(crate) mod fuzz_seeds;
 pub(crate) mod idle;
 pub(crate) mod managed_servers;

@@ -3,7 +3,8 @@
 //! Invariant: a script declares all keys that it uses, so it runs in one hash slot. The last one is the marker.
 
 use everlock::internal::{DataNode, NEWEST_FORMAT};
-use redis::{ScriptInvocation, ToRedisArgs};
+use redis::aio::MultiplexedConnection;
+use redis::{FromRedisValue, RedisResult, ScriptInvocation, ToRedisArgs};
 
 const MARKER: &str = "everlock~marker";
 
@@ -47,7 +48,23 @@ impl Call {
         self
     }
 
-    pub(super) fn on(&self, node: &DataNode) -> ScriptInvocation<'static> {
+    /// Runs the script on a connection to this node.
+    pub(super) async fn run<T: FromRedisValue>(
+        &self,
+        node: &DataNode,
+        connection: &mut MultiplexedConnection,
+    ) -> RedisResult<T> {
+        let invocation = self.on(node);
+        match invocation.invoke_async(connection).await {
+            // A full server may have refused the redis crate's way to load the script.
+            Err(error) if error.code() == Some("OOM") => {}
+            response => return response,
+        }
+        DataNode::load(connection, &self.script.0).await?;
+        invocation.invoke_async(connection).await
+    }
+
+    fn on(&self, node: &DataNode) -> ScriptInvocation<'static> {
         let mut invocation = self.script.0.prepare_invoke();
         for key in self.keys.iter().map(String::as_str).chain([MARKER]) {
             invocation.key(node.key(key));

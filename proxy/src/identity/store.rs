@@ -152,8 +152,8 @@ impl Store {
 impl Node {
     /// Runs a script. It may be executed twice.
     pub(super) async fn call<T: FromRedisValue>(&self, script: &Call) -> Result<T, Unavailable> {
-        let script = &script.on(&self.data);
-        self.run(|mut connection| async move { script.invoke_async(&mut connection).await }).await
+        self.run(|mut connection| async move { script.run(&self.data, &mut connection).await })
+            .await
     }
 
     /// Like [`Node::call`], and also returns the [`history`] of the server that has run the script.
@@ -161,9 +161,8 @@ impl Node {
         &self,
         script: &Call,
     ) -> Result<(T, String), Unavailable> {
-        let script = &script.on(&self.data);
         let called = self.run(|mut connection| async move {
-            let response = script.invoke_async(&mut connection).await?;
+            let response = script.run(&self.data, &mut connection).await?;
             // Some servers don't allow INFO in scripts, and Redis 6.2 takes one section at a time.
             let mut info = redis::pipe();
             info.cmd("INFO").arg("server").cmd("INFO").arg("replication");
@@ -176,9 +175,8 @@ impl Node {
 
     /// Runs a script, and waits for the replicas.
     async fn write_replicated(&self, script: &Call) -> Result<(), Unconfirmed> {
-        let script = &script.on(&self.data);
         let confirmed = self.run(|mut connection| async move {
-            let () = script.invoke_async(&mut connection).await?;
+            let () = script.run(&self.data, &mut connection).await?;
             replicas::have_all_writes(&self.data, &mut connection).await
         });
         let confirmed = confirmed.await.map_err(|Unavailable| Unconfirmed::ByNodes)?;

@@ -10,6 +10,7 @@
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
 //! - [`TestDns`]: host names for these servers, which can move, have several addresses, or resolve slowly.
 //! - [`hosted`]: a relay that hides or changes fields of a server's `INFO`.
+//! - [`FullValkey`]: a relay that makes a full server refuse `SCRIPT LOAD`, as Valkey 9.2 does.
 //! - [`HaProxy`]: a real load balancer with the configuration of `deploy/`.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.
 //! - [`Terminal`]: a program in a pseudo-terminal, with keys, job control, size and hang-up.
@@ -34,6 +35,7 @@ mod clock;
 mod dice;
 mod dns;
 mod fault_proxy;
+mod full_valkey;
 pub mod fuzz;
 mod haproxy;
 pub mod history;
@@ -64,6 +66,7 @@ pub use clock::{ManualClock, TokioClock};
 pub use dice::Dice;
 pub use dns::TestDns;
 pub use fault_proxy::{Door, FaultProxy, Flow};
+pub use full_valkey::FullValkey;
 pub use haproxy::HaProxy;
 pub use new_servers::{InitNew, InitialiseNew, new_servers};
 pub use polar::{FakePolar, Fault as PolarFault, Licence as PolarLicence};

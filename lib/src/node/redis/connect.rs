@@ -10,6 +10,7 @@ mod handshake;
 pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;
+pub(crate) mod loading;
 pub(crate) mod login;
 pub(crate) mod name;
 mod twemproxy;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
+use redis::{RedisResult, Script};
 
 use super::codec::keys::Keys;
 use super::connect::link::{Connect, Link};
+use super::connect::loading;
 use super::dns::delay::timeout_beside_dns;
 use super::look_up::sentinel::Sentinels;
 use crate::protocol::members::marker::Marker;
@@ -104,6 +105,11 @@ impl DataNode {
     /// Gives `work` this much time, apart from the time that [`connect`](Self::connect) waits for DNS.
     pub async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
         timeout_beside_dns(time, work).await.ok()
+    }
+
+    /// Loads a script, also if the server is full and refuses `SCRIPT LOAD`.
+    pub async fn load(connection: &mut MultiplexedConnection, script: &Script) -> RedisResult<()> {
+        loading::load(connection, &[script]).await
     }
 
     /// Opens a connection to the node's present server, without a timeout. After an error, the node may have

@@ -114,6 +114,8 @@ pub(super) struct Session<'a> {
     /// The number of commands in the last write.
     last_count: usize,
     overlap: Overlap,
+    /// Loads the scripts that the server has lost. No command is sent meanwhile, since that may take two writes.
+    loading: Fuse<BoxFuture<'static, Result<(), Fault>>>,
     /// Deletes old tokens. There may be millions.
     trim: Fuse<BoxFuture<'static, ()>>,
     /// The marker's highest time when that began.
@@ -171,6 +173,7 @@ impl<'a> Session<'a> {
             info_asked_at: None,
             own_tokens_until: Moment::default(),
             last_count: 0,
+            loading: Fuse::terminated(),
             trim: Fuse::terminated(),
             trimmed_for: None,
         }
@@ -211,7 +214,7 @@ impl<'a> Session<'a> {
             {
                 return Ok(End::Closed);
             }
-            let has_room = self.writes.len() < MAX_WRITES;
+            let has_room = self.writes.len() < MAX_WRITES && self.loading.is_terminated();
             let is_waiting = !self.task.waiting.is_empty();
             let mut delay = Duration::ZERO;
             if is_waiting && has_room {
@@ -231,6 +234,7 @@ impl<'a> Session<'a> {
                     self.receive(answered)?;
                     self.await_next_commands(commands).await;
                 }
+                loaded = &mut self.loading => loaded?,
                 check = &mut self.check => self.checked(check?),
                 progress = &mut self.look_ups.running => self.looked_up(progress)?,
                 () = on_asked.next(|it| asked.poll_unpin(it)) => {

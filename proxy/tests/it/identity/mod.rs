@@ -7,6 +7,7 @@ mod deleted_keys;
 mod direct_clients;
 mod emptied_nodes;
 mod endings;
+mod full_server;
 mod idle;
 mod isolation;
 mod licence_file;

@@ -5,7 +5,7 @@ mod cluster;
 mod cluster_mode;
 mod program;
 mod replication;
-mod resp;
+pub(crate) mod resp;
 mod sentinels;
 mod server;
 

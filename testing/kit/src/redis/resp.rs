@@ -80,7 +80,7 @@ pub(crate) fn command(path: &Path, args: &[&[u8]]) -> io::Result<Reply> {
     }
 }
 
-fn encode(args: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn encode(args: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", args.len()).into_bytes();
     for arg in args {
         out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());

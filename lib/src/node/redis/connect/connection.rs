@@ -17,6 +17,7 @@ use redis::{FromRedisValue, Pipeline, RedisResult, Script, Value};
 use super::info::{Info, KnownFacts, Sections, text};
 use super::link::{Connect, Link};
 use super::listener::Listener;
+use super::loading;
 use super::login::LoginRenewal;
 use crate::clock::{Clock, Moment, SystemClock};
 use crate::environment::Environment;
@@ -202,7 +203,7 @@ impl Connection {
         }
         let mut answers = self.send(write).await?;
         if answers.iter().any(errors::lacks_script) {
-            script.load_async(&mut self.redis).await?;
+            self.load(&[script]).await?;
             answers = self.send(write).await?;
         }
         answers.into_iter().map(values::decode).collect()
@@ -232,18 +233,20 @@ impl Connection {
         self.load_missing_scripts(&[]).await
     }
 
-    /// Loads, in one write, the scripts that the server's answer in [`Connection::open_for_locks`] does not show as `present`.
+    /// Loads the scripts that the server's answer in [`Connection::open_for_locks`] does not show as `present`.
     pub(crate) async fn load_missing_scripts(&mut self, present: &[Value]) -> RedisResult<()> {
         let is_missing = |(index, _): &(usize, _)| present.get(*index) != Some(&Value::Int(1));
-        let mut write = Pipeline::new();
-        for (_, script) in scripts_of(&self.listener).enumerate().filter(is_missing) {
-            write.load_script(script);
+        let missing = scripts_of(&self.listener).enumerate().filter(is_missing);
+        let missing: Vec<_> = missing.map(|(_, script)| script).collect();
+        self.load(&missing).await
+    }
+
+    async fn load(&mut self, scripts: &[&Script]) -> RedisResult<()> {
+        let loaded = loading::load(&mut self.redis, scripts).await;
+        // An error with a code is an answer.
+        if loaded.as_ref().is_err_and(|error| error.code().is_none()) {
+            self.has_failed.store(true, Ordering::Relaxed);
         }
-        if !write.is_empty() {
-            for answer in self.send(&write).await? {
-                answer.extract_error()?;
-            }
-        }
-        Ok(())
+        loaded
     }
 }

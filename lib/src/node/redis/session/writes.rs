@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::FutureExt;
+use futures_util::future::{FusedFuture as _, FutureExt};
 use redis::{Pipeline, RedisResult, Value};
 
 use super::batch::{Batch, Sharing};
@@ -260,13 +260,10 @@ impl Session<'_> {
     }
 
     fn load_scripts(&mut self) {
-        let mut connection = self.connection.clone();
-        let loaded = async move {
-            let loaded = connection.load_scripts().await;
-            Answered::without_requests(loaded.map(|()| Vec::new()))
-        };
-        // The repeated commands follow in the next write.
-        self.writes.begin(loaded.boxed());
+        if self.loading.is_terminated() {
+            let mut connection = self.connection.clone();
+            self.loading = async move { Ok(connection.load_scripts().await?) }.boxed().fuse();
+        }
     }
 
     /// Notes that a write with so many commands is answered, so that the next one need not wait for it.
