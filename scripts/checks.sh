@@ -186,7 +186,7 @@ check_manual() {
 check_servers() {
     if have micromamba; then
         COMPATIBILITY_TESTS="node::conformance_redis acquire::other_clients members::append_only setups::node_acl sentinel::a_deletion \
-            cluster_mode_is_refused redis_cluster::each_kind_of_lock" \
+            cluster_mode_is_refused redis_cluster::each_kind_of_lock full_server::" \
             testing/platforms/servers
     else
         skip micromamba
