@@ -116,9 +116,10 @@ async fn servers_of_format_3_count_for_a_limited_time_while_all_others_confirm_t
     sleep(4 * SECOND).await;
     let grant = client.acquire("r", AcquireOptions::new()).await.unwrap();
     assert_unavailable(&client.acquire("long", once().lease(25 * SECOND)).await);
-    for _ in 0..4 {
-        client.extend_by(&grant, 5 * SECOND).await.unwrap();
-    }
+    client.extend_by(&grant, SECOND).await.unwrap();
+    assert_unavailable(&client.extend_by(&grant, 19 * SECOND).await);
+    // The servers may have added that time, and a renewal must not report it.
+    client.extend(&grant, 10 * SECOND).await.unwrap();
     assert!(grant.valid_until() < SystemClock.now() + 20 * SECOND);
     cluster.kill(0);
     assert!(eventually(SLOW_STEP, async || missing_votes(&client).await == 3).await);
