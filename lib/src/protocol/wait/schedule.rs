@@ -34,8 +34,10 @@ const SHORTEST_PROMPT: Duration = Duration::from_millis(5);
 const EXPIRY_SPREAD: Duration = Duration::from_millis(10);
 /// After a split vote, the next attempt is made within twice this time. It doubles with each further split.
 const SPLIT_SPREAD: Duration = Duration::from_millis(10);
-const LONGEST_SPLIT_SPREAD: Duration = Duration::from_millis(320);
-/// Split votes lengthen the delay up to this time. Keys of dead clients may cause them, and expire without a release.
+/// A request without retries pauses at most this long after a collision.
+const LONGEST_COLLISION_SPREAD: Duration = Duration::from_millis(320);
+/// Split votes lengthen the pause up to this time. They go on while a dead node has a part of the holder's quorum. But
+/// keys of dead clients cause them, too, and expire without a release.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(2);
 /// The time between attempts while a quorum is missing.
 const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
@@ -44,7 +46,7 @@ const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
 /// time. It grows, so that they soon try one after the other.
 pub(crate) fn collision_back_off(nth: u32, took: Duration, roll: f64) -> Duration {
     let longest = took.max(SHORTEST_DELAY).saturating_mul(2 << nth.min(4));
-    longest.min(LONGEST_SPLIT_SPREAD).mul_f64(roll)
+    longest.min(LONGEST_COLLISION_SPREAD).mul_f64(roll)
 }
 
 const fn is_split(reason: Failure) -> bool {
@@ -156,7 +158,7 @@ impl Schedule {
         match reason {
             Failure::Contended { split: true, .. } => {
                 let doubled = SPLIT_SPREAD * (1 << self.splits.min(8));
-                Some(SHORTEST_PROMPT + doubled.min(LONGEST_SPLIT_SPREAD).mul_f64(roll))
+                Some(SHORTEST_PROMPT + doubled.min(LONGEST_BACK_OFF).mul_f64(roll))
             }
             Failure::Contended { free_in, split: false } => {
                 free_in.map(|left| left + Duration::from_millis(1) + EXPIRY_SPREAD.mul_f64(roll))

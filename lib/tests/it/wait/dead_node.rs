@@ -62,3 +62,27 @@ async fn a_waiter_rests_while_the_other_nodes_show_a_holder() {
     holder.release(&held).await.unwrap();
     waiter.release(&woken(waiting).await).await.unwrap();
 }
+
+/// The holder has the first node and the dead one, so each attempt looks like a collision.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_slows_down_while_only_one_node_shows_a_holder() {
+    let (world, holder, waiter) = simulated_pair(3).await;
+    world.faulty[1].plan(|op| is_acquire(op).then_some(Mishap::Refused(FaultKind::Refused)));
+    let held = holder.acquire("r", once()).await.unwrap();
+    world.faulty[1].plan(|_| None);
+    world.faulty[2].always(Mishap::Refused(FaultKind::Refused));
+    let waiting = acquiring(&waiter, patient());
+    sleep(2 * SECOND).await;
+    let attempts = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&attempts);
+    world.faulty[0].plan(move |op| {
+        counted.fetch_add(is_acquire(op).into(), Ordering::Relaxed);
+        None
+    });
+    sleep(20 * SECOND).await;
+    let attempts = attempts.load(Ordering::Relaxed);
+    assert!((9..50).contains(&attempts), "{attempts}");
+    assert!(!waiting.is_finished());
+    holder.release(&held).await.unwrap();
+    waiter.release(&woken(waiting).await).await.unwrap();
+}
