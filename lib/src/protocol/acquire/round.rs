@@ -53,6 +53,8 @@ pub(super) enum Phase {
     Keeping,
     /// It waits for that minority until its end.
     Listening,
+    /// It was refused beside nodes that have failed, and waits until a quorum has answered.
+    Outvoted,
     /// It was refused, but a missing reply still matters.
     Refused,
     Decided(Result<Won, Failure>),
@@ -82,11 +84,11 @@ impl Round {
         effects: &mut Vec<Effect>,
     ) -> RoundWait {
         let goal = client.goal();
-        if matches!(self.phase, Phase::Refused) {
-            return if self.needs_more_refusals(goal, votes) {
-                RoundWait::On
-            } else {
-                self.decide(Err(votes.contention()))
+        if matches!(self.phase, Phase::Outvoted | Phase::Refused) {
+            return match self.phase {
+                _ if !self.needs_more_refusals(goal, votes) => self.decide(Err(votes.contention())),
+                Phase::Outvoted => self.wait_for_refusals(goal, votes, now),
+                _ => RoundWait::On,
             };
         }
         let may_show_holder = goal.share.is_none() && goal.tries_once();
@@ -111,7 +113,7 @@ impl Round {
     ) -> RoundWait {
         match self.phase {
             Phase::Keeping if now < self.end => self.undo_and_listen(client, votes, effects),
-            Phase::Refused => {
+            Phase::Outvoted | Phase::Refused => {
                 if client.goal().is_downgrade() {
                     votes.replies_mut().time_out();
                 }
@@ -194,13 +196,23 @@ impl Round {
                 self.decide(Err(Failure::Late))
             }
             Err(Failure::Contended { .. }) if self.needs_more_refusals(client.goal(), votes) => {
-                self.phase = Phase::Refused;
-                let time =
-                    if self.has_ticket { STRAGGLER_TIMEOUT } else { STRAGGLER_TIMEOUT.max(took) };
-                RoundWait::Until(if client.goal().is_downgrade() { self.end } else { now + time })
+                self.wait_for_refusals(client.goal(), votes, now)
             }
             result => self.decide(result),
         }
+    }
+
+    /// Gives the missing replies of a refused round their time. It is short once a quorum has answered. Until then, the
+    /// round can't be in the way of a holder, who needs one of the missing nodes, too.
+    fn wait_for_refusals(&mut self, goal: &Goal, votes: &VoteCount, now: Moment) -> RoundWait {
+        if votes.has_silent_node() && !votes.has_quorum_of_voters() {
+            self.phase = Phase::Outvoted;
+            return RoundWait::Until(self.end);
+        }
+        self.phase = Phase::Refused;
+        let took = now.saturating_since(self.started);
+        let time = if self.has_ticket { STRAGGLER_TIMEOUT } else { STRAGGLER_TIMEOUT.max(took) };
+        RoundWait::Until(if goal.is_downgrade() { self.end } else { now + time })
     }
 
     /// Whether a round that was refused waits for missing replies. They can't make it win.
@@ -209,7 +221,7 @@ impl Round {
     ///   that. Without N3's reply, the caller must not be told that nothing has changed.
     /// - A try-lock waits briefly, to tell a holder from a collision. If N1 has a value of B and N2 one of C, only N3
     ///   shows whether B or C has a quorum. If neither has, the lock may be free in a moment.
-    /// - So does any request beside a node that has failed. If N3 is dead, the refusal of N1 decides the round, but only N2
+    /// - Any request waits beside a node that has failed. If N3 is dead, the refusal of N1 decides the round, but only N2
     ///   shows the holder. Without that reply, a waiter would keep trying for as long as the lock is held.
     /// - A request with a ticket waits briefly, since it must wait anyway. A node that refuses in time needs no undo.
     fn needs_more_refusals(&self, goal: &Goal, votes: &VoteCount) -> bool {

@@ -42,13 +42,13 @@ async fn only_a_holder_that_a_quorum_shows_gives_a_time_to_retry() {
     assert!(eventually(SLOW_STEP, async || retry_after().await > Some(MINUTE)).await);
 }
 
-/// The dead node and the first refusal decide each round, before the second refusal shows the holder.
+/// The dead node and the first refusal decide each round, long before the second refusal shows the holder.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_rests_while_the_other_nodes_show_a_holder() {
     let (world, holder, waiter) = simulated_pair(3).await;
     world.faulty[2].always(Mishap::Refused(FaultKind::Refused));
     let held = holder.acquire("r", once()).await.unwrap();
-    world.faulty[1].plan(|_| Some(Mishap::ReplyDelayed(ms(3))));
+    world.faulty[1].plan(|_| Some(Mishap::ReplyDelayed(ms(30))));
     let waiting = acquiring(&waiter, patient());
     sleep(SECOND).await;
     let attempts = Arc::new(AtomicUsize::new(0));
@@ -67,10 +67,13 @@ async fn a_waiter_rests_while_the_other_nodes_show_a_holder() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_slows_down_while_only_one_node_shows_a_holder() {
     let (world, holder, waiter) = simulated_pair(3).await;
-    world.faulty[1].plan(|op| is_acquire(op).then_some(Mishap::Refused(FaultKind::Refused)));
+    world.faulty[1].always(Mishap::Refused(FaultKind::Refused));
     let held = holder.acquire("r", once()).await.unwrap();
-    world.faulty[1].plan(|_| None);
-    world.faulty[2].always(Mishap::Refused(FaultKind::Refused));
+    sleep(SECOND).await;
+    // A copy would let a quorum show the holder.
+    let refused = Mishap::Refused(FaultKind::Refused);
+    world.faulty[1].plan(move |op| matches!(op, Op::Copy { .. }).then_some(refused));
+    world.faulty[2].always(refused);
     let waiting = acquiring(&waiter, patient());
     sleep(2 * SECOND).await;
     let attempts = Arc::new(AtomicUsize::new(0));
