@@ -449,6 +449,8 @@ async def a_waiter_keeps_its_turn_through_two_proxies_with_a_dead_node(stage):
             await proxy.free(client.key, "later", shared=True)
 
         await proxy.take(client.key)
+        # An earlier ticket must not be taken for that of the next request.
+        await proxy.until_status(client.key, "queueLength", 0)
         client.ask(wait=80, kind="fifo")
         await proxy.until_status(client.key, "queueLength", 1)
         later = asyncio.create_task(proxy.take(client.key, "last", fifo=True))
