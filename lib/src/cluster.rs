@@ -27,7 +27,7 @@ pub(crate) use maintenance::rebuild::witness::Peers;
 pub use moving::{Move, MovePlan, MoveStep, Moved};
 pub(crate) use opening::{OpenedNodes, Opener};
 pub use options::{InitOptions, Limits};
-pub use overview::{LastWait, NodeOverview, Overview, Recovery};
+pub use overview::{LastWait, NodeOverview, Overview, PauseEvidence, Recovery};
 pub(crate) use placement::Placement;
 pub(crate) use slot_groups::SlotGroups;
 pub(crate) use status::NodeStatus;

@@ -255,6 +255,7 @@ impl Observer for EventObserver {
             }
             Event::Initialised { node, notice, .. }
             | Event::UnsafeSetting { node, notice, .. }
+            | Event::PauseShortened { node, notice, .. }
             | Event::ClockJumped { node, notice, .. } => {
                 tracing::warn!(%node, "{notice}");
             }

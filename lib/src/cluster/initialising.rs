@@ -208,6 +208,14 @@ impl Cluster {
         statistics.any(|it| !it.is_allowed) && self.cache_policy().await.is_some()
     }
 
+    /// The highest format that no connected client refuses. The server may be one that has just lost its data.
+    async fn default_format(&self) -> u32 {
+        let asked = async { self.nodes()[0].server().await.ok()??.has_client_of_format_4().await };
+        let is_refused = self.is_single_server
+            && tokio::time::timeout(STEP_TIMEOUT, asked).await == Ok(Some(true));
+        if is_refused { 4 } else { self.highest_format() }
+    }
+
     /// Activates the nodes that still have these nonces. Returns the changes that can be repeated for that.
     async fn activate(
         &self,
@@ -224,11 +232,16 @@ impl Cluster {
         let addresses = order.iter().map(|node| self.maintenance.address(*node)).collect();
         let new = ClusterSettings::new(max_lease, wait, addresses);
         let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
-        let settings = match options.format.unwrap_or(self.highest_format()) {
-            4 if !options.new_servers && !self.url_init.is_some_and(Init::has_pause) => {
+        let format = match options.format {
+            Some(format) => format,
+            None => self.default_format().await,
+        };
+        let new = ClusterSettings { records_pauses: format == 5, ..new };
+        let settings = match format {
+            4.. if !options.new_servers && !self.url_init.is_some_and(Init::has_pause) => {
                 new.in_format_4_unattended(now)
             }
-            4 => new.in_format_4(),
+            4.. => new.in_format_4(),
             _ => new,
         };
         if !options.new_servers || self.may_have_evicted_marker(markers).await {

@@ -219,7 +219,7 @@ impl Move {
         if self.new.is_single_server {
             settings = settings.in_format_4();
         } else {
-            settings.old_discovery_end = None;
+            (settings.old_discovery_end, settings.records_pauses) = (None, false);
         }
         let claim = self.old.maintenance.entropy.bits();
         let stage = &Stage::Prepared { source: old.id.clone(), claim };

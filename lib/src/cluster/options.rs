@@ -50,8 +50,8 @@ impl Limits {
 pub struct InitOptions {
     /// The limits of the cluster.
     pub(crate) limits: Limits,
-    /// The format of the nodes. A single server gets 4, with which its holders keep their locks if it loses its data, unless
-    /// this is 3. All other clusters have 3.
+    /// The format of the nodes. A single server gets 5, or 4 while a client of 0.10.0 is connected. With both, its holders
+    /// keep their locks if it loses its data. All other clusters have 3.
     pub(super) format: Option<u32>,
     /// States that no lock has ever been held on these servers, so that the cluster begins without the pause.
     ///
@@ -86,14 +86,14 @@ impl InitOptions {
         }
     }
 
-    /// The options with the limits and the format of a URL's `init`. Fails if they have others.
+    /// The options with the limits of a URL's `init`. Fails if they have others, or a format without reclaims.
     pub(crate) fn with_url(self, init: Option<Init>) -> Result<Self, ConfigError> {
         let Some(init) = init else { return Ok(self) };
         let (max_lease, wait) = init.limits();
         for (option, differs) in [
             ("maximum lease", self.limits.max_lease.is_some_and(|own| own != max_lease)),
             ("recovery wait", self.limits.recovery_wait.is_some_and(|own| own != wait)),
-            ("format", self.format.is_some_and(|own| own != 4)),
+            ("format", self.format.is_some_and(|own| own < 4)),
         ] {
             if differs {
                 let problem =
@@ -102,7 +102,7 @@ impl InitOptions {
             }
         }
         let options = self.new_servers(self.new_servers || init == Init::Test);
-        Ok(options.limits(Limits::new().max_lease(max_lease).recovery_wait(wait)).format(4))
+        Ok(options.limits(Limits::new().max_lease(max_lease).recovery_wait(wait)))
     }
 
     /// Whether they ask for a recovery wait of zero.

@@ -8,6 +8,7 @@ use super::{Admissions, Cluster};
 use crate::error::ConfigError;
 use crate::names::NodeId;
 use crate::protocol::members::generation::{FIRST_GENERATION, time_of};
+use crate::protocol::members::marker::pause_record::Outcome;
 use crate::protocol::members::marker::stored::{Marked, Phase};
 use crate::protocol::members::marker::{Cause, NotVoting};
 use crate::protocol::members::recovery::Markers;
@@ -48,6 +49,28 @@ pub struct NodeOverview {
     pub evicts: bool,
     /// The last time for which it did not vote, since it may have lost data. `None` until that time is over.
     pub last_wait: Option<LastWait>,
+    /// What has decided the length of the present or the last pause. Only a single server of format 5 records that.
+    pub evidence: Option<PauseEvidence>,
+}
+
+/// The evidence that an old primary had stopped granting locks, or the reason why there was none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PauseEvidence {
+    /// Whether it has shortened the pause.
+    pub is_found: bool,
+    /// A word for programs, such as `demotion` or `no-answer`.
+    pub name: &'static str,
+    /// The same for people.
+    pub explanation: &'static str,
+}
+
+impl PauseEvidence {
+    fn of(marked: &Marked) -> Option<Self> {
+        let record = marked.pause().filter(|it| it.outcome != Outcome::NoDoubt)?;
+        let (name, explanation) = record.outcome.texts();
+        Some(Self { is_found: record.proof().is_some(), name, explanation })
+    }
 }
 
 /// A time for which a node did not vote. Its marker has only the last one, by the node's clock.
@@ -193,7 +216,8 @@ impl Cluster {
             let record = marked.as_ref().and_then(Marked::recovery).map(|it| it.evictions);
             let evicts = record.is_some_and(|it| it.is_watched && it.counters.evicted_keys > 0);
             let last_wait = marked.as_ref().and_then(LastWait::of);
-            NodeOverview { id, group: 0, format, recovery, evicts, last_wait }
+            let evidence = marked.as_ref().and_then(PauseEvidence::of);
+            NodeOverview { id, group: 0, format, recovery, evicts, last_wait, evidence }
         };
         Ok(Overview {
             max_lease,
@@ -256,6 +280,7 @@ fn away(group: &Cluster, error: &ConfigError) -> Vec<NodeOverview> {
             recovery,
             evicts: false,
             last_wait: None,
+            evidence: None,
         }
     });
     nodes.collect()

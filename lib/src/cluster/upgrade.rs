@@ -34,7 +34,7 @@ use crate::protocol::vote::{Fault, FaultKind};
 use crate::time::WallTime;
 
 /// The newest format that any number of nodes can have. It rises with later versions. A single node can also have
-/// format 4.
+/// format 4 or 5.
 pub const FORMAT: u32 = format::OLDEST;
 /// The newest format that this version reads. This is for the proxy.
 pub const NEWEST_FORMAT: u32 = format::FORMAT;
@@ -95,7 +95,7 @@ struct Found {
 }
 
 impl Cluster {
-    /// Brings all nodes to the current format, and a single server to format 4, with their settings, held locks, permits,
+    /// Brings all nodes to the current format, and a single server to format 5, with their settings, held locks, permits,
     /// tokens and guards. It is safe to call this while clients run, by several processes at once, and again after a crash. If
     /// the future is dropped, the next call continues.
     ///
@@ -106,9 +106,10 @@ impl Cluster {
         self.upgrade_to(self.highest_format()).await
     }
 
-    /// Like [`Cluster::upgrade`], to this format: 3, or 4 for a single node. A later format stays.
+    /// Like [`Cluster::upgrade`], to this format: 3, or up to 5 for a single node. A later format stays.
     ///
-    /// In format 4, holders keep their locks through most restarts.
+    /// In format 4, holders keep their locks through most restarts. In format 5, they also keep them through most
+    /// failovers, and evidence shortens the pause. Clients of 0.10.0 refuse format 5.
     pub async fn upgrade_to(&self, format: u32) -> Result<Upgrade, ConfigError> {
         self.check_format(format)?;
         if let Some(groups) = &self.slot_groups {
@@ -116,9 +117,9 @@ impl Cluster {
         }
         let (cluster, mut found) = self.survey().await?;
         Box::pin(self.convert(&cluster, &mut found)).await;
-        if format == NEWEST_FORMAT
-            && matches!(found[..], [Ok(Found { stored: Stored::Marked(..NEWEST_FORMAT, _), .. })])
-            && let Err(fault) = self.add_reclaims().await
+        if let [Ok(Found { stored: Stored::Marked(from, _), .. })] = found[..]
+            && from.max(FORMAT) < format
+            && let Err(fault) = self.raise_single_server(format).await
         {
             found[0] = Err(fault);
         }
@@ -152,7 +153,7 @@ impl Cluster {
         if (FORMAT..=self.highest_format()).contains(&format) {
             return Ok(());
         }
-        let bounds = "3, or 4 for a single server that is no Redis Cluster";
+        let bounds = "3, or up to 5 for a single server that is no Redis Cluster";
         Err(ConfigError::out_of_bounds("format", &format, bounds))
     }
 

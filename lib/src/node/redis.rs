@@ -25,6 +25,7 @@ pub(crate) mod scripts;
 pub(crate) mod server;
 mod session;
 mod url;
+mod witness;
 
 #[cfg(feature = "test-util")]
 pub use self::ops::replies::read_answer;
@@ -120,10 +121,14 @@ impl RedisNode {
             previous_answer,
             moves,
             sentinels,
+            connect_at,
         } = endpoint;
         let settings = &context.environment.settings;
         statements.is_fenced |= settings.is_fenced;
-        let lineage = Arc::new(Lineage::new(statements, addressing, sentinels.clone()));
+        let lineage = Lineage::new(statements, addressing, sentinels.clone());
+        let is_alone = context.nodes() == 1 && route.is_none();
+        let lineage = lineage.asking_old_servers(is_alone, connect_at, settings.node_timeout);
+        let lineage = Arc::new(lineage);
         let keys = Keys::new(&prefix);
         let subscribers = can_subscribe.then(Subscribers::default);
         let (requests, waiting) = mpsc::channel(MAX_WAITING);

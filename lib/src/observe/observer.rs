@@ -207,6 +207,14 @@ pub enum Event<'a> {
         /// The effect and its remedy, for the log.
         notice: &'a str,
     },
+    /// The servers have shown that the old primary of the only node has stopped, so its pause ends sooner than reported.
+    #[non_exhaustive]
+    PauseShortened {
+        /// The node.
+        node: &'a NodeId,
+        /// The effect and the evidence, for the log.
+        notice: &'a str,
+    },
     /// Follows each [`Event::Lost`], and names the lock.
     #[non_exhaustive]
     LockLost {
@@ -235,6 +243,7 @@ impl Event<'_> {
             | Self::Initialised { node, .. }
             | Self::UnsafeSetting { node, .. }
             | Self::ClockJumped { node, .. }
+            | Self::PauseShortened { node, .. }
             | Self::NodeDown { node, .. }
             | Self::NodeGuarded { node, .. }
             | Self::Rebuilding { node, .. }

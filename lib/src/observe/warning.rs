@@ -90,6 +90,7 @@ impl Reported {
             }
             Event::Initialised { node, notice: text }
             | Event::UnsafeSetting { node, notice: text }
+            | Event::PauseShortened { node, notice: text }
             | Event::ClockJumped { node, notice: text } => {
                 Warning::Notice { node: Some(node), text }
             }

@@ -33,6 +33,7 @@ impl Observer for Notices {
         CertificateWarnings.event(event);
         if let Event::Initialised { node, notice, .. }
         | Event::UnsafeSetting { node, notice, .. }
+        | Event::PauseShortened { node, notice, .. }
         | Event::ClockJumped { node, notice, .. } = event
         {
             print_stderr(&format!("warning: {node}: {notice}"));

@@ -123,21 +123,22 @@ impl Cluster {
         .await
     }
 
-    /// Gives a single server its reclaims. That is a new version of the settings, so clients that have seen it restore it
+    /// Gives a single server format 4 or 5. That is a new version of the settings, so clients that have seen it restore it
     /// after a loss of data. The node keeps its longer discovery time until no client counts any server by that.
-    pub(super) async fn add_reclaims(&self) -> Result<(), Fault> {
+    pub(super) async fn raise_single_server(&self, format: u32) -> Result<(), Fault> {
         let settings = |markers: &[Option<Marked>]| {
             let marked = markers.first()?.as_ref()?;
             Some((marked.recovery()?.settings.clone(), marked.time))
         };
         self.members().await;
         let mut markers = self.maintenance.round().await;
-        if let Some((old, now)) = settings(&markers).filter(|(old, _)| !old.has_reclaims()) {
-            let new = ClusterSettings { version: old.version + 1, ..old.clone() };
+        if let Some((old, now)) = settings(&markers).filter(|(old, _)| old.format() < format) {
+            let (version, records_pauses) = (old.version + 1, format == 5);
+            let new = ClusterSettings { version, records_pauses, ..old.clone() };
             let new = new.after(&old, now).in_format_4();
             self.maintenance.change(&mut markers, |all, node| all.announcement(node, &new)).await;
         }
-        if settings(&markers).is_some_and(|(new, _)| new.has_reclaims()) {
+        if settings(&markers).is_some_and(|(new, _)| new.format() >= format) {
             return Ok(());
         }
         let why = "it has stopped answering or lost data, or clients can't use it";

@@ -10,7 +10,7 @@ use crate::protocol::vote::{Fault, FaultKind};
 /// The oldest format that clients use.
 pub(crate) const OLDEST: u32 = 3;
 /// The newest format in which this version stores data.
-pub(crate) const FORMAT: u32 = 4;
+pub(crate) const FORMAT: u32 = 5;
 /// The first word of the marker during an upgrade.
 pub(crate) const UPGRADING: &str = "upgrading";
 
@@ -77,8 +77,8 @@ mod tests {
     fn each_marker_that_clients_refuse_has_its_remedy() {
         for (text, remedy) in [
             ("upgrading 1\nphase\nactive", "everlock cluster upgrade"),
-            ("upgrading 4 and more", "it has format 5"),
-            ("5 1 1 1", "it has format 5"),
+            ("upgrading 5 and more", "it has format 6"),
+            ("6 1 1 1", "it has format 6"),
             ("2 1 60000 0 0 - run 0 id 5 - - -", "old format 2: run `everlock cluster upgrade`"),
             ("3 1 1", "replace the node"),
             ("2 1 1", "replace the node"),

@@ -8,7 +8,9 @@ use redis::Pipeline;
 
 use super::access::Addressing;
 use super::connect::connection::Connection;
+use super::connect::connector::connect_timeout;
 use super::connect::info::{Info, text};
+use super::connect::link::ConnectAt;
 use super::look_up::sentinel::Sentinels;
 use super::marker;
 use crate::clock::Moment;
@@ -18,6 +20,7 @@ use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::statements::Statements;
 use crate::protocol::members::succession::visit::{Arrival, Visit};
+use crate::protocol::members::succession::witness::Witness;
 use crate::protocol::members::succession::{Fence, Succession, WayToServer};
 use crate::protocol::vote::Fault;
 
@@ -26,7 +29,17 @@ pub(crate) struct Lineage {
     pub(crate) statements: Statements,
     addressing: Addressing,
     sentinels: Option<Arc<Sentinels>>,
-    succession: Mutex<Succession>,
+    succession: Arc<Mutex<Succession>>,
+    /// `None` unless evidence can shorten the node's pause.
+    old_server: Option<OldServerAccess>,
+}
+
+/// The ways to a server that the node's address has left.
+struct OldServerAccess {
+    /// The last connection to the predecessor.
+    connection: Mutex<Option<Connection>>,
+    connect_at: Option<ConnectAt>,
+    timeout: Duration,
 }
 
 impl Lineage {
@@ -35,7 +48,73 @@ impl Lineage {
         addressing: Addressing,
         sentinels: Option<Arc<Sentinels>>,
     ) -> Self {
-        Self { statements, addressing, sentinels, succession: Mutex::default() }
+        Self { statements, addressing, sentinels, succession: Arc::default(), old_server: None }
+    }
+
+    /// Lets the client gather evidence, if the node `is_alone` and has no fence.
+    pub(super) fn asking_old_servers(
+        self,
+        is_alone: bool,
+        connect_at: Option<ConnectAt>,
+        node_timeout: Duration,
+    ) -> Self {
+        let (connection, timeout) = (Mutex::default(), connect_timeout(node_timeout));
+        let is_unfenced = self.sentinels.is_none() && !self.statements.is_fenced;
+        let access = OldServerAccess { connection, connect_at, timeout };
+        Self { old_server: (is_alone && is_unfenced).then_some(access), ..self }
+    }
+
+    /// Lets a new connection pass on what its server says about replication.
+    pub(super) fn watching(&self, mut connection: Connection) -> Connection {
+        connection.watcher = self.old_server.as_ref().map(|_| Arc::clone(&self.succession));
+        connection
+    }
+
+    /// The last visit to the predecessor, as long as the client may ask that server for evidence.
+    fn visit_to_ask(&self, now: Moment) -> Option<Visit> {
+        self.succession().visit_to_ask(self.addressing.stale_time(&self.statements), now)
+    }
+
+    /// Keeps a connection whose session has ended, if it leads to the predecessor.
+    pub(super) fn keep(&self, connection: &Connection) {
+        let visit = self.visit_to_ask(connection.clock.now());
+        if let Some(access) = &self.old_server
+            && visit.is_some_and(|it| it.run_id == connection.run_id)
+        {
+            *access.connection.lock() = Some(connection.clone());
+        }
+    }
+
+    /// Closes the connection to an old server once the client has no question for it.
+    pub(super) fn close_needless(&self, present: &Connection) {
+        let visit = self.visit_to_ask(present.clock.now()).filter(|it| it.run_id != present.run_id);
+        if let Some(access) = &self.old_server {
+            access.connection.lock().take_if(|old| visit.is_none_or(|it| it.run_id != old.run_id));
+        }
+    }
+
+    /// A connection to the predecessor. A new one is opened only while a stale address could still lead to its place, since
+    /// that may soon be someone else's.
+    pub(super) async fn old_server(&self, present: &Connection) -> Option<Connection> {
+        let (access, now) = (self.old_server.as_ref()?, present.clock.now());
+        let open = access.connection.lock().clone();
+        if let Some(open) = open.filter(|it| !it.has_failed()) {
+            return Some(open);
+        }
+        let stale_time = self.addressing.stale_time(&self.statements);
+        let visit = self.visit_to_ask(now).filter(|it| now < it.found_at + stale_time)?;
+        let peer = visit.place.address.filter(|_| visit.place != present.place)?;
+        let opened = Connection::open(access.connect_at.as_ref()?(peer), access.timeout);
+        let mut opened = tokio::time::timeout(access.timeout, opened).await.ok()?.ok()?;
+        opened.clock = Arc::clone(&present.clock);
+        *access.connection.lock() = Some(opened.clone());
+        Some(opened)
+    }
+
+    /// What this client can say about its predecessor, if the server of this connection waits for evidence.
+    pub(super) fn witness(&self, connection: &Connection) -> Option<Witness> {
+        let way = self.way(connection);
+        self.succession().witness(&way, connection.clock.now())
     }
 
     pub(super) fn succession(&self) -> MutexGuard<'_, Succession> {

@@ -173,7 +173,7 @@ pub(super) fn in_answers(
     [sent, received]: [Moment; 2],
 ) -> Result<FoundMarker, Fault> {
     connection.known.note_round_trip(received.saturating_since(sent));
-    let run = connection.run(sections, &mut answers)?;
+    let run = connection.run(sections, &mut answers, sent)?;
     FoundMarker::new(&answers, run, [sent, received])
 }
 

@@ -120,6 +120,8 @@ pub(super) struct Session<'a> {
     trim: Fuse<BoxFuture<'static, ()>>,
     /// The marker's highest time when that began.
     trimmed_for: Option<WallTime>,
+    /// Asks for evidence that shortens the pause, and returns its explanation.
+    evidence: Fuse<BoxFuture<'static, Option<&'static str>>>,
 }
 
 /// Completes at a value that this receiver has not seen. Unlike `changed`, it can stay alive for many turns of a loop.
@@ -130,7 +132,8 @@ async fn next_change(mut receiver: watch::Receiver<u64>) -> Result<(), watch::er
 /// A session may be dropped at any await point. The next one compares its server with this one.
 impl Drop for Session<'_> {
     fn drop(&mut self) {
-        self.task.lineage.succession().leave(self.look_ups.visit(self.marker_asked_at));
+        let visit = self.look_ups.visit(self.marker_asked_at);
+        self.task.lineage.succession().leave(visit, self.now());
     }
 }
 
@@ -176,6 +179,7 @@ impl<'a> Session<'a> {
             loading: Fuse::terminated(),
             trim: Fuse::terminated(),
             trimmed_for: None,
+            evidence: Fuse::terminated(),
         }
     }
 
@@ -242,6 +246,7 @@ impl<'a> Session<'a> {
                     self.wake();
                 }
                 () = &mut self.trim => {}
+                evidence = &mut self.evidence => self.report_evidence(evidence),
                 // A timer costs a system call, so there is none while no command waits.
                 () = async { tokio::time::sleep(delay).await }, if !delay.is_zero() => {}
                 // Before the requests, which may never end.

@@ -32,6 +32,7 @@ mod clock_behind;
 mod command;
 pub(crate) mod evictions;
 pub(crate) mod old_server;
+pub(crate) mod pause_record;
 pub(crate) mod stored;
 pub(crate) mod text;
 

@@ -24,10 +24,15 @@ pub(crate) fn discovery_time(wait: Duration) -> Duration {
     (wait / 4).clamp(SHORTEST_DISCOVERY, LONGEST_DISCOVERY)
 }
 
-/// A hash of a node's address. Markers store it, so it must never change (FNV-1a).
+/// A hash of a node's address.
 pub(crate) fn address_hash(node: &NodeId) -> u32 {
+    text_hash(&node.to_string().to_lowercase())
+}
+
+/// Markers store this hash, so it must never change (FNV-1a).
+pub(crate) fn text_hash(text: &str) -> u32 {
     let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    node.to_string().to_lowercase().bytes().fold(0x811c_9dc5, step)
+    text.bytes().fold(0x811c_9dc5, step)
 }
 
 /// One version of the settings. Operators who act at once may write the same version. A node keeps the first
@@ -49,6 +54,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) old_leases_end: Option<WallTime>,
     /// With reclaims: clients that know the node without them may count a server until then. `None` without reclaims.
     pub(crate) old_discovery_end: Option<WallTime>,
+    /// Whether the marker has a [record of each pause](super::marker::pause_record). Only a node with reclaims can.
+    pub(crate) records_pauses: bool,
 }
 
 impl ClusterSettings {
@@ -64,6 +71,7 @@ impl ClusterSettings {
             nonce: 0,
             old_leases_end: None,
             old_discovery_end: None,
+            records_pauses: false,
         }
     }
 
@@ -79,7 +87,16 @@ impl ClusterSettings {
 
     /// The first word of the marker, which reports call the format.
     pub(crate) const fn format(&self) -> u32 {
-        if self.has_reclaims() { 4 } else { 3 }
+        match (self.has_reclaims(), self.records_pauses) {
+            (false, _) => 3,
+            (true, false) => 4,
+            (true, true) => 5,
+        }
+    }
+
+    /// Whether evidence can shorten a pause. A short pause has no long wait.
+    pub(crate) fn takes_evidence(&self) -> bool {
+        self.records_pauses && !self.is_opt_out()
     }
 
     /// Turns reclaims on, for a node that no client has used without them.
@@ -149,8 +166,9 @@ impl ClusterSettings {
             protected_until = protected_until.max(now.plus(self.recovery_wait));
         }
         let new = Self::new(max_lease, wait, self.addresses.clone());
-        let (nonce, old_discovery_end) = (self.nonce, self.old_discovery_end);
-        Self { version: self.version + 1, protected_until, nonce, old_discovery_end, ..new }
+        let Self { nonce, old_discovery_end, records_pauses, .. } = *self;
+        let version = self.version + 1;
+        Self { version, protected_until, nonce, old_discovery_end, records_pauses, ..new }
     }
 
     /// Records when the leases of the `earlier` settings end, which no node grants any more at `now`.

@@ -13,23 +13,31 @@
 //! client starts during the wait of a server that was promoted at any earlier time.
 //!
 //! [`visit`] tells a restart in place from a move, and [`deployment`] notices other Sentinels or another Redis Cluster.
-//! [`admitted`] has the rules for a successor that already votes or waits.
+//! [`admitted`] has the rules for a successor that already votes or waits. [`trail`] keeps what a [`witness`] needs to
+//! show that the predecessor has stopped.
 //!
 //! Invariant: a doubt about the old server lasts until this client knows that the node has voted again.
 
 mod admitted;
 pub(crate) mod deployment;
+pub(crate) mod replication;
 #[cfg(test)]
 mod tests;
+mod trail;
 pub(crate) mod visit;
+pub(crate) mod witness;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::admitted::Admitted;
+use self::replication::Replication;
+use self::trail::Trail;
 use self::visit::{Arrival, Visit};
+use self::witness::Witness;
 use super::marker::change::Change;
 use super::marker::old_server::OldServer;
+use super::marker::pause_record::{Outcome, Proof, Suspects};
 use super::marker::stored::{Marked, ServerRun};
 use crate::time::{Moment, WallTime};
 
@@ -44,10 +52,18 @@ const UNFENCED: &str = "holders can't keep their locks through this failover, si
 const MAY_HAVE_MOVED: &str = "holders can't keep their locks through this client, since the address may have moved \
     from a server that still grants them: add ?failover=fenced to the URL (with & after another parameter, and before \
     any #) if an old server always stops before its address moves";
+/// The same for any doubt, while evidence may still answer it.
+const NO_EVIDENCE: &str = "holders can't keep their locks through this pause until the servers show that no old \
+    primary still grants them, and `everlock cluster status` says what is missing: use three servers or a Sentinel URL, or \
+    add ?failover=fenced to the URL (with & after another parameter, and before any #) if no client can write to an old \
+    primary (DNS does not ensure that)";
 /// The same if only another client has seen that.
 pub(crate) const SEEN_TO_MOVE: &str = "holders can't keep their locks through this pause, since another client has \
     seen the address move from a server that may still grant them: add ?failover=fenced to the URL (with & after \
     another parameter, and before any #) if an old server always stops before its address moves";
+/// After a handover, the locks count as they are, and a late reclaim could replace one.
+const HANDED_OVER: &str =
+    "the failover has lost no lock, and holders can renew their locks again in a moment";
 
 /// The warning for a URL with `pause`, if a stale address may lead to an old primary.
 pub(crate) const PAUSE_BESIDE_OLD_PRIMARY: &str = "this server has a replica or was one, and the URL has \
@@ -79,6 +95,13 @@ pub(crate) struct WayToServer {
     /// For how long look-ups may find an old server without a fence.
     pub(crate) stale_time: Duration,
     pub(crate) trusts_aof: bool,
+}
+
+impl WayToServer {
+    /// Whether evidence can take the place of a fence.
+    fn takes_evidence(&self) -> bool {
+        self.fence == Fence::None && !self.has_named_fence
+    }
 }
 
 /// What has happened to a node's address since some server had it.
@@ -128,6 +151,14 @@ struct Doubt {
     /// The present server with its promotion, and when the client first saw it without a vote.
     server: (Arc<str>, Option<Arc<str>>),
     since: WallTime,
+    /// What the last marker says to it. `None` unless evidence counts there.
+    answer: Option<Answer>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    Missing,
+    Proven(Proof),
 }
 
 /// The memory of one client, for one node.
@@ -142,6 +173,7 @@ pub(crate) struct Succession {
     /// Whether any server of the node has shown a sign of a replica.
     has_replicated: bool,
     doubt: Option<Doubt>,
+    trail: Trail,
 }
 
 impl Succession {
@@ -160,19 +192,32 @@ impl Succession {
             };
             self.moves.add(moves);
             self.admitted.iter_mut().for_each(|it| it.moves.add(moves));
+            // While this client was suspended, a replica may have joined and taken over with evidence.
+            if !self.moves.has_moved && !self.has_replicated && self.trail.may_lack_replica() {
+                (self.predecessor, self.trail) = (None, Trail::default());
+            }
         }
         self.visit = Some(new.visit);
     }
 
-    /// Notes what a connection knew when it ended.
-    pub(crate) fn leave(&mut self, visit: Visit) {
+    /// Notes what a server has said about its replication. Only a client that may become a witness does that.
+    pub(crate) fn watch(&mut self, run_id: &Arc<str>, answer: &Replication<'_>) {
+        self.trail.watch(run_id, answer);
+    }
+
+    /// Notes what a connection knew when it ended at `now`.
+    pub(crate) fn leave(&mut self, visit: Visit, now: Moment) {
+        self.trail.leave(&visit, now);
+        self.has_replicated |= self.trail.has_demotion();
         self.admitted.iter_mut().for_each(|it| it.leave(&visit));
         self.visit = Some(visit);
     }
 
     /// Notes that the client uses the server of this answer, which has arrived by `now`.
     pub(crate) fn admit(&mut self, marked: &Marked, now: Moment) {
-        if let Some(admitted) = Admitted::new(marked, now, self.admitted.as_ref()) {
+        if !self.trail.is_replica(&marked.run.id)
+            && let Some(admitted) = Admitted::new(marked, now, self.admitted.as_ref())
+        {
             self.admitted = Some(admitted);
         }
     }
@@ -191,13 +236,49 @@ impl Succession {
     pub(crate) fn see(&mut self, marked: &Marked, way: &WayToServer) {
         let Marked { time, run, stored } = marked;
         self.has_replicated |= way.replicates;
+        // A server that has just been demoted looks like a promoted one, and soon has the marker of its successor.
+        if self.trail.is_replica(&run.id) {
+            return;
+        }
         if stored.as_ref().is_some_and(|it| it.has_voted(run, *time)) {
             let promotion = run.promotion.clone().or_else(|| marked.recovery()?.promotion.clone());
             self.predecessor = Some(Predecessor { run_id: Arc::clone(&run.id), promotion });
             (self.moves, self.doubt) = (Moves::default(), None);
-        } else if let Some(reason) = self.reason(marked, way) {
+            return self.trail.begin(marked);
+        }
+        self.trail.meet(marked);
+        if let Some(reason) = self.reason(marked, way) {
             self.doubt(reason, self.predecessor.is_some(), run, *time);
         }
+        let suspects = self.suspects(way);
+        if let Some(doubt) = &mut self.doubt {
+            let counts = marked.recovery().is_some_and(|it| it.settings.takes_evidence());
+            // A new client leaves the short wait alone that a running one has begun.
+            let record =
+                marked.pause().filter(|it| doubt.is_seen || it.outcome != Outcome::NoDoubt);
+            let is_own = stored.as_ref().is_some_and(|it| it.is_of(run));
+            doubt.answer = record.filter(|_| counts).zip(suspects).map(|(record, suspects)| {
+                let proof = record.proof().filter(|_| is_own && record.answers(&suspects));
+                proof.map_or(Answer::Missing, Answer::Proven)
+            });
+        }
+    }
+
+    /// What evidence must cover for this client.
+    fn suspects(&self, way: &WayToServer) -> Option<Suspects> {
+        way.takes_evidence().then(|| self.trail.suspects(self.moves.has_moved, way.stale_time))
+    }
+
+    /// What this client can say about its predecessor at `now`, if it has a doubt that evidence could answer.
+    pub(crate) fn witness(&self, way: &WayToServer, now: Moment) -> Option<Witness> {
+        let doubt = self.doubt.as_ref().filter(|_| self.predecessor.is_some());
+        doubt.filter(|it| it.answer == Some(Answer::Missing))?;
+        self.trail.witness(self.moves.has_moved, way.stale_time, now)
+    }
+
+    /// The last connection to the predecessor, as long as this client may ask that server for evidence.
+    pub(crate) fn visit_to_ask(&self, stale_time: Duration, now: Moment) -> Option<Visit> {
+        self.trail.visit_to_ask(stale_time, now).cloned()
     }
 
     /// Whether this client would make the server of this answer outwait an old one.
@@ -232,9 +313,10 @@ impl Succession {
 
     fn doubt(&mut self, reason: Reason, is_seen: bool, run: &ServerRun, now: WallTime) {
         let server = (Arc::clone(&run.id), run.promotion.clone());
-        let mut new = Doubt { reason, is_seen, server, since: now };
+        let mut new = Doubt { reason, is_seen, server, since: now, answer: None };
         if let Some(earlier) = self.doubt.take() {
             (new.reason, new.is_seen) = (reason.max(earlier.reason), is_seen || earlier.is_seen);
+            new.answer = earlier.answer.and(Some(Answer::Missing));
             if earlier.server == new.server {
                 new.since = earlier.since;
             }
@@ -287,15 +369,19 @@ impl Succession {
             // Other clients may know more.
             _ => Some(Duration::ZERO),
         };
-        Some(OldServer { since, stale_time: way.stale_time, is_seen, reclaims_after })
+        let (stale_time, suspects) = (way.stale_time, self.suspects(way));
+        Some(OldServer { since, stale_time, is_seen, reclaims_after, suspects })
     }
 
     /// Why this client must make no reclaims, with the remedy. A node that `has_short_wait` relies on reclaims, so only
     /// a failover stops them there.
     pub(crate) fn reclaim_refusal(&self, has_short_wait: bool) -> Option<&'static str> {
-        match self.doubt.as_ref()?.reason {
-            Reason::Failover => Some(UNFENCED),
-            Reason::Moved if !has_short_wait => Some(MAY_HAVE_MOVED),
+        let doubt = self.doubt.as_ref()?;
+        match (doubt.answer, doubt.reason) {
+            (Some(Answer::Missing), _) => Some(NO_EVIDENCE),
+            (Some(Answer::Proven(Proof::Handover)), _) => Some(HANDED_OVER),
+            (None, Reason::Failover) => Some(UNFENCED),
+            (None, Reason::Moved) if !has_short_wait => Some(MAY_HAVE_MOVED),
             _ => None,
         }
     }

@@ -246,6 +246,7 @@ impl Node {
             promotion: None,
             evictions: EvictionRecord::default(),
             reclaims_from: None,
+            pause: None,
         };
         self.0.marker = Some(Box::new(StoredMarker { marker, recovery: Some(recovery) }));
     }

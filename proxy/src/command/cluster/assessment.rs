@@ -14,7 +14,7 @@ use crate::settings::shown;
 
 /// Clients need a quarter of the recovery wait, within these bounds, to notice that a server was replaced.
 const DISCOVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15));
-/// In format 4, clients need this time to notice that a server was replaced.
+/// With reclaims, clients need this time to notice that a server was replaced.
 const SHORT_DISCOVERY: Duration = Duration::from_secs(2);
 /// A longer pause is worth a hint.
 const LONG_PAUSE: Duration = Duration::from_mins(2);
@@ -82,8 +82,10 @@ pub(super) struct Deployment {
     pub(super) servers: Vec<AssessedServer>,
     pub(super) slots: Option<HashSlots>,
     pub(super) is_initialised: bool,
-    /// Whether it is a single node that has format 4, or will get it.
+    /// Whether it is a single node that has format 4 or 5, or will get it.
     pub(super) has_reclaims: bool,
+    /// The same for format 5.
+    pub(super) takes_evidence: bool,
     pub(super) max_lease: Duration,
     pub(super) recovery_wait: Duration,
     /// How much longer nodes still wait, because an operator has shortened the recovery wait.

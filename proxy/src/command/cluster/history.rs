@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use everlock::clock::WallTime;
-use everlock::cluster::{LastWait, NodeOverview, Overview};
+use everlock::cluster::{LastWait, NodeOverview, Overview, PauseEvidence};
 use everlock::internal::majority;
 use everlock::operator::Cause;
 use serde::Serialize;
@@ -50,6 +50,25 @@ impl Period {
         let rounded = |time: Duration| Duration::from_secs(time.as_secs().max(1));
         let length = self.length.map_or_default(|it| format!(" ({})", shown(rounded(it))));
         format!("{from}until {}{length}: {}", self.until, self.why)
+    }
+}
+
+/// The evidence that has shortened a pause, or the reason why there was none, as `--json` prints it.
+#[derive(Clone, Serialize)]
+pub(super) struct Evidence {
+    found: bool,
+    name: &'static str,
+    why: &'static str,
+}
+
+impl Evidence {
+    pub(super) const fn of(evidence: PauseEvidence) -> Self {
+        Self { found: evidence.is_found, name: evidence.name, why: evidence.explanation }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let which = if self.found { "evidence has" } else { "no evidence has" };
+        format!("{which} shortened the pause: {}", self.why)
     }
 }
 

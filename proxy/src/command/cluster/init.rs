@@ -41,7 +41,8 @@ pub(in crate::command) struct InitArgs {
     #[arg(value_parser = crate::settings::any_duration)]
     recovery_wait: Option<Duration>,
     /// The format of a new cluster. With 4, holders outlive most restarts of a single server, and
-    /// fenced failovers [default: 4 for a single server, otherwise 3]
+    /// fenced failovers. With 5, they also outlive planned failovers, but clients of 0.10.0 refuse
+    /// the server [default: 5 for a single server, or 4 if such a client is connected; otherwise 3]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_FORMAT")]
     format: Option<u32>,
     /// In a Redis Cluster: the number of groups of nodes over which the locks are spread, up to 256.
@@ -184,7 +185,7 @@ async fn warn(cluster: &Cluster, access: &NodeAccess) {
 /// The URLs without their secrets. That of a single server also lets clients initialise it after a loss of data.
 fn url_for_clients(access: &NodeAccess, overview: Option<&Overview>) -> String {
     let may_have_init = |it: &&Overview| {
-        matches!(&it.nodes[..], [node] if node.format == Some(4))
+        matches!(&it.nodes[..], [node] if node.format >= Some(4))
             && it.recovery_wait == it.max_lease
             && access.builder().recovery_wait_of_url().is_none()
     };

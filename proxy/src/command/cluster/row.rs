@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::assessment::Assessment;
 use super::clients::Clients;
-use super::history::Period;
+use super::history::{Evidence, Period};
 use super::known_locks::KnownLocks;
 use crate::routes::common::pause::PauseNotice;
 use crate::terminal::output::for_the_command;
@@ -72,6 +72,9 @@ pub(super) struct NodeRow {
     /// The last time for which this node did not vote.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_wait: Option<Period>,
+    /// What has decided the length of the present or the last pause of a single server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) evidence: Option<Evidence>,
     /// Only in `cluster status`, and the same in all rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_pause: Option<Period>,
@@ -199,6 +202,7 @@ impl NodeRow {
     pub(super) fn complete(&mut self, overview: &Overview, node: &NodeOverview) {
         (self.format, self.evicts) = (node.format, node.evicts);
         self.last_wait = node.last_wait.map(Period::of);
+        self.evidence = node.evidence.map(Evidence::of);
         if node.format.is_some() {
             self.max_lease = Some(millis(overview.max_lease));
             self.recovery_wait = Some(millis(overview.recovery_wait));

@@ -229,7 +229,8 @@ impl ClusterState {
             slots: self.placement.as_ref().map(slots),
             is_initialised: overview.is_some() || self.nodes.iter().any(is_marked),
             has_reclaims: self.placement.is_none()
-                && matches!(&self.rows[..], [row] if matches!(row.format, None | Some(4))),
+                && matches!(&self.rows[..], [row] if matches!(row.format, None | Some(4..))),
+            takes_evidence: matches!(&self.rows[..], [row] if matches!(row.format, None | Some(5..))),
             max_lease: overview.map_or(DEFAULT_MAX_LEASE, |overview| overview.max_lease),
             recovery_wait: overview
                 .map_or(first_wait.unwrap_or(DEFAULT_MAX_LEASE), |overview| overview.recovery_wait),
@@ -249,7 +250,8 @@ impl ClusterState {
             Some(format!("{} last did not vote {}", row.node, row.last_wait.as_ref()?.text()))
         };
         let waits = self.rows.iter().filter(|_| self.nodes.len() > 1).filter_map(wait);
-        let lines: Vec<_> = pause.into_iter().chain(waits).collect();
+        let evidence = self.rows.iter().filter_map(|row| Some(row.evidence.as_ref()?.text()));
+        let lines: Vec<_> = pause.into_iter().chain(evidence).chain(waits).collect();
         if !lines.is_empty() {
             println!("\n{}", lines.join("\n"));
         }

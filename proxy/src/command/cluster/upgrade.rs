@@ -7,12 +7,14 @@ use std::process::ExitCode;
 use clap::Args;
 use everlock::NodeId;
 use everlock::cluster::{NodeUpgrade, Upgrade};
+use everlock::internal::Connected;
 use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind};
 use everlock_api::millis;
 use serde::Serialize;
 use serde_json::json;
 
+use super::clients::Clients;
 use crate::identity::{Store, reindex};
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{JsonArg, Result, is_json, print_stderr};
@@ -21,8 +23,9 @@ use crate::terminal::output::{JsonArg, Result, is_json, print_stderr};
 pub(in crate::command) struct UpgradeArgs {
     #[command(flatten)]
     nodes: NodeAccess,
-    /// The format to upgrade to. With 4, holders outlive most restarts of a single server
-    /// [default: 4 for a single server, otherwise 3]
+    /// The format to upgrade to. With 4, holders outlive most restarts of a single server. With 5,
+    /// they also outlive planned failovers, but clients of 0.10.0 refuse the server
+    /// [default: 5 for a single server, otherwise 3]
     #[arg(long, value_name = "N")]
     format: Option<u32>,
     /// Show what the upgrade would do, and upgrade nothing
@@ -42,7 +45,11 @@ impl UpgradeArgs {
             (Some(format), false) => cluster.upgrade_to(format).await?,
             (Some(format), true) => cluster.upgrade_to_dry_run(format).await?,
         };
+        let warning = old_clients(&upgrade, cluster.clients().await, self.dry_run);
         print(&upgrade, self.dry_run, cluster.nodes().is_empty());
+        if let Some(warning) = warning {
+            print_stderr(&format!("warning: {warning}"));
+        }
         // Usage that lacks its index exists only beside later formats than the first.
         let has_usage = |outcome: &NodeUpgrade| {
             matches!(outcome, NodeUpgrade::Current | NodeUpgrade::Upgraded { from: 2.., .. })
@@ -86,10 +93,10 @@ impl UpgradeRow {
                 let planned = || "would be upgraded from format 2".to_owned();
                 ("upgraded", row.locks.map_or_else(planned, done))
             }
-            NodeUpgrade::Upgraded { from: 3, .. } => {
-                row.from = Some(3);
+            NodeUpgrade::Upgraded { from: from @ 3.., .. } => {
+                row.from = Some(*from);
                 let verb = if dry_run { "would be upgraded" } else { "upgraded" };
-                ("upgraded", format!("{verb} from format 3"))
+                ("upgraded", format!("{verb} from format {from}"))
             }
             NodeUpgrade::Upgraded { from, locks, tokens, .. } => {
                 (row.from, row.locks, row.tokens) = (Some(*from), Some(*locks), Some(*tokens));
@@ -117,10 +124,24 @@ fn reason(fault: &Fault) -> String {
     }
 }
 
-/// What the operator of a single server must know about format 4.
+/// What the operator of a single server must know about the later formats.
 fn note(upgrade: &Upgrade) -> Option<&'static str> {
-    (upgrade.nodes.len() == 1 && upgrade.format == 3)
-        .then_some("with `--format 4`, holders keep their locks through most restarts")
+    (upgrade.nodes.len() == 1 && upgrade.format < 5).then_some(
+        "with `--format 5`, holders keep their locks through most restarts and planned failovers",
+    )
+}
+
+/// The warning for clients that the upgrade shuts out.
+fn old_clients(upgrade: &Upgrade, connected: Vec<Connected>, dry_run: bool) -> Option<String> {
+    let old =
+        Clients::by_version(connected.into_iter().filter(Connected::refuses_format_5).collect());
+    let old = old.first().filter(|_| upgrade.format >= 5)?.text();
+    let remedy = if dry_run {
+        "upgrade them first, or add --format 4"
+    } else {
+        "they lose their locks and get no new ones, so upgrade them now"
+    };
+    Some(format!("clients that refuse format 5 are connected ({}): {remedy}", old.trim_start()))
 }
 
 fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {

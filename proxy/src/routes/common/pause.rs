@@ -32,7 +32,7 @@ impl PauseNotice {
         let holders = match (pause.has_reclaims, pause.forbids_reclaims) {
             (true, false) => "keep their locks by renewing them, and can release them",
             (true, true) => {
-                "can't renew their locks after a failover with this URL, since the old primary may still grant \
+                "can't renew their locks after a failover with this URL, as long as an old primary may still grant \
                  them; they may work until their leases end"
             }
             (false, _) => "can't renew their locks; they may work until their leases end",

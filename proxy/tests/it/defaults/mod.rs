@@ -4,6 +4,7 @@ mod addresses;
 mod balancers;
 mod clock_jumps;
 mod deployments;
+mod evidence;
 mod lock;
 mod old_servers;
 mod planned_changes;

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join, join3};
+use parking_lot::Mutex;
 use redis::aio::MultiplexedConnection;
 use redis::{FromRedisValue, Pipeline, RedisResult, Script, Value};
 
@@ -24,6 +25,7 @@ use crate::environment::Environment;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::{errors, values};
 use crate::node::redis::scripts;
+use crate::protocol::members::succession::Succession;
 use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 
@@ -45,6 +47,8 @@ pub(crate) struct Connection {
     pub(crate) known: Arc<KnownFacts>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) allows_eviction: bool,
+    /// Gets each answer about replication, if the client may later need evidence about this server.
+    pub(crate) watcher: Option<Arc<Mutex<Succession>>>,
 }
 
 /// The result of a look-up. The default is no server, since none has an empty run id.
@@ -158,6 +162,7 @@ impl Connection {
             known,
             clock: Arc::new(SystemClock),
             allows_eviction: false,
+            watcher: None,
         })
     }
 

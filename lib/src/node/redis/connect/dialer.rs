@@ -23,7 +23,7 @@ use super::addresses::first_that_answers;
 use super::certificates::ClientCertificates;
 use super::feed::{Feed, Heard};
 use super::handshake::Handshakes;
-use super::link::{Connect, Link};
+use super::link::{Connect, ConnectAt, Link};
 use super::listener::Listener;
 use super::login::{Login, auth};
 use super::name::naming;
@@ -70,6 +70,8 @@ pub(crate) struct Dialer {
     is_cluster: bool,
     probe: Probe,
     resolver: Resolver,
+    /// The peer of all connections, in place of those that DNS names.
+    peer: Option<SocketAddr>,
 }
 
 impl Dialer {
@@ -88,6 +90,7 @@ impl Dialer {
             is_cluster: false,
             probe: Probe::default(),
             resolver: Resolver::new(),
+            peer: None,
         })
     }
 
@@ -108,6 +111,12 @@ impl Dialer {
             let (dialer, address) = (dialer.clone(), address.clone());
             Box::pin(async move { dialer.open(&address).await })
         })
+    }
+
+    /// The same for an earlier peer of this address. Its certificate must still have the address's host.
+    pub(crate) fn connect_at(&self, address: &Address) -> ConnectAt {
+        let (dialer, address) = (self.clone(), address.clone());
+        Arc::new(move |peer| Self { peer: Some(peer), ..dialer.clone() }.connect_to(&address))
     }
 
     pub(crate) async fn open(&self, address: &Address) -> Result<Link, Fault> {
@@ -252,6 +261,9 @@ impl Dialer {
         port: u16,
         open: impl Fn(SocketAddr) -> F,
     ) -> Result<WithPeer<T>, E> {
+        if let Some(peer) = self.peer {
+            return Ok((open(peer).await?, Some(peer)));
+        }
         let found = self.resolver.addresses(host, port).await?;
         let (peer, opened) =
             first_that_answers(&found, self.resolver.last_good(host), open).await?;

@@ -7,6 +7,10 @@ use redis::{Pipeline, RedisResult, Value};
 
 use crate::clock::Moment;
 use crate::protocol::members::admission::ServerFacts;
+use crate::protocol::members::marker::evictions::Counters;
+use crate::protocol::members::settings::text_hash;
+use crate::protocol::members::succession::replication::{Replica, Replication};
+use crate::protocol::members::succession::witness::ServerReport;
 
 /// The fields whose changes make a check due.
 const CHECKED_FIELDS: [&str; 4] = ["role", "connected_slaves", "maxmemory_policy", "aof_enabled"];
@@ -234,6 +238,52 @@ impl<'a> Info<'a> {
                 && self.field("second_repl_offset").is_some_and(|offset| offset != "-1");
         let is_word = |id: &&str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
         is_promoted.then(|| self.field("master_replid").filter(is_word).unwrap_or("unknown"))
+    }
+
+    /// The section about replication, in an answer that was asked for at this moment.
+    pub(crate) fn replication(&self, asked_at: Moment) -> Replication<'a> {
+        // Such as `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`.
+        let replica = |line: &&str| {
+            let (number, fields) = line.strip_prefix("slave")?.split_once(':')?;
+            number.parse::<u32>().ok()?;
+            let lag = fields.split(',').find_map(|it| it.strip_prefix("lag=")?.trim().parse().ok());
+            Some(Replica {
+                address: text_hash(fields.split(",state=").next()?),
+                heard_at: asked_at - Duration::from_secs(lag.unwrap_or_default()),
+            })
+        };
+        let is_replica = self.field("role") != Some("master");
+        let number = |name| self.field(name).and_then(|it| it.parse::<u64>().ok());
+        let has_backlog = number("repl_backlog_active") == Some(1);
+        Replication {
+            asked_at,
+            is_replica,
+            is_linked: is_replica && self.field("master_link_status") == Some("up"),
+            stream: self.random_id("master_replid").unwrap_or_default(),
+            former_stream: self.random_id("master_replid2").zip(number("second_repl_offset")),
+            backlog_start: number("repl_backlog_first_byte_offset").filter(|_| has_backlog),
+            is_backlog_full: number("repl_backlog_size")
+                .is_some_and(|size| size <= self.number("repl_backlog_histlen")),
+            connects: number("sync_full").map(|full| full + self.number("sync_partial_ok")),
+            replicas: self.0.iter().filter_map(replica).collect(),
+        }
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        Counters {
+            evicted_keys: self.number("evicted_keys"),
+            commands: self.number("total_commands_processed"),
+            connections: self.number("total_connections_received"),
+        }
+    }
+
+    /// From a whole answer that was asked for at this moment.
+    pub(crate) fn report(&self, asked_at: Moment) -> ServerReport<'a> {
+        ServerReport {
+            run_id: self.run_id(),
+            replication: self.replication(asked_at),
+            counters: self.counters(),
+        }
     }
 
     /// Whether this run of the server may have started without loading the append-only file that it writes now.

@@ -1,5 +1,6 @@
 //! A new connection, opened by the library, a pool or the application.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -14,6 +15,9 @@ use crate::protocol::vote::Fault;
 
 /// Opens a new connection to the server that a node's address leads to at present.
 pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Link, Fault>> + Send + Sync>;
+
+/// Makes a [`Connect`] that goes to this peer, wherever the node's address leads.
+pub(crate) type ConnectAt = Arc<dyn Fn(SocketAddr) -> Connect + Send + Sync>;
 
 /// A connection that is logged in.
 pub(crate) struct Link {

@@ -106,7 +106,7 @@ enum Theme {
     Placeholders,
     Stale,
     Tokens,
-    /// The node has format 4, and mostly waits.
+    /// The node has format 4 or 5, and mostly waits.
     Reclaims,
     Anything,
     /// Releases and renewals that share a script call. Each eleventh seed has this theme, which is the last one.
@@ -479,6 +479,7 @@ impl Steps {
             promotion: None,
             evictions: EvictionRecord::default(),
             reclaims_from: None,
+            pause: None,
         };
         if self.theme == Theme::Reclaims {
             // The next tick is a microsecond earlier within its millisecond.
@@ -489,6 +490,7 @@ impl Steps {
             };
             recovery.phase = Phase::VotesFrom { time: WallTime::from_micros(end), claim: None };
             recovery.settings = recovery.settings.in_format_4();
+            recovery.settings.records_pauses = self.dice.one_in(2);
             recovery.reclaims_from = Some(if self.dice.one_in(6) {
                 self.now.plus(HEADROOM)
             } else {

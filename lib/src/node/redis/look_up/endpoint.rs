@@ -9,7 +9,7 @@ use super::sentinel::Sentinels;
 use crate::names::NodeId;
 use crate::node::redis::access::Addressing;
 use crate::node::redis::connect::connector::SharedRoute;
-use crate::node::redis::connect::link::Connect;
+use crate::node::redis::connect::link::{Connect, ConnectAt};
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::protocol::members::statements::Statements;
 
@@ -32,6 +32,8 @@ pub(crate) struct Endpoint {
     pub(crate) moves: Moves,
     /// The node's task listens for their failovers.
     pub(crate) sentinels: Option<Arc<Sentinels>>,
+    /// `None` unless the library itself connects to a single address.
+    pub(crate) connect_at: Option<ConnectAt>,
 }
 
 impl Endpoint {
@@ -50,6 +52,7 @@ impl Endpoint {
             previous_answer: PreviousAnswer::default(),
             moves,
             sentinels: None,
+            connect_at: None,
         }
     }
 

@@ -15,7 +15,7 @@ if ARGV[1] == 'read' then
   return {now_ms, has_entries and call('HGETALL', HOLDERS) or {}}
 end
 
-local votes_from, claim = string.match(call('GET', KEYS[5]) or '', '^[34] %d+ %d+ %d+ (%d+) (%d+)')
+local votes_from, claim = string.match(call('GET', KEYS[5]) or '', '^[345] %d+ %d+ %d+ (%d+) (%d+)')
 if claim ~= ARGV[2] or clock[1] * 1000000 + clock[2] >= tonumber(votes_from) then return 0 end
 if ARGV[1] == 'delete' then
   --include keep_permits.lua

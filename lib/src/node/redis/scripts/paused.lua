@@ -3,6 +3,6 @@
 -- if the client knows that the node does not wait.
 local is_paused = false
 if marker then
-  local votes_from, time = string.match(call('GET', marker) or '', '^4 %d+ %d+ %d+ (%d+)'), call('TIME')
+  local votes_from, time = string.match(call('GET', marker) or '', '^[45] %d+ %d+ %d+ (%d+)'), call('TIME')
   is_paused = votes_from and time[1] * 1000000 + time[2] < votes_from + 0
 end

@@ -26,7 +26,7 @@ local owner = sub(field, 2)
 -- with the total 0. Both exclude all others. A reader or a holder of permits has an entry with a higher total.
 local has_entry = total ~= nil
 local is_writer = not has_entry or total == 0
-local floor, votes_from = string.match(call('GET', KEYS[5]) or '', '^4 %d+ %d+ (%d+) (%d+)')
+local floor, votes_from = string.match(call('GET', KEYS[5]) or '', '^[45] %d+ %d+ (%d+) (%d+)')
 -- Only during the wait. Suppose that A's reclaim is delayed, the wait ends, and B is granted the lock. B's value is
 -- unpinned, so the reclaim would replace it, and C could follow while B still relies on the lock.
 -- All tokens from before the loss are at most the floor base. A higher one is from a wrong receipt, and would keep the

@@ -8,7 +8,7 @@
 --include released.lua
 local copy, lease = entry(ARGV[1]), tonumber(ARGV[2])
 -- A node without a marker has lost its data, and has forgotten releases. Later, its rebuild deletes such copies.
-if not string.find(redis.call('GET', KEYS[3]) or '', '^[34] ') then return 0 end
+if not string.find(redis.call('GET', KEYS[3]) or '', '^[345] ') then return 0 end
 if released_up_to(KEYS[2], KEYS[1], 'w' .. copy.owner) >= copy.number then return 0 end
 
 local value, present = ARGV[1], redis.call('GET', KEYS[1])

@@ -17,7 +17,7 @@ local owner, cutoff = sub(field, 2), number_in(head)
 local state, value = state_of_key()
 if state == 'not-a-lock' then return value end
 local lock = value and entry(value)
-local lead = string.match(call('GET', KEYS[5]) or '', '^[34] %d+ (%d+)')
+local lead = string.match(call('GET', KEYS[5]) or '', '^[345] %d+ (%d+)')
 -- The lead shows how far this node's clock is behind the others.
 local age = lead and clock[1] * 1000000 + clock[2] + (lead - TOKEN_LEAD) * 1000 - cutoff
 local is_timely = age and age >= -MOST_AHEAD * 1000 and age <= GREATEST_AGE * 1000

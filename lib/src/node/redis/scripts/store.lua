@@ -5,7 +5,7 @@
 
 --include entry.lua
 local clock = redis.call('TIME')
-local votes_from, claim = string.match(redis.call('GET', KEYS[1]) or '', '^[34] %d+ %d+ %d+ (%d+) (%d+)')
+local votes_from, claim = string.match(redis.call('GET', KEYS[1]) or '', '^[345] %d+ %d+ %d+ (%d+) (%d+)')
 if claim ~= ARGV[1] or clock[1] * 1000000 + clock[2] >= tonumber(votes_from) then return 0 end
 for i = 3, #KEYS do
   local key, value, lease = KEYS[i], ARGV[2 * i - 4], ARGV[2 * i - 3]

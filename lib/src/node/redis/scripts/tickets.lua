@@ -5,7 +5,7 @@ local function raise(tokens, marker, now, member, number)
   local call = redis.call
   if call('ZADD', tokens, 'GT', 'CH', number, member) == 1 then return 1 end
   local floor = tonumber(call('ZSCORE', tokens, member))
-  local highest, lead = string.match(call('GET', marker) or '', '^[234] (%d+) (%d+)')
+  local highest, lead = string.match(call('GET', marker) or '', '^[2345] (%d+) (%d+)')
   if not highest then return 0, floor end
   -- No higher number has counted. Without this, a client with a wrong clock could block the lock.
   highest = math.max(highest, now) + lead * 1000

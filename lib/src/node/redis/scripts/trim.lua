@@ -3,7 +3,7 @@
 -- ARGV[1]  how long tokens are kept, in microseconds   ARGV[2]  the most tokens that one call deletes
 -- Replies  the number of old tokens that are left
 
-local highest = string.match(redis.call('GET', KEYS[1]) or '', '^[34] (%d+)')
+local highest = string.match(redis.call('GET', KEYS[1]) or '', '^[345] (%d+)')
 if not highest then return 0 end
 local oldest = string.format('%.0f', highest - ARGV[1])
 local names = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', oldest, 'LIMIT', 0, ARGV[2])

@@ -19,7 +19,19 @@ pub struct Connected {
     pub host: String,
 }
 
+impl Connected {
+    /// Whether this client would refuse a server of format 5. Releases before 0.10.0 give their connections no name.
+    pub fn refuses_format_5(&self) -> bool {
+        self.version.as_ref().is_some_and(|it| it.starts_with("0.10."))
+    }
+}
+
 impl Server {
+    /// Whether a client is connected that would refuse format 5; `None` if the server does not show its clients.
+    pub(crate) async fn has_client_of_format_4(&mut self) -> Option<bool> {
+        Some(self.clients().await?.iter().any(Connected::refuses_format_5))
+    }
+
     /// The connections of this server; `None` if it does not show them.
     pub(crate) async fn clients(&mut self) -> Option<Vec<Connected>> {
         let answer = self.0.send(Pipeline::new().cmd("CLIENT").arg("LIST")).await.ok()?.pop()?;

@@ -31,7 +31,7 @@ impl Server {
         sections.add_to(&mut read);
         let mut answers = connection.send(&read).await?;
         let received = connection.clock.now();
-        let run = connection.run(sections, &mut answers)?;
+        let run = connection.run(sections, &mut answers, sent)?;
         let [value, time] = &answers[..] else { return Err(unreadable()) };
         let (text, time) = (text(value)?, values::time(time).ok_or_else(unreadable)?);
         Ok((text, Marked { time, run, stored: None }, [sent, received]))

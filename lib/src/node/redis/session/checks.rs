@@ -12,8 +12,8 @@ use crate::node::redis::client_context::Named;
 use crate::node::redis::connect::connector::LOOK_UP_AGE;
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::inspect::check::{Check, Checker};
-use crate::node::redis::marker;
 use crate::node::redis::marker::CachedMarker;
+use crate::node::redis::{marker, witness};
 use crate::node::{Admission, Checked};
 use crate::observer::Event;
 use crate::protocol::confirmation::SuccessorTerms;
@@ -129,6 +129,29 @@ impl Session<'_> {
         }
         if let Some((time, moments)) = reading {
             self.note_reading(time, moments);
+        }
+        self.seek_evidence();
+    }
+
+    /// Begins to ask for evidence, if the node waits for an old server that this client has used.
+    fn seek_evidence(&mut self) {
+        let lineage = &self.task.lineage;
+        lineage.close_needless(&self.connection);
+        if self.evidence.is_terminated() && lineage.witness(&self.connection).is_some() {
+            let gathering = witness::gather(self.connection.clone(), Arc::clone(lineage));
+            self.evidence = gathering.boxed().fuse();
+        }
+    }
+
+    /// Corrects the earlier report of a long pause.
+    pub(super) fn report_evidence(&mut self, evidence: Option<&'static str>) {
+        if let Some(evidence) = evidence {
+            let notice = &format!("the pause is shortened, since {evidence}");
+            self.task
+                .context
+                .environment
+                .event(&Event::PauseShortened { node: &self.task.id, notice });
+            self.needs_check = true;
         }
     }
 

@@ -53,12 +53,14 @@ pub(crate) async fn run(task: &mut NodeTask) {
             Ok((connection, first)) => {
                 task.data.count_session();
                 let connection = connection.for_client(&task.context.environment);
+                let connection = task.lineage.watching(connection);
                 let time = task.connector.timeout();
                 task.lineage.arrive(&connection, started, earlier.take(), time).await;
                 let connected = Some(Ok(connection.clone()));
                 task.status.change(|status| status.connection = connected);
                 let began = (started, std::mem::take(&mut dns));
                 let ended = serve(task, (connection.clone(), first), began, &mut signals).await;
+                task.lineage.keep(&connection);
                 earlier = Some(connection).filter(|it| ended.is_err() && !it.has_failed());
                 // Otherwise the first check has failed, and will probably fail again.
                 if !matches!(task.status.read().admission, Some(Admission::Unreachable(_))) {

@@ -296,7 +296,7 @@ impl Session<'_> {
             Ok(answers) => answers,
             Err(error) => return Err(fail_all(requests, error.into())),
         };
-        let run = self.connection.run(sections, &mut answers);
+        let run = self.connection.run(sections, &mut answers, sent_at);
         if let (Some(asked_at), Ok(_)) = (sections.policy_asked_at(), &run) {
             self.connection.known.note_vote(asked_at);
         }

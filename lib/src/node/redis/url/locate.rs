@@ -37,8 +37,9 @@ impl Target {
         let endpoint = match servers {
             NamedServers::One(address) => {
                 let previous_answer = PreviousAnswer::within(statements.answer_life());
+                let connect_at = Some(dialer.connect_at(&address));
                 let connect = dialer.using(previous_answer.clone()).connect_to(&address);
-                Endpoint { previous_answer, ..Endpoint::new(id, connect) }
+                Endpoint { previous_answer, connect_at, ..Endpoint::new(id, connect) }
             }
             NamedServers::Sentinel { sentinels, name } => {
                 through(Sentinels::new(sentinels, name, tls, asker)?, id, dialer)

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::clock_behind::{allow_for_clock, shows_clock_behind};
 use super::old_server::OldServer;
+use super::pause_record::{Evidence, Gap, Outcome, PauseRecord, conclude};
 use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
 use super::{Cause, ClusterInfo, DataLoss, HEADROOM, Marker, MarkerCommand, NotVoting};
 use crate::protocol::clocks::Baseline;
@@ -66,6 +67,8 @@ pub(crate) enum Change {
     Finish { id: u64, known: Vec<u64>, floor_base: FencingToken },
     /// Ends the wait without a rebuild.
     Resume { generation: u64 },
+    /// Records what a client has found out about the old server. Evidence shortens the wait.
+    Conclude { generation: u64, finding: Result<Evidence, Gap> },
     /// Another change, and in the same write a longer wait.
     Outwaiting(Box<Change>, OldServer),
 }
@@ -112,8 +115,8 @@ impl Change {
             Self::Outwaiting(change, old) => {
                 let is_first = stored.as_ref().is_none_or(|it| !it.is_of(run));
                 change.apply(stored, run, now);
-                if let Some(stored) = stored.as_mut().filter(|_| is_first || old.is_seen) {
-                    old.outwait(stored, run, now);
+                if let Some(stored) = stored {
+                    old.outwait(stored, is_first, run, now);
                 }
             }
             Self::Restore(mut earlier) if stored.is_none() => {
@@ -152,6 +155,9 @@ impl Change {
         let lead = stored.token_lead();
         let StoredMarker { marker, recovery } = stored;
         match (self, recovery) {
+            (Self::Conclude { generation: seen, finding }, _) if Some(seen) == generation => {
+                conclude(stored, finding, now);
+            }
             (Self::Renew { generation: seen }, Some(recovery)) if Some(seen) == generation => {
                 recovery.lose(run, now);
                 marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
@@ -194,6 +200,8 @@ impl Change {
                 if matches!(recovery.phase, Phase::VotesFrom { time, .. } if time > soon) {
                     recovery.phase = Phase::VotesFrom { time: soon, claim: None };
                     marker.floor_base = marker.floor_base.min(token_at(now.plus(lead)));
+                    let protected_until = recovery.settings.protected_until;
+                    recovery.pause.iter_mut().for_each(|it| it.resume(protected_until));
                 }
             }
             (change, Some(recovery)) => change.apply_to_recovery(recovery, now),
@@ -225,14 +233,7 @@ impl Change {
                     {
                         *time = now.plus(settings.wait(now)).max(*time);
                     }
-                    recovery.reclaims_from =
-                        recovery.reclaims_from.filter(|_| settings.has_reclaims());
-                    recovery.settings =
-                        if settings.has_reclaims() && !recovery.settings.has_reclaims() {
-                            settings.succeeding(&recovery.settings, now)
-                        } else {
-                            settings
-                        };
+                    recovery.adopt(settings, now);
                 }
             }
             (Self::Claim { generation, id }, Phase::VotesFrom { time, claim })
@@ -267,6 +268,7 @@ fn lose_to_rival(
 ) {
     recovery.lose(run, now);
     recovery.promotion = run.promotion.clone().or_else(|| Some(RETURNED.into()));
+    recovery.pause.iter_mut().for_each(|it| it.outcome = Outcome::Disputed);
     marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
     marker.cause = Some(Cause::Restarted);
 }
@@ -327,6 +329,8 @@ fn apply_command(
 ) {
     let has_evicted = matches!(command, MarkerCommand::Guard(_))
         && stored.as_ref().is_some_and(|stored| stored.has_evicted(run));
+    let is_other_server = stored.as_ref().is_none_or(|it| !it.is_of(run));
+    let before = stored.clone().filter(|_| is_other_server);
     let (mut marker, mut recovery) = stored.take().map(|it| (it.marker, it.recovery)).unzip();
     let mut recovery = recovery.take().flatten();
     let is_new = marker.as_ref().is_none_or(|marker| marker.nonce.is_some());
@@ -376,6 +380,9 @@ fn apply_command(
             let recovery =
                 recovery.get_or_insert_with(|| Recovery::new(NO_POSITION, settings, run));
             recovery.lose(run, now);
+            if recovery.settings.records_pauses && is_other_server {
+                recovery.pause = Some(PauseRecord::begin(before.as_ref(), &recovery.settings, now));
+            }
             if has_evicted {
                 // The public causes have none for this.
                 (marker.cause, recovery.evictions.is_cause) = (None, true);

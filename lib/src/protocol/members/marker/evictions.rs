@@ -52,7 +52,7 @@ pub(crate) struct EvictionRecord {
 
 impl EvictionRecord {
     /// Whether keys may have been evicted since the counters were recorded.
-    pub(super) const fn shows_loss(&self, now: Counters) -> bool {
+    pub(crate) const fn shows_loss(&self, now: Counters) -> bool {
         let before = self.counters;
         let has_changed = now.evicted_keys != before.evicted_keys
             || now.commands < before.commands

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! That end is stored as `protected_until`, which delays each wait of any node. A new field would
-//! avoid that, but 0.10.0 would drop it, whereas it obeys, keeps and restores this one.
+//! avoid that, but 0.10.0 would drop it, whereas it obeys, keeps and restores this one. In format 5,
+//! [evidence](super::pause_record) may lower it again.
 //!
 //! Invariant: the end of those leases is stored in the settings. Clients of each release compute all waits from these,
 //! and restore them after a flush. So a further loss of data does not shorten the wait.
@@ -17,6 +18,7 @@
 use std::time::Duration;
 
 use super::NotVoting;
+use super::pause_record::Suspects;
 use super::stored::{Phase, ServerRun, StoredMarker};
 use crate::protocol::members::generation::time_of;
 use crate::protocol::members::settings::SHORT_DISCOVERY;
@@ -24,7 +26,7 @@ use crate::protocol::token::FencingToken;
 use crate::time::WallTime;
 
 /// A client's reason to believe that an old server may still grant locks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OldServer {
     /// When the client first saw the present server without a vote, by that server's clock.
     pub(crate) since: WallTime,
@@ -35,16 +37,37 @@ pub(crate) struct OldServer {
     pub(crate) is_seen: bool,
     /// For how long no reclaim may count. `None` if none may count at all.
     pub(crate) reclaims_after: Option<Duration>,
+    /// What evidence must cover. `None` with Sentinels, where none counts.
+    pub(crate) suspects: Option<Suspects>,
 }
 
 impl OldServer {
-    /// Lengthens the wait of a node, unless it votes or its operator has chosen a short wait.
-    pub(super) fn outwait(self, stored: &mut StoredMarker, run: &ServerRun, now: WallTime) {
+    /// Lengthens the wait of a node, unless it votes or its operator has chosen a short wait. The client
+    /// `is_first` if it has just begun that wait.
+    pub(super) fn outwait(
+        mut self,
+        stored: &mut StoredMarker,
+        is_first: bool,
+        run: &ServerRun,
+        now: WallTime,
+    ) {
         if !matches!(stored.not_voting(run, now), Some(NotVoting::Guarded(_))) {
             return;
         }
         let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
         if recovery.settings.is_opt_out() {
+            return;
+        }
+        if let (Some(suspects), Some(record)) = (&self.suspects, &mut recovery.pause) {
+            // A client that has seen the address move knows more than one that has just started.
+            self.is_seen |= suspects.has_moved && !suspects.servers.is_empty();
+            if record.answers(suspects) || !is_first && !self.is_seen {
+                return;
+            }
+            record.note(suspects);
+            self.reclaims_after = self.reclaims_after.filter(|_| !self.is_seen);
+        }
+        if !is_first && !self.is_seen {
             return;
         }
         // The address had moved before the generation began. So a client that arrives late adds nothing.
@@ -99,6 +122,7 @@ mod tests {
             stale_time: Duration::from_secs(150),
             is_seen,
             reclaims_after,
+            suspects: None,
         }
     }
 

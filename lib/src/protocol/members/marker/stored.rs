@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::evictions::{EVICTED, EvictionRecord, RESET, Statistics};
+use super::pause_record::PauseRecord;
 use super::{Marker, MarkerState, NotVoting, not_voting};
 use crate::protocol::members::generation::Generations;
 use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD, discovery_time};
@@ -55,6 +56,8 @@ pub(crate) struct Recovery {
     pub(crate) evictions: EvictionRecord,
     /// From then on until the end of the wait, reclaims count. `None` unless the wait has begun with reclaims.
     pub(crate) reclaims_from: Option<WallTime>,
+    /// The doubts and the evidence of the last pause that has begun in format 5.
+    pub(crate) pause: Option<PauseRecord>,
 }
 
 /// The position of a server that does not know which node it is.
@@ -95,6 +98,7 @@ impl Recovery {
             promotion: run.promotion.clone(),
             evictions,
             reclaims_from: None,
+            pause: None,
         }
     }
 
@@ -105,6 +109,22 @@ impl Recovery {
         (self.phase, self.reclaims_from) = (Phase::Lost, None);
         self.promotion = run.promotion.clone().or(awaited);
         self.evictions.begin(run.statistics);
+        self.pause.iter_mut().for_each(|it| it.inherited = None);
+    }
+
+    /// Takes newer settings.
+    pub(super) fn adopt(&mut self, mut settings: ClusterSettings, now: WallTime) {
+        self.reclaims_from = self.reclaims_from.filter(|_| settings.has_reclaims());
+        if settings.has_reclaims() && !self.settings.has_reclaims() {
+            settings = settings.succeeding(&self.settings, now);
+        }
+        if let Some(record) = &mut self.pause {
+            record.earlier = record.earlier.max(settings.protected_until);
+            // Evidence about another server may have lowered it in these settings.
+            settings.protected_until = settings.protected_until.max(self.settings.protected_until);
+        }
+        settings.records_pauses |= self.settings.records_pauses && settings.has_reclaims();
+        self.settings = settings;
     }
 
     pub(super) fn learn(&mut self, known: &[u64]) {
@@ -337,6 +357,10 @@ impl Marked {
 
     pub(crate) fn recovery(&self) -> Option<&Recovery> {
         self.stored.as_ref()?.recovery.as_ref()
+    }
+
+    pub(crate) fn pause(&self) -> Option<&PauseRecord> {
+        self.recovery()?.pause.as_ref()
     }
 
     /// The generations, unless the server needs a new one .

@@ -11,6 +11,7 @@ use super::{Fence, Moves, WayToServer};
 use crate::protocol::members::generation::{FIRST_GENERATION, Generations, generation_at, time_of};
 use crate::protocol::members::marker::Cause;
 use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::pause_record::ServerId;
 use crate::protocol::members::marker::stored::{Marked, Phase, Recovery};
 use crate::protocol::members::settings::ClusterSettings;
 use crate::time::{Moment, WallTime};
@@ -18,6 +19,7 @@ use crate::time::{Moment, WallTime};
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     pub(super) run_id: Arc<str>,
+    id: ServerId,
     /// How the node's address has moved since.
     pub(super) moves: Moves,
     cluster: String,
@@ -48,6 +50,7 @@ impl Admitted {
         let protected_for = recovery.settings.protected_until.saturating_since(marked.time);
         Some(Self {
             run_id: Arc::clone(&marked.run.id),
+            id: ServerId::of(marked),
             moves: Moves::default(),
             cluster: cluster.clone(),
             former_cluster: match same_cluster {
@@ -102,6 +105,9 @@ impl Admitted {
         if self.run_id == marked.run.id || !self.moves.has_moved || self.settings.is_opt_out() {
             return None;
         }
+        if marked.pause().is_some_and(|it| it.has_stopped(self.id)) {
+            return None;
+        }
         let on_successor = |moment: Moment| {
             marked.time.plus(moment.saturating_since(now)).minus(now.saturating_since(moment))
         };
@@ -142,12 +148,16 @@ impl Admitted {
 }
 
 /// When the last wait ends, and when it was meant to end. A rebuild or `cluster resume` may have ended it sooner. The
-/// first generation of `cluster init --new` has had no wait at all.
+/// first generation of `cluster init --new` has had no wait at all. Evidence says nothing of other servers, so it also
+/// shortens the plan.
 fn ends_of_wait(recovery: &Recovery, now: WallTime) -> (WallTime, WallTime) {
     let Phase::VotesFrom { time, .. } = recovery.phase else {
         let end = now.plus(recovery.wait_left(now));
         return (end, end);
     };
+    if recovery.pause.as_ref().is_some_and(|it| it.proof().is_some()) {
+        return (time, time);
+    }
     let lost_at = time_of(recovery.generations.own);
     (time, time.max(lost_at.plus(recovery.settings.wait(lost_at))))
 }

@@ -83,7 +83,7 @@ fn after(story: &str) -> Succession {
         succession.arrive(arrival.clone());
         succession.see(&marked, &way);
         succession.admit(&marked, moment());
-        succession.leave(arrival.visit);
+        succession.leave(arrival.visit, moment());
     }
     succession
 }

@@ -7,11 +7,15 @@ use everlock::internal::mistakes::url_with;
 use super::{AssessedServer, Assessment, Deployment, SHORT_DISCOVERY};
 use crate::settings::shown;
 
+const UPGRADE_NOTE: &str = "so that a planned failover costs seconds and no lock, run `everlock cluster upgrade` \
+    once no client of 0.10.0 is left";
+
 /// What a failover of a single node with reclaims does to its holders, if its URL has no fence.
-fn failover_note(url: &str) -> String {
+fn failover_note(url: &str, counts_on_evidence: bool) -> String {
     let separator = if url.contains('?') { '&' } else { '?' };
+    let when = if counts_on_evidence { " after a crash" } else { "" };
     format!(
-        "holders lose their locks in a failover: use a Sentinel URL, or add {separator}failover=fenced if no \
+        "holders lose their locks in a failover{when}: use a Sentinel URL, or add {separator}failover=fenced if no \
          client can write to an old primary (DNS does not ensure that): '{}'",
         url_with(url, "failover=fenced")
     )
@@ -79,13 +83,20 @@ impl Deployment {
         };
         said.pauses.push(format!("for {} after {after}", shown(self.pause())));
         if server.outwaited().is_some() && !self.has_short_wait() {
-            let condition = if server.replicates || server.has_sentinels {
+            let condition = if server.replicates && self.counts_on_evidence(server) {
+                "it has failed over or restarted, and the old primary or a replica does not follow it afterwards"
+            } else if server.replicates || server.has_sentinels {
                 "it has failed over or restarted, since an old primary may still grant locks"
             } else {
                 "its name may have moved: the name has another address, or only new clients notice the loss"
             };
             said.pauses.push(self.longer_pause(server, condition));
         }
+    }
+
+    /// Whether clients ask the servers for evidence that an old primary has stopped.
+    fn counts_on_evidence(&self, server: &AssessedServer) -> bool {
+        self.takes_evidence && server.unfenced_url.is_some() && !self.has_short_wait()
     }
 
     fn holders(&self, server: &AssessedServer, said: &mut Assessment) {
@@ -106,8 +117,19 @@ impl Deployment {
                 None => "a short failover",
             });
         };
-        // After a restart from a snapshot with a replication id, the server looks like a promoted replica.
-        let ends = if server.replicates {
+        let ends = if self.counts_on_evidence(server) {
+            if server.replicates {
+                survives("a flush, or a short restart after which all replicas follow it again");
+                survives("a failover in which the old primary becomes a replica");
+                said.survives
+                    .push("the command FAILOVER to a new replica, without a pause".to_owned());
+                "holders, in a failover after a crash, and in a restart after which a replica stays away"
+            } else {
+                survives("a short restart or a flush");
+                "holders, in a restart if the server has served a replica or `redis-cli --rdb` before"
+            }
+        } else if server.replicates {
+            // After a restart from a snapshot with a replication id, the server looks like a promoted replica.
             survives("a flush, or a short restart that loads no snapshot");
             "holders, in a failover, and in a restart from a snapshot; `appendonly yes` avoids the latter"
         } else {
@@ -116,7 +138,10 @@ impl Deployment {
              before; `appendonly yes` avoids that"
         };
         said.ends.push(ends.to_owned());
-        said.change.push(failover_note(url));
+        if server.replicates && !self.takes_evidence && !self.has_short_wait() {
+            said.change.push(UPGRADE_NOTE.to_owned());
+        }
+        said.change.push(failover_note(url, self.counts_on_evidence(server)));
     }
 
     fn long_leases(&self, server: &AssessedServer, said: &mut Assessment) {

@@ -45,7 +45,7 @@ impl Connection {
     ) -> Result<Facts, Fault> {
         let info = text(info)?;
         let info = Info::new(&info);
-        self.known.note(&info, Sections::All { asked_at });
+        self.note(&info, Sections::All { asked_at }, asked_at);
         let value =
             |pair| from_redis_value::<HashMap<String, String>>(pair).ok()?.into_values().next();
         let settings: Option<Vec<_>> = settings.map(value).collect();

@@ -7,7 +7,7 @@ use redis::{RedisResult, Value};
 use super::Connection;
 use crate::clock::Moment;
 use crate::node::redis::connect::info::{Info, Latest, Sections, text};
-use crate::protocol::members::marker::evictions::{Counters, Statistics};
+use crate::protocol::members::marker::evictions::Statistics;
 use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
 use crate::protocol::vote::{Fault, FaultKind};
 
@@ -31,11 +31,20 @@ impl Connection {
         Sections::Some { replication: latest.replicates, statistics }
     }
 
+    /// Notes an answer with these sections.
+    pub(super) fn note(&self, info: &Info<'_>, sections: Sections, asked_at: Moment) {
+        self.known.note(info, sections);
+        if let Some(watcher) = self.watcher.as_ref().filter(|_| info.field("role").is_some()) {
+            watcher.lock().watch(&self.run_id, &info.replication(asked_at));
+        }
+    }
+
     /// Takes the answers for these sections from the end of a write's answers, and returns the run of the server.
     pub(in crate::node::redis) fn run(
         &self,
         sections: Sections,
         answers: &mut Vec<Value>,
+        asked_at: Moment,
     ) -> RedisResult<ServerRun> {
         let id = Arc::clone(&self.run_id);
         if sections.count() == 0 {
@@ -44,13 +53,9 @@ impl Connection {
         let texts = answers.drain(answers.len().saturating_sub(sections.count())..).map(text);
         let texts = texts.collect::<RedisResult<Vec<_>>>()?;
         let info = Info::of_sections(&texts);
-        self.known.note(&info, sections);
+        self.note(&info, sections, asked_at);
         let statistics = sections.has_statistics().then(|| Statistics {
-            counters: Counters {
-                evicted_keys: info.number("evicted_keys"),
-                commands: info.number("total_commands_processed"),
-                connections: info.number("total_connections_received"),
-            },
+            counters: info.counters(),
             may_evict: sections.policy_asked_at().map(|_| info.may_evict()),
             is_allowed: self.allows_eviction,
         });
@@ -65,7 +70,7 @@ impl Connection {
     ) -> Result<(), Fault> {
         let text = text(answer)?;
         let info = Info::new(&text);
-        self.known.note(&info, Sections::All { asked_at });
+        self.note(&info, Sections::All { asked_at }, asked_at);
         if info.facts().replica {
             return Err(Fault::unsent(FaultKind::ReadOnly, "it has become a replica"));
         }

@@ -10,6 +10,7 @@ use crate::names::Resource;
 use crate::node::recovery::{RecoveryOp, RecoveryOpDiscriminants};
 use crate::protocol::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
 use crate::protocol::members::marker::old_server::OldServer;
+use crate::protocol::members::marker::pause_record::Gap;
 use crate::protocol::members::marker::stored::{Claim, Phase};
 use crate::protocol::members::marker::{DataLoss, MarkerCommand};
 use crate::protocol::node_state::contents::{Contents, Record};
@@ -175,11 +176,13 @@ impl Steps {
             C::Abandon => Change::Abandon { id },
             C::Finish => Change::Finish { id, known, floor_base },
             C::Resume => Change::Resume { generation },
+            C::Conclude => Change::Conclude { generation, finding: Err(Gap::NoAnswer) },
             C::Outwaiting => Change::Returned { generation: 0 }.outwaiting(Some(OldServer {
                 since: crate::clock::WallTime::default(),
                 stale_time: MAX_LEASE,
                 is_seen: true,
                 reclaims_after: None,
+                suspects: None,
             })),
         }
     }

@@ -6,11 +6,12 @@ use super::Checker;
 use crate::entropy::uuid_v7;
 use crate::node::redis::marker;
 use crate::node::redis::marker::FoundMarker;
+use crate::node::redis::server::Server;
 use crate::observer::Event;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::ClusterInfo;
 use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::members::settings::address_hash;
+use crate::protocol::members::settings::{ClusterSettings, address_hash};
 use crate::protocol::vote::Fault;
 
 impl Checker {
@@ -54,6 +55,9 @@ impl Checker {
     }
 
     async fn initialise(&mut self, init: Init) -> Result<FoundMarker, Fault> {
+        // Nobody has asked for format 5, so it must not shut a running client out.
+        let records_pauses = matches!(init, Init::MaxLease(_))
+            && Server(self.connection.clone()).has_client_of_format_4().await == Some(false);
         let found = marker::find(&mut self.connection, true).await?;
         let (environment, now) = (&self.context.environment, found.marked.time);
         let id = uuid_v7(&*environment.entropy, now).to_string();
@@ -61,7 +65,10 @@ impl Checker {
         let known = known.map(|it| (it.cluster.clone(), it.settings.clone()));
         let (cluster, settings) = known.unwrap_or_else(|| {
             let cluster = ClusterInfo { id: id.clone(), nodes: 1, max_lease: init.limits().0 };
-            (cluster, init.settings(address_hash(&self.id), now))
+            (
+                cluster,
+                ClusterSettings { records_pauses, ..init.settings(address_hash(&self.id), now) },
+            )
         });
         self.lineage.see(&self.connection, &found.marked);
         let change = self.lineage.outwaiting(init.change(cluster, settings), &self.connection);

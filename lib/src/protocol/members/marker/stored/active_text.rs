@@ -4,7 +4,7 @@
 //! which the node votes, and the sixth the id of the claim.
 //!
 //! The first word is 3, or 4 with reclaims. Then two more words follow the settings: the end of the old discovery time,
-//! and the beginning of reclaims.
+//! and the beginning of reclaims. Format 5 has the record of the last pause after these.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::{Claim, NO_POSITION, Phase, Recovery, StoredMarker};
 use crate::protocol::members::generation::Generations;
 use crate::protocol::members::marker::evictions::EvictionRecord;
+use crate::protocol::members::marker::pause_record::PauseRecord;
 use crate::protocol::members::marker::text;
 use crate::protocol::members::marker::text::NONE;
 use crate::protocol::members::settings::ClusterSettings;
@@ -24,8 +25,15 @@ const COMPLETE: &str = "1";
 
 impl fmt::Display for StoredMarker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(Recovery { generations, phase, settings, promotion, evictions, reclaims_from }) =
-            &self.recovery
+        let Some(Recovery {
+            generations,
+            phase,
+            settings,
+            promotion,
+            evictions,
+            reclaims_from,
+            pause,
+        }) = &self.recovery
         else {
             return self.marker.fmt(f);
         };
@@ -63,6 +71,9 @@ impl fmt::Display for StoredMarker {
         if let Some(end) = settings.old_discovery_end {
             write!(f, " {} {}", end.as_micros(), reclaims_from.unwrap_or_default().as_micros())?;
         }
+        if settings.format() == 5 {
+            write!(f, " {}", pause.as_ref().map_or_else(|| NONE.to_owned(), ToString::to_string))?;
+        }
         // The marker is read with each write, so it is shorter on servers that evict no keys.
         match settings.old_leases_end {
             Some(end) => write!(f, " {evictions} {}", end.as_micros()),
@@ -94,7 +105,7 @@ impl StoredMarker {
     pub(crate) fn parse(value: &str) -> Option<Self> {
         let mut words = value.split(' ');
         let version = words.next()?;
-        if !matches!(version, "3" | "4") {
+        if !matches!(version, "3" | "4" | "5") {
             return text::parse_prepared(value).map(Self::from);
         }
         let mut marker = text::read(&mut words)?;
@@ -139,13 +150,21 @@ impl StoredMarker {
                 nonce: word()?.parse().ok()?,
                 old_leases_end: None,
                 old_discovery_end: None,
+                records_pauses: version == "5",
             },
             evictions: EvictionRecord::default(),
             reclaims_from: None,
+            pause: None,
         };
-        if version == "4" {
+        if version != "3" {
             recovery.settings.old_discovery_end = Some(time(word()?)?);
             recovery.reclaims_from = Some(time(word()?)?).filter(|it| *it != WallTime::default());
+        }
+        if version == "5" {
+            recovery.pause = match word()? {
+                NONE => None,
+                record => Some(PauseRecord::parse(record)?),
+            };
         }
         recovery.evictions = word().map_or(Some(recovery.evictions), EvictionRecord::parse)?;
         recovery.settings.old_leases_end = word().and_then(time);
@@ -171,9 +190,15 @@ mod tests {
             for evictions in ["", " 5:100:10:1:0:77", " 5:100:10:1:0:77 88"] {
                 let text = format!("{head} {COMMON} {recovery} {SETTINGS}{evictions}");
                 assert_eq!(StoredMarker::parse(&text).expect(&text).to_string(), text);
-                for times in ["0 0", "6 7"] {
+                for (format, times) in [
+                    (4, "0 0"),
+                    (4, "6 7"),
+                    (5, "6 7 -"),
+                    (5, "0 0 no-answer:8:a1:9:1:b2,c3:d4:"),
+                    (5, "0 0 restart:0::0:0::d4,e5:f6,f6"),
+                ] {
                     let text = format!(
-                        "4{} {COMMON} {recovery} {SETTINGS} {times}{evictions}",
+                        "{format}{} {COMMON} {recovery} {SETTINGS} {times}{evictions}",
                         &head[1..]
                     );
                     assert_eq!(StoredMarker::parse(&text).expect(&text).to_string(), text);
