@@ -8,12 +8,13 @@ import asyncio
 import re
 import time
 from asyncio import sleep
+from collections.abc import AsyncIterator
 from functools import partial
 from types import SimpleNamespace
 
 from clients import ALL
 from manual import block, table
-from stage import EVERLOCK, Server, run, until
+from stage import EVERLOCK, HostName, Server, Stage, run, until
 
 # The rival may get a new lock this much later than the pause alone explains.
 MARGIN = 6
@@ -96,6 +97,46 @@ async def fenced_failover(stage, outage):
     yield
 
 
+async def managed(stage: Stage) -> tuple[Server, Server, HostName]:
+    """A primary behind a host name, and its replica."""
+    primary = await stage.redis()
+    replica = await stage.redis(port=primary.port)
+    await ask(replica, f"CONFIG SET replica-announce-ip {replica.host}")
+    await ask(replica, f"REPLICAOF {primary.host} {primary.port}")
+    await until_info(replica, "master_link_status:up")
+    return primary, replica, await stage.host_name(primary)
+
+
+async def planned_failover(stage: Stage, _: int) -> AsyncIterator[object]:
+    primary, replica, name = await managed(stage)
+    yield {"HOST": name}, {"HOST": name}
+    await ask(primary, "FAILOVER")
+    await until_info(replica, "role:master")
+    name.lead_to(replica)
+    await sleep(1)
+    yield
+
+
+async def demotion(stage: Stage, _: int) -> AsyncIterator[object]:
+    primary, replica, name = await managed(stage)
+    yield {"HOST": name}, {"HOST": name}
+    await ask(replica, "REPLICAOF NO ONE")
+    await ask(primary, "SET lost write")
+    await ask(primary, f"REPLICAOF {replica.host} {replica.port}")
+    await until_info(primary, "master_link_status:up")
+    name.lead_to(replica)
+    yield
+
+
+async def restart_beside_a_replica(stage: Stage, outage: int) -> AsyncIterator[object]:
+    primary, _, name = await managed(stage)
+    yield {"HOST": name}, {"HOST": name}
+    await primary.kill()
+    await sleep(outage)
+    await primary.restart()
+    yield
+
+
 async def stale_address(stage, stale):
     """The old primary keeps running, and the holders' connections to it stay open. A link stands in for DNS."""
     primary, replica = await primary_and_replica(stage)
@@ -114,7 +155,7 @@ async def proxy_at(stage, url, servers):
     stage.nodes = [SimpleNamespace(url=it) for it in re.split(",(?=redis:)", url)]
     stage.flags = [f"--node={url}"]
     # With `init` in the URL, this only skips the first pause.
-    await run(EVERLOCK, "cluster", "init", "--new", "--wait=1m", *stage.flags)
+    await run(EVERLOCK, "cluster", "init", "--new", "--wait=1m", *stage.flags, env=stage.environment)
     return await stage.proxy()
 
 
@@ -183,7 +224,8 @@ async def removal_leaves_only_other_keys(stage):
 
 
 ROWS = table("concepts/guarantees.md", "What each set-up survives")
-SETUPS = [three_servers, one_server, sentinel, fenced_failover, stale_address]
+MANAGED = [planned_failover, demotion, restart_beside_a_replica, stale_address]
+SETUPS = [three_servers, one_server, sentinel, fenced_failover, *MANAGED]
 # The section on Sentinel in start/choosing-a-setup.md also has these settings.
 QUICK = {name: cell.replace("60", "30").replace("62", "32") for name, cell in ROWS[2].items()}
 SITUATIONS = [

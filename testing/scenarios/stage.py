@@ -23,8 +23,8 @@ async def until(what, condition):
         await asyncio.sleep(0.25)
 
 
-async def run(*command):
-    process = await asyncio.create_subprocess_exec(*map(str, command), stdout=PIPE, stderr=STDOUT)
+async def run(*command, env=None):
+    process = await asyncio.create_subprocess_exec(*map(str, command), stdout=PIPE, stderr=STDOUT, env=env)
     output = (await process.communicate())[0].decode()
     assert process.returncode == 0, output
     return output
@@ -33,9 +33,9 @@ async def run(*command):
 class Address:
     """With a loopback address of its own, no other program takes the port during a restart."""
 
-    def __init__(self, scheme, host=None):
+    def __init__(self, scheme, host=None, port=0):
         with socket.socket() as probe:
-            probe.bind((host or f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1", 0))
+            probe.bind((host or f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1", port))
             self.host, self.port = probe.getsockname()
         self.scheme, self.address = scheme, f"{self.host}:{self.port}"
         self.url = f"{scheme}://{self.address}"
@@ -142,6 +142,18 @@ class Link(Address):
         self.disconnect()
 
 
+class HostName:
+    """All of its servers must have one port."""
+
+    def __init__(self, records: Path, server: Server) -> None:
+        self.records, self.address = records, f"redis.test:{server.port}"
+        self.lead_to(server)
+
+    def lead_to(self, server: Server) -> None:
+        (draft := self.records.with_suffix(".next")).write_text(f"0\n* {server.host}\n")
+        draft.replace(self.records)
+
+
 class Stage:
     def __init__(self, folder):
         self.folder, self.processes, self.listeners, self.environment = folder, [], [], dict(os.environ)
@@ -163,8 +175,8 @@ class Stage:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
 
-    async def redis(self, *options):
-        it, title = Server("redis"), "{title} everlock-test-" + os.environ.get("TESTKIT_RUN", "")
+    async def redis(self, *options, port=0):
+        it, title = Server("redis", port=port), "{title} everlock-test-" + os.environ.get("TESTKIT_RUN", "")
         files = ["--save", "", "--dbfilename", f"{it.host}.rdb", "--repl-diskless-sync", "yes"]
         address = ["--bind", it.host, "--port", it.port, "--protected-mode", "no", "--proc-title-template", title]
         return await it.start(self, "redis-server", *address, *files, *options)
@@ -221,6 +233,14 @@ class Stage:
         trust = "-Djavax.net.ssl.trustStore"
         self.environment["JDK_JAVA_OPTIONS"] = f"{trust}={store} {trust}Password=public"
         return f"ssl crt {pem} alpn h2,http/1.1"
+
+    async def host_name(self, server: Server) -> "HostName":
+        """A name for this server. The programs that start from now on can resolve it."""
+        source, library = Path(__file__).resolve().parents[1] / "kit/src/shim/dns.c", self.folder / "dns.so"
+        await run("cc", "-shared", "-fPIC", "-o", library, source)
+        name = HostName(self.folder / "records", server)
+        self.environment |= {"LD_PRELOAD": str(library), "TESTKIT_DNS": str(name.records)}
+        return name
 
     async def link(self, server):
         it = Link(server)

@@ -98,6 +98,11 @@ impl Cluster {
             (!all.votes(node) && all.peers(node).is_none()).then_some(Change::Resume { generation })
         };
         self.maintenance.change(&mut markers, resume).await;
+        // A write that had to be repeated ends the wait a little later than a repair would wait for.
+        let left =
+            |it: &Marked| Some(it.recovery()?.wait_left(it.time)).filter(|it| *it <= 2 * SOON);
+        let longest = markers.iter().flatten().filter_map(left).max();
+        tokio::time::sleep(longest.unwrap_or_default().saturating_sub(TOKEN_LEAD)).await;
         self.repair_group(Duration::from_mins(1)).await
     }
 

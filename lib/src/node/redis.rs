@@ -15,6 +15,7 @@ pub(crate) mod codec;
 mod connect;
 mod data;
 mod dns;
+mod evidence;
 pub(crate) mod format;
 mod inspect;
 mod lineage;
@@ -25,7 +26,6 @@ pub(crate) mod scripts;
 pub(crate) mod server;
 mod session;
 mod url;
-mod witness;
 
 #[cfg(feature = "test-util")]
 pub use self::ops::replies::read_answer;

@@ -19,8 +19,8 @@ use crate::protocol::members::init::Init;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::statements::Statements;
+use crate::protocol::members::succession::old_primary::OldPrimary;
 use crate::protocol::members::succession::visit::{Arrival, Visit};
-use crate::protocol::members::succession::witness::Witness;
 use crate::protocol::members::succession::{Fence, Succession, WayToServer};
 use crate::protocol::vote::Fault;
 
@@ -112,9 +112,9 @@ impl Lineage {
     }
 
     /// What this client can say about its predecessor, if the server of this connection waits for evidence.
-    pub(super) fn witness(&self, connection: &Connection) -> Option<Witness> {
+    pub(super) fn old_primary(&self, connection: &Connection) -> Option<OldPrimary> {
         let way = self.way(connection);
-        self.succession().witness(&way, connection.clock.now())
+        self.succession().old_primary(&way, connection.clock.now())
     }
 
     pub(super) fn succession(&self) -> MutexGuard<'_, Succession> {

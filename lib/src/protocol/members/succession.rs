@@ -13,28 +13,28 @@
 //! client starts during the wait of a server that was promoted at any earlier time.
 //!
 //! [`visit`] tells a restart in place from a move, and [`deployment`] notices other Sentinels or another Redis Cluster.
-//! [`admitted`] has the rules for a successor that already votes or waits. [`trail`] keeps what a [`witness`] needs to
-//! show that the predecessor has stopped.
+//! [`admitted`] has the rules for a successor that already votes or waits. [`trail`] keeps what is needed to show, by the rules in [`old_primary`],
+//! that the predecessor has stopped.
 //!
 //! Invariant: a doubt about the old server lasts until this client knows that the node has voted again.
 
 mod admitted;
 pub(crate) mod deployment;
+pub(crate) mod old_primary;
 pub(crate) mod replication;
 #[cfg(test)]
 mod tests;
 mod trail;
 pub(crate) mod visit;
-pub(crate) mod witness;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::admitted::Admitted;
+use self::old_primary::OldPrimary;
 use self::replication::Replication;
 use self::trail::Trail;
 use self::visit::{Arrival, Visit};
-use self::witness::Witness;
 use super::marker::change::Change;
 use super::marker::old_server::OldServer;
 use super::marker::pause_record::{Outcome, Proof, Suspects};
@@ -200,7 +200,7 @@ impl Succession {
         self.visit = Some(new.visit);
     }
 
-    /// Notes what a server has said about its replication. Only a client that may become a witness does that.
+    /// Notes what a server has said about its replication. Only a client that may need evidence does that.
     pub(crate) fn watch(&mut self, run_id: &Arc<str>, answer: &Replication<'_>) {
         self.trail.watch(run_id, answer);
     }
@@ -270,10 +270,10 @@ impl Succession {
     }
 
     /// What this client can say about its predecessor at `now`, if it has a doubt that evidence could answer.
-    pub(crate) fn witness(&self, way: &WayToServer, now: Moment) -> Option<Witness> {
+    pub(crate) fn old_primary(&self, way: &WayToServer, now: Moment) -> Option<OldPrimary> {
         let doubt = self.doubt.as_ref().filter(|_| self.predecessor.is_some());
         doubt.filter(|it| it.answer == Some(Answer::Missing))?;
-        self.trail.witness(self.moves.has_moved, way.stale_time, now)
+        self.trail.old_primary(self.moves.has_moved, way.stale_time, now)
     }
 
     /// The last connection to the predecessor, as long as this client may ask that server for evidence.

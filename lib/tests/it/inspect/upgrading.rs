@@ -73,17 +73,19 @@ async fn a_marker_without_its_index_is_refused_and_finished() {
 }
 
 #[tokio::test]
-async fn a_single_server_gets_format_4_unless_the_operator_asks_for_3() {
+async fn a_single_server_gets_format_5_unless_the_operator_asks_for_another() {
     let cluster = in_format_2(1).await;
     let format = || cluster[0].get(MARKER).unwrap()[..1].to_owned();
     assert!(operator(cluster.urls()).upgrade_to(3).await.unwrap().is_complete());
     assert_eq!(format(), "3");
-    assert!(operator(cluster.urls()).upgrade().await.unwrap().is_complete());
+    assert!(operator(cluster.urls()).upgrade_to(4).await.unwrap().is_complete());
     assert_eq!(format(), "4");
+    assert!(operator(cluster.urls()).upgrade().await.unwrap().is_complete());
+    assert_eq!(format(), "5");
     assert_contended(&client(&cluster, MAX_LEASE).await.acquire("old", once()).await);
     cluster[0].command(&["FLUSHALL"]);
     operator(cluster.urls()).init_new(None).await.unwrap();
-    assert_eq!(format(), "4");
+    assert_eq!(format(), "5");
 }
 
 #[tokio::test]

@@ -312,7 +312,7 @@ async fn an_upgrade_keeps_the_old_discovery_time_until_that_is_over() {
     let (before, upgrade) = (Instant::now(), cluster.upgrade().await.unwrap());
     assert!(matches!(upgrade.nodes[0].1, NodeUpgrade::Upgraded { from: 3, .. }), "{upgrade:?}");
     assert_eq!(cluster.upgrade().await.unwrap().nodes[0].1, NodeUpgrade::Current);
-    assert!(server.get("everlock~marker").unwrap().starts_with("4 "));
+    assert!(server.get("everlock~marker").unwrap().starts_with("5 "));
     let follows = async || client.extend(&grant, LEASE).await.is_ok() && client.has_reclaims();
     assert!(eventually(SLOW_STEP, follows).await);
 
@@ -321,7 +321,7 @@ async fn an_upgrade_keeps_the_old_discovery_time_until_that_is_over() {
     server.restart();
     reclaim(&client, &grant).await;
     assert!(before.elapsed() > 5 * SECOND, "a client of format 3 may count the old server");
-    assert!(server.get("everlock~marker").unwrap().starts_with("4 "));
+    assert!(server.get("everlock~marker").unwrap().starts_with("5 "));
 }
 
 #[tokio::test]
@@ -346,7 +346,7 @@ async fn a_move_keeps_format_4_only_for_a_single_server() {
 async fn several_nodes_have_no_format_4() {
     let cluster = bare().memory_nodes(3).cluster().unwrap();
     let error = cluster.init_with(with_format(4, LEASE)).await.unwrap_err();
-    assert!(error.to_string().contains("4 for a single server"), "{error}");
+    assert!(error.to_string().contains("5 for a single server"), "{error}");
     let error = cluster.upgrade_to(4).await.unwrap_err();
-    assert!(error.to_string().contains("4 for a single server"), "{error}");
+    assert!(error.to_string().contains("5 for a single server"), "{error}");
 }

@@ -164,7 +164,7 @@ async fn a_new_proxy_may_find_the_successor_first_and_serves_the_holder_after_th
     lead_to(&it.site, &it.replica);
     let new = it.site.proxy().await;
     assert!(pause_at(&new).await > LONG_PAUSE);
-    it.assert_evidence("no-witness").await;
+    it.assert_evidence("no-client").await;
     it.proxy.process.signal(Signal::CONT);
     it.lock.assert_renewed(&new, USUAL_LEASE).await;
     it.lock.assert_kept_through_short_pause(&it.site, &new).await;

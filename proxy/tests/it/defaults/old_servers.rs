@@ -97,7 +97,7 @@ async fn a_job_ends_before_the_server_that_its_name_has_left_grants_its_lock() {
     let line = format!("lock job --wait 35s --node {} -- true", old.url());
     assert_eq!(everlock(&line, &[]).await.0, 0);
     assert_eq!(job.wait_exit(Duration::from_secs(3)).await.code(), Some(76));
-    assert!(job.stderr().contains("the address may have moved"), "{}", job.stderr());
+    assert!(job.stderr().contains("no old primary still grants"), "{}", job.stderr());
     assert!((183..=213).contains(&pause(&new.url(), &[]).await));
 }
 

@@ -62,8 +62,8 @@ async fn cluster_init_in_a_start_script_pauses_after_an_empty_restart() {
             pause(&urls, &[]).await > 20 && output.contains("`everlock cluster resume`"),
             "{output}"
         );
-        // Holders can outlive a flush of a single server only in format 4.
-        assert_eq!(output.contains("format 4"), count == 1, "{output}");
+        // Holders can outlive a flush of a single server only from format 4 on.
+        assert_eq!(output.contains("format 5"), count == 1, "{output}");
     }
 }
 

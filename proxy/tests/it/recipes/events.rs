@@ -27,19 +27,22 @@ enum Event {
     Flush,
     Evictions,
     Failover,
+    /// A replica takes over after a crash.
+    Promotion,
 }
 
 /// Each event, whether the server has a replica, and the beginning of its row on the page.
-const EVENTS: [(Event, bool, &str); 9] = [
-    (Event::RestartFromSnapshot, false, "a restart from a snapshot, on"),
-    (Event::RestartFromSnapshot, true, "a restart from a snapshot, if"),
-    (Event::RestartAfterBackup, false, "a restart from a snapshot, if"),
-    (Event::RestartFromLog, false, "a restart from an append-only file"),
-    (Event::RestartFromLog, true, "a restart from an append-only file"),
-    (Event::Crash, false, "an empty restart"),
-    (Event::Flush, false, "an empty restart"),
-    (Event::Evictions, false, "evictions"),
-    (Event::Failover, true, "a failover"),
+const EVENTS: [(Event, bool, &str); 10] = [
+    (Event::RestartFromSnapshot, false, "a restart of a server that has never"),
+    (Event::RestartFromSnapshot, true, "a restart after which all"),
+    (Event::RestartAfterBackup, false, "a restart after which a replica stays"),
+    (Event::RestartFromLog, false, "a restart of a server that has never"),
+    (Event::RestartFromLog, true, "a restart after which all"),
+    (Event::Crash, false, "a restart of a server that has never"),
+    (Event::Flush, false, "a flush"),
+    (Event::Evictions, false, "a flush, or evictions"),
+    (Event::Failover, true, "a failover in which"),
+    (Event::Promotion, true, "any other failover"),
 ];
 
 /// The cells of the first table under a heading.
@@ -89,12 +92,11 @@ fn status_keeps_holders(status: &Value, event: Event) -> Option<bool> {
     Some(
         says("survives", "any 1 node")
             || match event {
-                Event::Failover => says("survives", "a short failover"),
-                Event::RestartFromSnapshot => outlives_loss,
+                Event::Failover if says("survives", "a failover in which") => true,
+                Event::Failover | Event::Promotion => says("survives", "a short failover"),
                 Event::RestartAfterBackup => outlives_loss && !says("ends", "--rdb"),
                 _ => {
-                    outlives_loss
-                        || says("survives", "a flush, or a short restart that loads no snapshot")
+                    outlives_loss || says("survives", "a flush, or a short restart after which all")
                 }
             },
     )
@@ -107,12 +109,16 @@ impl Event {
             Self::Flush => drop(server.command(&["FLUSHALL"])),
             Self::Evictions => evict(server),
             Self::Failover => fail_over(server, replica.unwrap()).await,
+            Self::Promotion => {
+                server.kill();
+                replica.unwrap().command(&["REPLICAOF", "NO", "ONE"]);
+            }
             _ => drop(server.try_command(&[b"SHUTDOWN"])),
         }
     }
 
     const fn is_restart(self) -> bool {
-        !matches!(self, Self::Flush | Self::Evictions | Self::Failover)
+        !matches!(self, Self::Flush | Self::Evictions | Self::Failover | Self::Promotion)
     }
 
     fn servers(self, count: usize) -> RedisCluster {
@@ -158,7 +164,7 @@ async fn check(recipe: &Recipe, (event, has_replica, row): (Event, bool, &str)) 
     let rival = keeps_holders.map(|_| holder.rival(&format!("held {flags} {JOB}")));
     let jobs = [(); 2].map(|()| lock(&format!("nightly {flags} {JOB}"), "echo $EVERLOCK_TOKEN"));
     sleep(Duration::from_millis(500)).await;
-    if event == Event::Failover {
+    if matches!(event, Event::Failover | Event::Promotion) {
         address.move_to(replica.as_ref().unwrap());
     } else if event.is_restart() {
         first.restart();

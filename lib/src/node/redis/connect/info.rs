@@ -9,8 +9,8 @@ use crate::clock::Moment;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::marker::evictions::Counters;
 use crate::protocol::members::settings::text_hash;
+use crate::protocol::members::succession::old_primary::ServerReport;
 use crate::protocol::members::succession::replication::{Replica, Replication};
-use crate::protocol::members::succession::witness::ServerReport;
 
 /// The fields whose changes make a check due.
 const CHECKED_FIELDS: [&str; 4] = ["role", "connected_slaves", "maxmemory_policy", "aof_enabled"];

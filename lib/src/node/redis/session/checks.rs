@@ -13,7 +13,7 @@ use crate::node::redis::connect::connector::LOOK_UP_AGE;
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::inspect::check::{Check, Checker};
 use crate::node::redis::marker::CachedMarker;
-use crate::node::redis::{marker, witness};
+use crate::node::redis::{evidence, marker};
 use crate::node::{Admission, Checked};
 use crate::observer::Event;
 use crate::protocol::confirmation::SuccessorTerms;
@@ -137,8 +137,8 @@ impl Session<'_> {
     fn seek_evidence(&mut self) {
         let lineage = &self.task.lineage;
         lineage.close_needless(&self.connection);
-        if self.evidence.is_terminated() && lineage.witness(&self.connection).is_some() {
-            let gathering = witness::gather(self.connection.clone(), Arc::clone(lineage));
+        if self.evidence.is_terminated() && lineage.old_primary(&self.connection).is_some() {
+            let gathering = evidence::gather(self.connection.clone(), Arc::clone(lineage));
             self.evidence = gathering.boxed().fuse();
         }
     }

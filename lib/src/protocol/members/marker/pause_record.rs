@@ -53,7 +53,7 @@ pub(crate) enum Proof {
 /// Why there is no evidence. A later reason says more, and replaces an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Gap {
-    NoWitness,
+    NoClient,
     NoAnswer,
     NotDemoted,
     UnknownReplicas,
@@ -85,8 +85,8 @@ pub(crate) enum Outcome {
 const OUTCOMES: [(Outcome, &str, &str); 13] = [
     (Outcome::NoDoubt, "no-doubt", "no other server could still grant locks"),
     (
-        Outcome::Missing(Gap::NoWitness),
-        "no-witness",
+        Outcome::Missing(Gap::NoClient),
+        "no-client",
         "no running client had used an earlier server, so none could ask it whether it has stopped",
     ),
     (
@@ -117,7 +117,7 @@ const OUTCOMES: [(Outcome, &str, &str); 13] = [
     (
         Outcome::Missing(Gap::ThirdServer),
         "third-server",
-        "the address had also led to a third server, which may still grant locks",
+        "a client had seen a third server in between, which may still grant locks",
     ),
     (
         Outcome::Proven(Proof::Demotion),
@@ -241,7 +241,7 @@ impl PauseRecord {
     /// Records a doubt that the record does not answer.
     pub(super) fn note(&mut self, suspects: &Suspects) {
         match self.outcome {
-            Outcome::NoDoubt => self.outcome = Outcome::Missing(Gap::NoWitness),
+            Outcome::NoDoubt => self.outcome = Outcome::Missing(Gap::NoClient),
             Outcome::Missing(_) => {}
             Outcome::Proven(_) => return self.outcome = Outcome::Disputed,
             Outcome::Disputed | Outcome::Resumed => return,
@@ -468,7 +468,7 @@ mod tests {
 
     #[test]
     fn evidence_shortens_the_wait_from_its_own_time_on() {
-        assert_eq!(Node::failed_over().state(), ("no-witness", 182, None));
+        assert_eq!(Node::failed_over().state(), ("no-client", 182, None));
         for (proof, state, floor) in [
             (Proof::Demotion, ("demotion", 37, Some(7)), at(9)),
             (Proof::Handover, ("handover", 5, None), WallTime::default()),
@@ -511,7 +511,7 @@ mod tests {
         node.lose("c", met("a"), 10);
         let finding = Ok(evidence(Proof::Handover, "a"));
         node.apply(Change::Conclude { generation, finding }, 11);
-        assert_eq!(node.state(), ("no-witness", 192, None));
+        assert_eq!(node.state(), ("no-client", 192, None));
     }
 
     #[test]

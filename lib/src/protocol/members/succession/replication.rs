@@ -50,6 +50,8 @@ pub(super) struct AsPrimary {
     pub(super) backlog_start: Option<u64>,
     /// The number of all connects of replicas that the client knows of. `None` until it has read statistics.
     pub(super) connects: Option<u64>,
+    /// The first other stream that it has followed since, as a replica.
+    pub(super) followed: Option<Arc<str>>,
     /// The addresses in the list.
     listed: Vec<u32>,
 }
@@ -57,6 +59,7 @@ pub(super) struct AsPrimary {
 impl AsPrimary {
     fn note(&mut self, answer: &Replication<'_>) {
         (self.asked_at, self.backlog_start) = (answer.asked_at, answer.backlog_start);
+        self.followed = None;
         if *self.stream != *answer.stream {
             self.stream = answer.stream.into();
         }
@@ -87,6 +90,11 @@ impl ReplicationHistory {
             self.was_demoted |= answer.is_replica && self.as_primary.is_some();
             if !answer.is_replica {
                 self.as_primary.get_or_insert_default().note(answer);
+            } else if let Some(before) = &mut self.as_primary
+                && *before.stream != *answer.stream
+                && answer.is_linked
+            {
+                before.followed.get_or_insert_with(|| answer.stream.into());
             }
         }
         if answer.is_replica {

@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::old_primary::OldPrimary;
 use super::replication::{Replica, Replication, ReplicationHistory, addresses};
 use super::visit::Visit;
-use super::witness::Witness;
 use crate::protocol::members::marker::pause_record::{MOST_SERVERS, ServerId, Suspects};
 use crate::protocol::members::marker::stored::{Marked, Recovery};
 use crate::protocol::token::FencingToken;
@@ -169,15 +169,15 @@ impl Trail {
     }
 
     /// `None` unless another run has followed the predecessor.
-    pub(super) fn witness(
+    pub(super) fn old_primary(
         &self,
         has_moved: bool,
         stale_time: Duration,
         now: Moment,
-    ) -> Option<Witness> {
+    ) -> Option<OldPrimary> {
         let recent = self.recent_voter(stale_time, now);
         let (voter, run) = recent.filter(|(_, it)| it.id != self.present)?;
-        Some(Witness {
+        Some(OldPrimary {
             run_id: Arc::clone(&voter.run_id),
             id: voter.id,
             recovery: voter.recovery.clone(),

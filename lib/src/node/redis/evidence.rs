@@ -17,7 +17,7 @@ use crate::clock::Moment;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::pause_record::{Evidence, Gap, Outcome, PauseRecord};
 use crate::protocol::members::marker::stored::Phase;
-use crate::protocol::members::succession::witness::{ClockGap, TimeReading, Witness};
+use crate::protocol::members::succession::old_primary::{ClockGap, OldPrimary, TimeReading};
 
 /// The time between two questions is a tenth of the time since the first one, within these bounds.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
@@ -36,10 +36,10 @@ pub(super) async fn gather(
         let (recovery, mut may_come) = (found.marked.recovery()?, true);
         let record = recovery.pause.as_ref()?;
         if let (Outcome::Missing(_), Phase::VotesFrom { .. }) = (record.outcome, recovery.phase)
-            && let witness = lineage.witness(&connection)?
-            && witness.has_settings_of(recovery)
+            && let old_primary = lineage.old_primary(&connection)?
+            && old_primary.has_settings_of(recovery)
         {
-            let finding = ask(&witness, record, &mut connection, &lineage).await;
+            let finding = ask(&old_primary, record, &mut connection, &lineage).await;
             may_come = finding.as_ref().is_err_and(|gap| gap.may_close());
             let change = Change::Conclude { generation: recovery.generations.own, finding };
             found = marker::apply(&mut connection, found, &change).await.ok()?;
@@ -55,16 +55,16 @@ pub(super) async fn gather(
 }
 
 async fn ask(
-    witness: &Witness,
+    old_primary: &OldPrimary,
     record: &PauseRecord,
     present: &mut Connection,
     lineage: &Lineage,
 ) -> Result<Evidence, Gap> {
-    if !witness.has_moved {
+    if !old_primary.has_moved {
         let (info, asked_at) = describe(present).await?;
-        return witness.of_restart(&Info::new(&info).report(asked_at));
+        return old_primary.of_restart(&Info::new(&info).report(asked_at));
     }
-    witness.gap_of(record).map_or(Ok(()), Err)?;
+    old_primary.gap_of(record).map_or(Ok(()), Err)?;
     let mut old = lineage.old_server(present).await.ok_or(Gap::NoAnswer)?;
     let (of_old, old_asked_at) = describe(&mut old).await?;
     let (of_present, asked_at) = describe(present).await?;
@@ -77,7 +77,7 @@ async fn ask(
         }
         clocks = ClockGap::new(time(&mut old).await?, time(present).await?, Some(clocks));
     }
-    witness.of_failover(&reports.0, &reports.1, clocks)
+    old_primary.of_failover(&reports.0, &reports.1, clocks)
 }
 
 /// The server's answer to `INFO`, and when it was asked for.

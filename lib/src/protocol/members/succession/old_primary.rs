@@ -68,7 +68,7 @@ impl ClockGap {
 
 /// What a client knows that has used an earlier server of a node.
 #[derive(Clone, Debug)]
-pub(crate) struct Witness {
+pub(crate) struct OldPrimary {
     pub(crate) run_id: Arc<str>,
     pub(super) id: ServerId,
     /// The marker with which the predecessor has voted.
@@ -85,7 +85,7 @@ pub(crate) struct Witness {
     pub(super) has_watched: bool,
 }
 
-impl Witness {
+impl OldPrimary {
     /// The evidence after restarts in place, if no replica has taken over meanwhile.
     pub(crate) fn of_restart(&self, present: &ServerReport<'_>) -> Result<Evidence, Gap> {
         if self.replicas.is_empty() || !self.has_watched {
@@ -125,6 +125,9 @@ impl Witness {
         let (from, to) = (&old.replication, &present.replication);
         if !from.is_linked || to.is_replica || to.stream.is_empty() || from.stream != to.stream {
             return Err(Gap::NotDemoted);
+        }
+        if self.as_primary.followed.as_deref().is_some_and(|it| it != to.stream) {
+            return Err(Gap::ThirdServer);
         }
         // Otherwise the successor has followed another primary in between. The first replica gives a primary a new stream.
         let has_voted_with = |(stream, _)| stream == &*self.as_primary.stream;

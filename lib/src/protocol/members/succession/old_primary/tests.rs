@@ -21,7 +21,7 @@ fn replica(address: u32, heard_at: u64) -> Replica {
 
 /// What a client sees at 100 s, after `FAILOVER`.
 struct Sight {
-    witness: Witness,
+    old_primary: OldPrimary,
     old: ServerReport<'static>,
     new: ServerReport<'static>,
     /// How far the successor's clock is ahead, in milliseconds.
@@ -34,7 +34,7 @@ impl Sight {
         let mut as_primary = AsPrimary::default();
         (as_primary.stream, as_primary.backlog_start) = ("first".into(), Some(1));
         as_primary.connects = Some(1);
-        let witness = Witness {
+        let old_primary = OldPrimary {
             run_id: "old".into(),
             id: ServerId::default(),
             recovery: Recovery::new(0, settings, &ServerRun::new("old")),
@@ -57,7 +57,7 @@ impl Sight {
         let new = Replication { replicas: vec![replica(OLD, 100)], ..new };
         let report =
             |run_id, replication| ServerReport { run_id, replication, ..ServerReport::default() };
-        Self { witness, old: report("old", old), new: report("new", new), lead: 0 }
+        Self { old_primary, old: report("old", old), new: report("new", new), lead: 0 }
     }
 
     /// The old primary has taken one more write, so it has needed a full copy.
@@ -71,7 +71,7 @@ impl Sight {
         let gap = Duration::from_millis(self.lead.unsigned_abs());
         let time = if self.lead < 0 { NOW.minus(gap) } else { NOW.plus(gap) };
         let clocks = ClockGap::new((NOW, [at(100); 2]), (time, [at(100); 2]), None);
-        self.witness.of_failover(&self.old, &self.new, clocks)
+        self.old_primary.of_failover(&self.old, &self.new, clocks)
     }
 }
 
@@ -102,22 +102,28 @@ fn a_demotion_counts_only_if_no_other_replica_may_have_taken_over() {
         (
             "the first replica has joined unseen",
             |it| {
-                (it.witness.as_primary.stream, it.witness.replicas) = ("alone".into(), Vec::new());
-                (it.witness.as_primary.backlog_start, it.witness.as_primary.connects) =
+                (it.old_primary.as_primary.stream, it.old_primary.replicas) =
+                    ("alone".into(), Vec::new());
+                (it.old_primary.as_primary.backlog_start, it.old_primary.as_primary.connects) =
                     (None, Some(0));
             },
             Ok(Proof::Demotion),
         ),
-        ("a replica has left", |it| it.witness.replicas.push(replica(OTHER, 98)), missing),
+        (
+            "the old primary has followed another successor",
+            |it| it.old_primary.as_primary.followed = Some("third".into()),
+            Err(Gap::ThirdServer),
+        ),
+        ("a replica has left", |it| it.old_primary.replicas.push(replica(OTHER, 98)), missing),
         (
             "it had the address of the old primary",
-            |it| it.witness.replicas.push(replica(OLD, 98)),
+            |it| it.old_primary.replicas.push(replica(OLD, 98)),
             missing,
         ),
         (
             "it follows the old primary",
             |it| {
-                it.witness.replicas.push(replica(OTHER, 98));
+                it.old_primary.replicas.push(replica(OTHER, 98));
                 it.old.replication.replicas.push(replica(OTHER, 100));
                 it.old.replication.connects = Some(2);
             },
@@ -126,7 +132,7 @@ fn a_demotion_counts_only_if_no_other_replica_may_have_taken_over() {
         (
             "it is listed, but silent",
             |it| {
-                it.witness.replicas.push(replica(OTHER, 98));
+                it.old_primary.replicas.push(replica(OTHER, 98));
                 it.new.replication.replicas.push(replica(OTHER, 80));
             },
             missing,
@@ -154,8 +160,8 @@ fn a_handover_needs_all_writes_and_clocks_that_agree() {
         (
             "the old primary may have had another stream",
             |it| {
-                it.witness.as_primary.stream = "alone".into();
-                (it.witness.as_primary.backlog_start, it.old.replication.is_backlog_full) =
+                it.old_primary.as_primary.stream = "alone".into();
+                (it.old_primary.as_primary.backlog_start, it.old.replication.is_backlog_full) =
                     (None, true);
             },
             demotion,
@@ -182,18 +188,22 @@ fn a_handover_needs_all_writes_and_clocks_that_agree() {
         ("a small lead", |it| it.lead = 20, handover),
         ("a great lead", |it| it.lead = 21, demotion),
         ("a great lag", |it| it.lead = -1_001, demotion),
-        ("a replica has just left", |it| it.witness.replicas.push(replica(OTHER, 90)), handover),
+        (
+            "a replica has just left",
+            |it| it.old_primary.replicas.push(replica(OTHER, 90)),
+            handover,
+        ),
         (
             "the only known replica has left earlier, and the successor has joined unseen",
             |it| {
-                (it.witness.replicas, it.old.replication.connects) =
+                (it.old_primary.replicas, it.old.replication.connects) =
                     (vec![replica(OTHER, 80)], Some(2));
             },
             Err(Gap::UnknownReplicas),
         ),
         (
             "it has left earlier",
-            |it| it.witness.replicas.push(replica(OTHER, 80)),
+            |it| it.old_primary.replicas.push(replica(OTHER, 80)),
             Err(Gap::MissingReplica),
         ),
     ];
@@ -210,12 +220,12 @@ fn a_restart_counts_only_if_each_replica_follows_again() {
     let missing = Err(Gap::MissingReplica);
     let cases: &[Case] = &[
         ("as it is", |_| {}, Ok(Proof::Restart)),
-        ("no known replica", |it| it.witness.replicas.clear(), Err(Gap::UnknownReplicas)),
-        ("a suspended client", |it| it.witness.has_watched = false, Err(Gap::UnknownReplicas)),
+        ("no known replica", |it| it.old_primary.replicas.clear(), Err(Gap::UnknownReplicas)),
+        ("a suspended client", |it| it.old_primary.has_watched = false, Err(Gap::UnknownReplicas)),
         ("another replica", |it| it.new.replication.replicas[0].address = OTHER, missing),
-        ("two with one address", |it| it.witness.replicas.push(replica(NEW, 98)), missing),
+        ("two with one address", |it| it.old_primary.replicas.push(replica(NEW, 98)), missing),
     ];
-    assert_cases(restarted, |it| it.witness.of_restart(&it.new), cases);
+    assert_cases(restarted, |it| it.old_primary.of_restart(&it.new), cases);
 }
 
 #[test]
