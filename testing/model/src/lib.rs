@@ -17,6 +17,7 @@
 //! [`reclaims`] explores holders that keep their locks while a single node waits.
 //! [`succession`] explores how long such a node waits if its old server may run on, and [`takeover`] successors that
 //! already vote or wait. [`newcomer`] explores who comes first after a restart, and [`clock`] a jump of the only clock.
+//! [`evidence`] explores when the servers' answers may shorten that node's wait.
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`copy_retries`] explores extensions by name that fill free nodes, and [`strays`] the permits of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
@@ -48,6 +49,7 @@ pub mod clock;
 pub mod configs;
 pub mod copy_retries;
 pub mod evictions;
+pub mod evidence;
 pub mod generations;
 pub mod locks;
 pub mod minimum;

@@ -23,6 +23,7 @@ pub trait Explorable:
 
 impl Explorable for crate::clock::Config {}
 impl Explorable for evictions::Config {}
+impl Explorable for crate::evidence::Config {}
 impl Explorable for generations::Config {}
 impl Explorable for locks::Config {}
 impl Explorable for crate::minimum::Config {}

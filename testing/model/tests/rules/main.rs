@@ -9,6 +9,7 @@ mod clock;
 mod copies;
 mod copy_retries;
 mod evictions;
+mod evidence;
 mod generations;
 mod locks;
 mod minimum;
