@@ -356,8 +356,8 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_written_to_a_node_of_a_newer_format() {
         let nodes = RedisCluster::start(5);
-        nodes[0].command(&["SET", "everlock~marker", "5 and more"]);
-        nodes[1].command(&["SET", "everlock~marker", "upgrading 4"]);
+        nodes[0].command(&["SET", "everlock~marker", "6 and more"]);
+        nodes[1].command(&["SET", "everlock~marker", "upgrading 5"]);
         let nodes_store = Store::at(&nodes.urls()).await;
         let counters = UsageCounters::start("test", nodes_store);
         let record = counters.counter(&licence()).record.clone();

@@ -79,7 +79,7 @@ pub(crate) struct RunOptions {
     /// Runs three proxies behind HAProxy, with the whole API, the SDK and `everlock lock` as clients
     #[arg(long, conflicts_with_all = ["majority", "rolling", "on", "handover", "short_rivals", "light"])]
     pub(crate) balanced: bool,
-    /// With --balanced: the number of nodes, 1 or 3. A single node has format 4, and faults of its own
+    /// With --balanced: the number of nodes, 1 or 3. A single node has format 5, and faults of its own
     #[arg(long, value_name = "N", default_value_t = 3, requires = "balanced")]
     pub(crate) nodes: usize,
     /// With --balanced: injects one fault at a time, in a fixed order. No lock may be lost or left

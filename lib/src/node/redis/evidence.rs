@@ -15,7 +15,8 @@ use super::lineage::Lineage;
 use super::marker;
 use crate::clock::Moment;
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::members::marker::pause_record::{Evidence, Gap, Outcome, PauseRecord};
+use crate::protocol::members::marker::evidence::Evidence;
+use crate::protocol::members::marker::pause_record::{Gap, Outcome, PauseRecord};
 use crate::protocol::members::marker::stored::Phase;
 use crate::protocol::members::succession::old_primary::{ClockGap, OldPrimary, TimeReading};
 

@@ -31,6 +31,7 @@ pub(crate) mod change;
 mod clock_behind;
 mod command;
 pub(crate) mod evictions;
+pub(crate) mod evidence;
 pub(crate) mod old_server;
 pub(crate) mod pause_record;
 pub(crate) mod stored;

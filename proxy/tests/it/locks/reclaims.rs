@@ -64,7 +64,7 @@ async fn jobs_outlive(url: fn(&Sentinels, &FaultProxy) -> String) {
     let address = FaultProxy::in_front_of(servers.primary()).await;
     let urls = [url(&servers, &address)];
     let (_, output) = cluster("init", &urls, &["--max-lease", "15s"]).await;
-    assert!(output.contains("format 4"), "{output}");
+    assert!(output.contains("format 5"), "{output}");
     let proxies = [Proxy::over_urls(&urls, &[]).await, Proxy::over_urls(&urls, &[]).await];
     let balancer = HaProxy::start(&proxies.each_ref().map(|proxy| proxy.addr));
     let (rival, endpoint) = (proxies[1].client(), format!("http://{}", balancer.addr()));
@@ -197,7 +197,7 @@ async fn a_reader_outlives_a_restart_after_the_response_to_its_upgrade_was_lost(
 }
 
 #[tokio::test]
-async fn a_single_node_gets_format_4_when_it_is_new_or_upgraded() {
+async fn a_single_node_gets_format_5_when_it_is_new_or_upgraded() {
     let server = RedisServer::start();
     let urls = [server.url()];
     let (_, output) = cluster("init", &urls, &["--format", "3"]).await;
@@ -211,10 +211,10 @@ async fn a_single_node_gets_format_4_when_it_is_new_or_upgraded() {
     }
     let (status, output) = cluster("upgrade", &urls, &[]).await;
     assert!(status.success() && output.contains("upgraded from format 3"), "{output}");
-    assert!(output.contains("it has format 4"), "{output}");
+    assert!(output.contains("it has format 5"), "{output}");
     let (status, output) = cluster("upgrade", &urls, &[]).await;
-    assert!(status.success() && output.contains("has format 4 already"), "{output}");
+    assert!(status.success() && output.contains("has format 5 already"), "{output}");
     server.command(&["FLUSHALL"]);
     let (_, output) = cluster("init", &urls, &["--unattended"]).await;
-    assert!(output.contains("format 4"), "{output}");
+    assert!(output.contains("format 5"), "{output}");
 }

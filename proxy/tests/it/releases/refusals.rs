@@ -44,18 +44,18 @@ async fn errors_about_an_old_format_name_the_upgrade() {
 
 #[tokio::test]
 async fn a_newer_format_is_refused_and_nothing_is_written() {
-    const REMEDY: &str = "has format 5, and this version of everlock only knows formats up to 4";
+    const REMEDY: &str = "has format 6, and this version of everlock only knows formats up to 5";
     let (nodes, facts) = start("bc491ef");
     for server in nodes.servers() {
         server.command(&["FLUSHALL"]);
-        server.command(&["SET", MARKER, "5 with other fields"]);
+        server.command(&["SET", MARKER, "6 with other fields"]);
     }
     all_refuse(&nodes, &facts.api_key, REMEDY).await;
     let (status, output) = cluster("upgrade", &nodes.urls(), &[]).await;
     assert!(status.code() == Some(2) && output.contains(REMEDY), "{output}");
     for server in nodes.servers() {
         assert_eq!(server.keys(), [MARKER]);
-        assert_eq!(server.get(MARKER).unwrap(), "5 with other fields");
+        assert_eq!(server.get(MARKER).unwrap(), "6 with other fields");
     }
 }
 
@@ -73,6 +73,6 @@ async fn no_node_is_upgraded_without_a_quorum_or_beside_a_newer_format() {
     let mut urls: Vec<_> = closed.iter().map(|port| format!("redis://{}", port.addr())).collect();
     urls.extend_from_slice(&nodes.urls()[..2]);
     refused(&urls, "a quorum is needed").await;
-    nodes[0].command(&["SET", MARKER, "5 with other fields"]);
+    nodes[0].command(&["SET", MARKER, "6 with other fields"]);
     refused(&nodes.urls(), "has format 5").await;
 }

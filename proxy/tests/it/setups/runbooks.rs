@@ -146,7 +146,7 @@ async fn the_advice_for_a_new_node_that_has_returned_to_its_prepared_state_works
     let url = format!("{}?prefix=again:", to[1]);
     let output = follow(command, new[0].dir(), &[("EVERLOCK_NODES", &url)]).await;
     assert!(
-        output.contains("format 4, recovery wait 1m") && output.contains("votes in"),
+        output.contains("format 5, recovery wait 1m") && output.contains("votes in"),
         "{output}"
     );
 }

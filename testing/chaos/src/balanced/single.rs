@@ -1,4 +1,4 @@
-//! The incidents of a single node in format 4. Two servers take turns as its primary.
+//! The incidents of a single node in format 5. Two servers take turns as its primary.
 //!
 //! The link of each proxy stands for the node's address, so that can move at another time for each.
 

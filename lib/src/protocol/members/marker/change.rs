@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock_behind::{allow_for_clock, shows_clock_behind};
+use super::evidence::{Evidence, conclude};
 use super::old_server::OldServer;
-use super::pause_record::{Evidence, Gap, Outcome, PauseRecord, conclude};
+use super::pause_record::{Gap, Outcome};
 use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
 use super::{Cause, ClusterInfo, DataLoss, HEADROOM, Marker, MarkerCommand, NotVoting};
 use crate::protocol::clocks::Baseline;
@@ -381,7 +382,7 @@ fn apply_command(
                 recovery.get_or_insert_with(|| Recovery::new(NO_POSITION, settings, run));
             recovery.lose(run, now);
             if recovery.settings.records_pauses && is_other_server {
-                recovery.pause = Some(PauseRecord::begin(before.as_ref(), &recovery.settings, now));
+                recovery.begin_record(before.as_ref(), now);
             }
             if has_evicted {
                 // The public causes have none for this.

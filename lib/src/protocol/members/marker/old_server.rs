@@ -10,7 +10,7 @@
 //!
 //! That end is stored as `protected_until`, which delays each wait of any node. A new field would
 //! avoid that, but 0.10.0 would drop it, whereas it obeys, keeps and restores this one. In format 5,
-//! [evidence](super::pause_record) may lower it again.
+//! [evidence](super::evidence) may lower it again.
 //!
 //! Invariant: the end of those leases is stored in the settings. Clients of each release compute all waits from these,
 //! and restore them after a flush. So a further loss of data does not shorten the wait.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::evictions::{EVICTED, EvictionRecord, RESET, Statistics};
-use super::pause_record::PauseRecord;
+use super::pause_record::{PauseRecord, ServerId};
 use super::{Marker, MarkerState, NotVoting, not_voting};
-use crate::protocol::members::generation::Generations;
+use crate::protocol::members::generation::{Generations, time_of};
 use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD, discovery_time};
 use crate::protocol::token::FencingToken;
 use crate::time::WallTime;
@@ -65,6 +65,10 @@ pub(crate) const NO_POSITION: usize = usize::MAX;
 /// When reclaims count from, if a server that voted has evicted keys. The marker has zero for a wait without reclaims.
 pub(super) const AT_ONCE: WallTime = WallTime::from_micros(1);
 
+/// A pause remembers the stopped servers of the last one if it begins within this time. An idle client may miss one of
+/// several quick failovers.
+const STOPPED_FOR: Duration = Duration::from_mins(10);
+
 /// The steps from a loss of data to the next vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -110,6 +114,17 @@ impl Recovery {
         self.promotion = run.promotion.clone().or(awaited);
         self.evictions.begin(run.statistics);
         self.pause.iter_mut().for_each(|it| it.inherited = None);
+    }
+
+    /// Begins the record of a pause, on a server that had this marker of another one, or none.
+    pub(super) fn begin_record(&mut self, before: Option<&StoredMarker>, now: WallTime) {
+        let voting = before.and_then(|it| Some((&it.marker.run_id, it.recovery.as_ref()?)));
+        let voting = voting.filter(|(_, it)| it.wait_left(now).is_zero());
+        let inherited = voting
+            .map(|(run, it)| (ServerId::new(run, it.promotion.as_deref()), it.generations.own));
+        let recent = voting.filter(|(_, it)| now < time_of(it.generations.own).plus(STOPPED_FOR));
+        let last = recent.and_then(|(_, it)| it.pause.as_ref());
+        self.pause = Some(PauseRecord::new(self.settings.protected_until, inherited, last));
     }
 
     /// Takes newer settings.
@@ -357,6 +372,13 @@ impl Marked {
 
     pub(crate) fn recovery(&self) -> Option<&Recovery> {
         self.stored.as_ref()?.recovery.as_ref()
+    }
+
+    /// The server that has answered. It forgets its promotion an hour after its last replica has left.
+    pub(crate) fn server_id(&self) -> ServerId {
+        let own = self.stored.as_ref().filter(|it| *it.marker.run_id == *self.run.id);
+        let recorded = || own?.recovery.as_ref()?.promotion.as_deref();
+        ServerId::new(&self.run.id, self.run.promotion.as_deref().or_else(recorded))
     }
 
     pub(crate) fn pause(&self) -> Option<&PauseRecord> {

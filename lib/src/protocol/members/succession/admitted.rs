@@ -50,7 +50,7 @@ impl Admitted {
         let protected_for = recovery.settings.protected_until.saturating_since(marked.time);
         Some(Self {
             run_id: Arc::clone(&marked.run.id),
-            id: ServerId::of(marked),
+            id: marked.server_id(),
             moves: Moves::default(),
             cluster: cluster.clone(),
             former_cluster: match same_cluster {

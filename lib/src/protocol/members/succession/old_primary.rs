@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use super::replication::{AsPrimary, Replica, Replication, addresses};
 use crate::protocol::members::marker::evictions::Counters;
+use crate::protocol::members::marker::evidence::Evidence;
 use crate::protocol::members::marker::pause_record::{
-    Evidence, Gap, Outcome, PauseRecord, Proof, ServerId, missing_replicas,
+    Gap, Outcome, PauseRecord, Proof, ServerId, missing_replicas,
 };
 use crate::protocol::members::marker::stored::Recovery;
 use crate::protocol::members::settings::TOKEN_LEAD;

@@ -63,7 +63,7 @@ pub(super) struct Trail {
 impl Trail {
     /// Begins again with a server that votes.
     pub(super) fn begin(&mut self, marked: &Marked) {
-        let (id, run_id) = (ServerId::of(marked), &marked.run.id);
+        let (id, run_id) = (marked.server_id(), &marked.run.id);
         let voting = marked.marker().zip(marked.recovery());
         self.voter = voting.filter(|(_, it)| it.settings.takes_evidence()).map(|(marker, it)| {
             let (run_id, floor_base) = (Arc::clone(run_id), marker.floor_base);
@@ -77,7 +77,7 @@ impl Trail {
 
     /// Notes the present server.
     pub(super) fn meet(&mut self, marked: &Marked) {
-        let id = ServerId::of(marked);
+        let id = marked.server_id();
         // A record disputes all evidence if it gets so many servers, so more of them make no difference.
         self.servers.retain(|it| *it != id);
         self.servers.truncate(2 * MOST_SERVERS);
