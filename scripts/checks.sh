@@ -60,11 +60,12 @@ check_lua() {
 }
 
 check_deployment() {
-    local outcome=0
-    if have docker && docker compose version >/dev/null 2>&1; then
-        docker compose config --quiet || outcome=1
-    elif have docker-compose; then
-        docker-compose config --quiet || outcome=1
+    local outcome=0 compose=(docker-compose)
+    if have docker && docker compose version >/dev/null 2>&1; then compose=(docker compose); fi
+    if have "${compose[0]}"; then
+        "${compose[@]}" config --quiet || outcome=1
+        ADDRESS=127.0.0.1 PASSWORD=secret "${compose[@]}" --file deploy/extra-servers/compose.yaml config --quiet ||
+            outcome=1
     else
         skip docker-compose
     fi
@@ -80,7 +81,8 @@ check_deployment() {
     else
         skip haproxy
     fi
-    check_unit || outcome=1
+    check_unit deploy/systemd/everlock.service || outcome=1
+    check_unit deploy/extra-servers/everlock-redis.service || outcome=1
     if have promtool; then
         (cd deploy/prometheus && promtool check config prometheus.yml && promtool check rules alerts.yml &&
             promtool test rules alerts.test.yml) ||
@@ -91,16 +93,16 @@ check_deployment() {
     return $outcome
 }
 
-# Checks the syntax and the permissions of the systemd unit.
+# check_unit FILE: checks the syntax and the permissions of a systemd unit.
 check_unit() {
-    local unit=deploy/systemd/everlock.service copy outcome=0
+    local unit=$1 copy outcome=0
     if ! have systemd-analyze; then
         skip systemd-analyze
         return
     fi
     copy=$(mktemp -d)
     # The installed program and its manual page may be missing here.
-    sed -e 's|^ExecStart=/usr/local/bin/everlock|ExecStart=/bin/true|' -e '/^Documentation=/d' \
+    sed -e 's|^ExecStart=[^ ]*|ExecStart=/bin/true|' -e '/^Documentation=/d' \
         "$unit" >"$copy/everlock.service"
     systemd-analyze verify --man=no "$copy/everlock.service" || outcome=1
     # The exposure level is between 0 and 100, and lower is better.
@@ -179,6 +181,14 @@ check_manual() {
         testing/docs/commands
     else
         skip "haproxy or prometheus"
+    fi
+}
+
+check_extra_servers() {
+    if have docker-compose || docker compose version >/dev/null 2>&1; then
+        testing/docs/extra-servers "$EVERLOCK"
+    else
+        skip docker-compose
     fi
 }
 
