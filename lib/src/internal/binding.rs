@@ -2,6 +2,7 @@
 //! clients in constructors that can't wait.
 
 mod connection;
+mod credentials;
 mod faults;
 mod settings;
 mod warnings;
@@ -12,6 +13,7 @@ use std::{io, thread};
 use tokio::runtime::{Builder, Handle};
 
 pub use self::connection::Connection;
+pub use self::credentials::{Ask, Question};
 pub use self::faults::is_misconfigured;
 pub use self::settings::{ClientSettings, File};
 pub use self::warnings::Warnings;

@@ -101,7 +101,7 @@ function serviceOf(options: ClientOptions): Service {
   const settings = { prefix: prefixOf(options), isPatient: options.retry !== false && !isGiven(options.patienceMs), warnings };
   if (native.urls !== null) {
     checkPrefixVariable(options);
-    return nativeService({ ...settings, isInMemory: false, client: port().client(native, warnings) });
+    return nativeService({ ...settings, isInMemory: false, client: port().client(native, warnings, options.credentials ?? undefined) });
   }
   const scope = JSON.stringify([options.globalPrefix ?? "Evermind", options.globalPrefix === "" || (options.identity ?? "anonymous")]);
   const client = inMemory.get(scope) ?? port().client(native, warnings);

@@ -7,4 +7,5 @@
 // The names below replace those of the HTTP client.
 export * from "../../typescript/src/index.js";
 export { Everlock, Evermind } from "./client.js";
+export type { Credentials, CredentialsProvider } from "./credentials.js";
 export type { ClientOptions, Urls } from "./options.js";

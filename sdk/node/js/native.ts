@@ -22,6 +22,8 @@ export interface NativePort {
   change(number: number, lock: number, operation: Change, millis: number): void;
   cancel(number: number): void;
   collect(): string;
+  answer(question: number, user: string | undefined, password: string): void;
+  fail(question: number, problem: string): void;
   remaining(lock: number): number;
   maxLease(client: NativeClient): number;
   loss(lock: number): LossCause | null;

@@ -6,6 +6,7 @@ import { ConfigurationError } from "../../typescript/src/errors.js";
 import { describe, isGiven } from "../../typescript/src/names.js";
 import type { ClientOptions as HttpOptions } from "../../typescript/src/types.js";
 import { CLIENT, type Synonyms } from "../../typescript/src/warnings.js";
+import type { CredentialsProvider } from "./credentials.js";
 
 /** One URL for each Redis server. A text may have several, separated by commas. */
 export type Urls = string | URL | readonly (string | URL)[];
@@ -31,6 +32,11 @@ export interface ClientOptions extends Omit<HttpOptions, "endpoint" | "apiKey" |
   readonly patienceMs?: number | undefined;
   /** A file with the password of the servers. It is read again for each new connection. */
   readonly passwordFile?: string | undefined;
+  /**
+   * For tokens that expire. It is called for each new connection and every five seconds, so it should keep a token until
+   * that is about to expire. It is not used for a URL with a password.
+   */
+  readonly credentials?: CredentialsProvider | undefined;
   /** A PEM file with the certificate authorities for `rediss://`. By default, those of the system count. */
   readonly caFile?: string | undefined;
   /** A PEM file with the client's certificate. It needs `keyFile`. */
@@ -48,6 +54,7 @@ export const OPTIONS: Synonyms<ClientOptions> = {
   nodeTimeoutMs: "commandtimeout",
   patienceMs: "",
   passwordFile: "",
+  credentials: "credentialsprovider",
   caFile: "ca",
   certFile: "cert",
   keyFile: "",
@@ -66,7 +73,7 @@ const VARIABLES = ["EVERLOCK_API_KEY", "EVERMIND_API_KEY", "EVERLOCK_GLOBAL_PREF
 /** Options of Redis clients. To ignore one would choose other locks or another login, or drop the encryption. */
 const IN_THE_URL = {
   username: "redis://USER:PASSWORD@HOST",
-  password: "redis://USER:PASSWORD@HOST, or use passwordFile",
+  password: "redis://USER:PASSWORD@HOST, or use passwordFile or credentials",
   db: "redis://HOST:PORT/DB",
   database: "redis://HOST:PORT/DB",
   tls: "rediss://HOST:PORT, and see caFile, certFile and keyFile",
@@ -123,10 +130,12 @@ export function nativeOptions(options: ClientOptions): { readonly urls: string[]
   if (isGiven(certFile) !== isGiven(keyFile)) {
     throw new ConfigurationError("a client certificate needs both certFile and keyFile");
   }
+  checkCredentials(options);
   checkIdentity(options, urls);
+  const hasCredentials = isGiven(options.credentials);
   const files = (["passwordFile", "caFile", "certFile", "keyFile"] as const).map((name) => [name, pathOf(name, options[name])]);
   const variables = Object.fromEntries(VARIABLES.map((name) => [name, env[name]]));
-  return { urls, globalPrefix, identity, nodeTimeoutMs, patienceMs, variables, ...Object.fromEntries(files) };
+  return { urls, globalPrefix, identity, nodeTimeoutMs, patienceMs, hasCredentials, variables, ...Object.fromEntries(files) };
 }
 
 /** No error shows a URL, since it may contain a password. */
@@ -151,6 +160,16 @@ function urlsOf(given: unknown): string[] | null {
     throw new ConfigurationError(`for locks in memory, the URL must be exactly ${MEMORY}, without a host or another URL`);
   }
   return null;
+}
+
+/** No error shows the value, since it may be a password. */
+function checkCredentials({ credentials, passwordFile }: ClientOptions): void {
+  if (isGiven(credentials) && typeof credentials !== "function") {
+    throw new ConfigurationError("credentials takes a function: a fixed password belongs into the URL or passwordFile");
+  }
+  if (isGiven(credentials) && isGiven(passwordFile)) {
+    throw new ConfigurationError("credentials and passwordFile both give the password: remove one of the two");
+  }
 }
 
 /** Over HTTP, the API key selects the identity. The library itself looks for a key in the variables. */

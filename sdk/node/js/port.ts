@@ -4,13 +4,15 @@
  * Invariants:
  * - The process stays alive while a call is under way, and for nothing else.
  * - Without a call or a held lock, the addon refers to nothing here. So Jest and development servers, which evaluate
- *   a package again and again, can collect this one. Warnings then wait for the next call.
+ *   a package again and again, can collect this one. Warnings then wait for the next call. A client with `credentials`
+ *   counts like a lock from its first call until it is closed or collected, since its tokens also expire while it is idle.
  * - It uses no timer, since tests replace those.
  */
 
 import { onAbort } from "../../typescript/src/abort.js";
 import { ConfigurationError } from "../../typescript/src/errors.js";
 import type { Warnings } from "../../typescript/src/warnings.js";
+import { type CredentialsProvider, answerOf } from "./credentials.js";
 import { loadAddon } from "./load.js";
 import type { Change, LossCause, NativeClient, NativePort, Operation } from "./native.js";
 import { Numbers } from "./numbers.js";
@@ -27,6 +29,7 @@ export type Outcome<T> = readonly [kind: "done", call: number, body: T] | readon
 type Event =
   | Outcome<never>
   | readonly [kind: "lost", lock: number, cause: LossCause | null]
+  | readonly [kind: "question", client: number, question: readonly [number: number, server: string]]
   | readonly [kind: "warning", client: number, warning: readonly [text: string, ageInSeconds: number]];
 
 /** A call in progress. Its outcome never rejects. */
@@ -73,7 +76,12 @@ export function port(): Port {
 export class Port {
   readonly native: NativePort = new (loadAddon().Port)();
   readonly #entries = new Numbers<Entry>();
-  readonly #collected = new FinalizationRegistry<number>((client) => this.#entries.delete(client));
+  readonly #collected = new FinalizationRegistry<number>((client) => this.#forgetClient(client));
+  /** The callbacks for credentials. One may refer to its client, so only the client's warnings keep it. */
+  readonly #providers = new WeakMap<Warnings, CredentialsProvider>();
+  /** The numbers of the clients that have such a callback, and of those that may be connected. */
+  readonly #asking = new WeakMap<NativeClient, number>();
+  readonly #connected = new Set<number>();
   /** The number of calls that are under way, and that of the locks that are held. */
   #calls = 0;
   #holders = 0;
@@ -81,7 +89,7 @@ export class Port {
   #isLowering = false;
 
   /** Throws a {@link ConfigurationError} if the library refuses these options. */
-  client(options: object, warnings: Warnings): NativeClient {
+  client(options: object, warnings: Warnings, credentials?: CredentialsProvider): NativeClient {
     const number = this.#entries.next();
     let client: NativeClient;
     try {
@@ -91,6 +99,10 @@ export class Port {
     }
     this.#add(number, undefined).warnings = new WeakRef(warnings);
     this.#collected.register(warnings, number);
+    if (credentials !== undefined) {
+      this.#providers.set(warnings, credentials);
+      this.#asking.set(client, number);
+    }
     return client;
   }
 
@@ -98,6 +110,10 @@ export class Port {
   call<T>(client: NativeClient, operation: Operation, request: object): Call<T> {
     const number = this.#entries.next();
     this.native.call(number, client, operation, JSON.stringify(request));
+    const asking = this.#asking.get(client);
+    if (asking !== undefined) {
+      this.#connected[operation === "close" ? "delete" : "add"](asking);
+    }
     return this.#begun(number, operation);
   }
 
@@ -156,11 +172,17 @@ export class Port {
     this.#entries.delete(lock);
   }
 
+  #forgetClient(client: number): void {
+    this.#entries.delete(client);
+    this.#connected.delete(client);
+    this.#adjust();
+  }
+
   #needs(): number {
     if (this.#calls > 0) {
       return KEEPS.process;
     }
-    return this.#holders > 0 ? KEEPS.module : KEEPS.nothing;
+    return this.#holders > 0 || this.#connected.size > 0 ? KEEPS.module : KEEPS.nothing;
   }
 
   /** A change is costly, and the next call often follows at once. So the addon keeps less only after some microtasks. */
@@ -212,11 +234,25 @@ export class Port {
         entry?.holder?.onLoss(event[2] ?? "gone");
       } else if (event[0] === "warning") {
         reportLater(entry?.warnings?.deref(), ...event[2]);
+      } else if (event[0] === "question") {
+        void this.#answer(entry?.warnings?.deref(), ...event[2]);
       } else if (entry !== undefined) {
         this.#end(entry, event);
       }
     }
     this.#adjust();
+  }
+
+  async #answer(warnings: Warnings | undefined, question: number, server: string): Promise<void> {
+    // The callback must not see a lock whose loss is further on in the same batch.
+    await Promise.resolve();
+    const provide = warnings && this.#providers.get(warnings);
+    const answer = provide === undefined ? { problem: "its client has ended" } : await answerOf(provide, server);
+    if ("problem" in answer) {
+      this.native.fail(question, answer.problem);
+    } else {
+      this.native.answer(question, answer.username, answer.password);
+    }
   }
 
   #end(entry: Entry, outcome: Outcome<never>): void {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::LossCause;
-use everlock::internal::binding::Connection;
+use everlock::internal::binding::{Connection, Question};
 use everlock::internal::prelude::*;
 use everlock_api::Code;
 use foldhash::fast::RandomState;
@@ -37,13 +37,17 @@ pub(crate) struct Calls {
     running: HashMap<u32, bool, RandomState>,
     locks: HashMap<u32, Lock, RandomState>,
     clients: Vec<Weak<Connection>>,
+    /// The questions for credentials that JavaScript has collected, and the number of the last one.
+    questions: HashMap<u32, Question, RandomState>,
+    last_question: u32,
 }
 
 impl Calls {
     pub(crate) fn new(runtime: Handle, queue: Arc<Queue>) -> Self {
         let (running, locks) = (HashMap::default(), HashMap::default());
         let orders = Orders::new(&runtime, Arc::clone(&queue));
-        Self { runtime, queue, orders, running, locks, clients: Vec::new() }
+        let (clients, questions) = (Vec::new(), HashMap::default());
+        Self { runtime, queue, orders, running, locks, clients, questions, last_question: 0 }
     }
 
     /// Remembers a client for the exit.
@@ -116,11 +120,26 @@ impl Calls {
                     number,
                     text(&(line, SystemClock.now().saturating_since(since).as_secs())),
                 ),
+                Event::Question(_, question) if !question.is_wanted() => continue,
+                Event::Question(number, question) => ("question", number, self.keep(question)),
             };
             let comma = if all.len() > 1 { "," } else { "" };
             let _ = write!(all, "{comma}[\"{kind}\",{number},{value}]");
         }
         all + "]"
+    }
+
+    /// Returns its number and its server.
+    fn keep(&mut self, question: Question) -> String {
+        self.last_question = self.last_question.wrapping_add(1);
+        let shown = text(&(self.last_question, question.server()));
+        self.questions.retain(|_, earlier| earlier.is_wanted());
+        self.questions.insert(self.last_question, question);
+        shown
+    }
+
+    pub(crate) fn take_question(&mut self, number: u32) -> Option<Question> {
+        self.questions.remove(&number)
     }
 
     fn end(&mut self, number: u32, outcome: Outcome) -> Result<String, Failure> {

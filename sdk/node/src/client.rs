@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use everlock::Redlock;
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::internal::binding::{ClientSettings, Connection, File, Warnings};
+use everlock::internal::binding::{Ask, ClientSettings, Connection, File, Warnings};
 use everlock::internal::text::read_file;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::observer::{self, Observer};
@@ -33,6 +33,8 @@ struct Options {
     node_timeout_ms: Option<u64>,
     patience_ms: Option<u64>,
     password_file: Option<PathBuf>,
+    #[serde(default)]
+    has_credentials: bool,
     ca_file: Option<PathBuf>,
     cert_file: Option<PathBuf>,
     key_file: Option<PathBuf>,
@@ -114,7 +116,9 @@ impl Client {
         number: u32,
         options: &str,
     ) -> Result<Self, String> {
-        let settings = parse::<Options>(options).map_err(|invalid| invalid.message)?.settings()?;
+        let parsed = parse::<Options>(options).map_err(|invalid| invalid.message)?;
+        let asked = parsed.has_credentials.then(|| Arc::clone(queue));
+        let settings = parsed.settings()?;
         let origin = || Origin { options: options.to_owned(), queue: Arc::clone(queue) };
         let origin = settings.urls.is_some().then(origin);
         let (settings, has_started) = (Arc::new(settings), Arc::<AtomicBool>::default());
@@ -124,8 +128,11 @@ impl Client {
             let observer = Arc::new(OfServers(Warnings::new(warn.clone())));
             let (settings, has_started) = (Arc::clone(&settings), Arc::clone(&has_started));
             let warn = warn.clone();
-            let connection =
-                Connection::new(settings, has_started, observer, move |it| warn(it.to_owned()));
+            let warn = move |line: &str| warn(line.to_owned());
+            let ask = asked.clone().map(|queue| -> Ask {
+                Box::new(move |question| queue.push(Event::Question(number, question)))
+            });
+            let connection = Connection::asking(settings, has_started, observer, warn, ask);
             Session::new(connection, runtime.clone())
         };
         Ok(Self { session: Rc::default(), origin, new_session: Box::new(new_session) })

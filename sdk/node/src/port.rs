@@ -167,6 +167,22 @@ impl Port {
         self.0.borrow_mut().collect()
     }
 
+    /// Gives a question its credentials.
+    #[napi(catch_unwind)]
+    pub fn answer(&self, question: u32, user: Option<String>, password: String) {
+        if let Some(question) = self.0.borrow_mut().take_question(question) {
+            question.answer(user, password);
+        }
+    }
+
+    /// Tells why a question gets no credentials.
+    #[napi(catch_unwind)]
+    pub fn fail(&self, question: u32, problem: String) {
+        if let Some(question) = self.0.borrow_mut().take_question(question) {
+            question.fail(&problem);
+        }
+    }
+
     /// The milliseconds for which a lock is still valid.
     #[napi(catch_unwind)]
     pub fn remaining(&self, lock: u32) -> f64 {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use everlock::clock::Moment;
+use everlock::internal::binding::Question;
 use parking_lot::Mutex;
 
 use crate::outcome::{Failure, Outcome};
@@ -19,6 +20,8 @@ pub(crate) enum Event {
     Lost(u32),
     /// For the client with this number, with the time at which it arose.
     Warning(u32, String, Moment),
+    /// For the callback of the client with this number.
+    Question(u32, Question),
 }
 
 pub(crate) type Wake = Box<dyn Fn() + Send>;

@@ -12,6 +12,7 @@ use pyo3::prelude::*;
 use tokio::runtime::Handle;
 
 use crate::call::{Call, duration};
+use crate::credentials::Questions;
 use crate::hold::{Enclosing, Hold, Request};
 use crate::local::Local;
 use crate::log::Log;
@@ -116,15 +117,21 @@ impl Client {
 
 #[pymethods]
 impl Client {
+    /// A client that has `questions` asks them for its credentials.
     #[new]
-    fn new(runtime: &Runtime, settings: &Settings) -> PyResult<Self> {
+    fn new(
+        runtime: &Runtime,
+        settings: &Settings,
+        questions: Option<&Questions>,
+    ) -> PyResult<Self> {
         let log = runtime.log()?;
         let (of_events, of_settings) = (Arc::clone(&log), Arc::clone(&log));
-        let connection = Connection::new(
+        let connection = Connection::asking(
             Arc::clone(&settings.checked),
             Arc::clone(&settings.has_started),
             Arc::new(Warnings::new(move |warning| of_events.write(warning))),
             move |warning| of_settings.write(warning.to_owned()),
+            questions.and_then(Questions::take_ask),
         );
         let (runtime, has_warned_of_pause) = (runtime.handle()?, Arc::default());
         Ok(Self(Local::new(Running { runtime, connection, log, has_warned_of_pause })))

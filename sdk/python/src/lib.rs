@@ -12,6 +12,7 @@
 mod bell;
 mod call;
 mod client;
+mod credentials;
 mod exits;
 mod hold;
 mod local;
@@ -34,6 +35,7 @@ mod native {
         bell::Bell,
         call::Call,
         client::{Client, Settings},
+        credentials::{Question, Questions},
         exits::{HeldBase, LockBase},
         hold::{Hold, Request},
         log::Line,

@@ -7,8 +7,10 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 use super::ClientSettings;
+use super::credentials::{Ask, Callback, Warn};
 use crate::api::Redlock;
 use crate::clock::{Clock as _, SystemClock};
+use crate::config::DEFAULT_NODE_TIMEOUT;
 use crate::error::ConfigError;
 use crate::observer::Observer;
 
@@ -16,14 +18,13 @@ const RECONNECT_EVERY: Duration = Duration::from_millis(250);
 /// How long the end of a client waits for its releases, and then for its rebuilds.
 const DRAIN_WITHIN: Duration = Duration::from_secs(2);
 
-type Warn = Box<dyn Fn(&str) + Send + Sync>;
-
 /// A client in one process. Its asynchronous methods must run on the library's thread.
 pub struct Connection {
     settings: Arc<ClientSettings>,
     has_started: Arc<AtomicBool>,
     observer: Arc<dyn Observer>,
     warn: Warn,
+    callback: Option<Arc<Callback>>,
     redlock: OnceCell<Redlock>,
 }
 
@@ -36,8 +37,21 @@ impl Connection {
         observer: Arc<dyn Observer>,
         warn: impl Fn(&str) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let (warn, redlock) = (Box::new(warn), OnceCell::new());
-        Arc::new(Self { settings, has_started, observer, warn, redlock })
+        Self::asking(settings, has_started, observer, warn, None)
+    }
+
+    /// Like [`new`](Self::new), for a client that may `ask` a callback for its credentials.
+    pub fn asking(
+        settings: Arc<ClientSettings>,
+        has_started: Arc<AtomicBool>,
+        observer: Arc<dyn Observer>,
+        warn: impl Fn(&str) + Send + Sync + 'static,
+        ask: Option<Ask>,
+    ) -> Arc<Self> {
+        let warn: Warn = Arc::new(warn);
+        let node_timeout = settings.node_timeout.unwrap_or(DEFAULT_NODE_TIMEOUT);
+        let callback = ask.map(|ask| Callback::new(ask, Arc::clone(&warn), node_timeout));
+        Arc::new(Self { settings, has_started, observer, warn, callback, redlock: OnceCell::new() })
     }
 
     /// How long a request with this wait tries to reach a Redis Cluster. One that tries once has the whole patience.
@@ -92,7 +106,10 @@ impl Connection {
     }
 
     async fn connect(&self) -> Result<Redlock, ConfigError> {
-        let builder = self.settings.builder().observer(Arc::clone(&self.observer));
+        let mut builder = self.settings.builder().observer(Arc::clone(&self.observer));
+        if let Some(callback) = self.callback.clone() {
+            builder = builder.node_credentials(move |node| Arc::clone(&callback).provide(node));
+        }
         let builder = builder.continues(self.has_started.load(Ordering::Relaxed));
         let redlock = builder.connect().await.map_err(|error| self.settings.explain(error))?;
         self.has_started.store(true, Ordering::Relaxed);

@@ -18,6 +18,7 @@ from ._arguments import (
     text,
     texts,
 )
+from ._credentials import Provide
 from ._ending import ending
 from ._errors import ConfigurationError
 from ._events import OnEvent
@@ -53,6 +54,10 @@ class Client:
 
     A lock without a `note` gets one such as `web-1 pid 4242`, unless `process_note` is false.
 
+    `credentials` is for tokens that expire. It gets a server's address, and returns the password, or the user and the
+    password. It may be `async`. It is called for each new connection and every five seconds, so it should keep a token
+    until that is about to expire.
+
     `on_event` gets a `LockEvent` after each wait and each hold, for metrics. It runs in the thread or task that uses
     the lock. Its exceptions are logged, and locks are renewed while it runs.
     """
@@ -72,6 +77,7 @@ class Client:
         node_timeout: Seconds | None = None,
         patience: Seconds | None = None,
         password_file: File | None = None,
+        credentials: Provide | None = None,
         ca_file: File | None = None,
         cert_file: File | None = None,
         key_file: File | None = None,
@@ -80,6 +86,10 @@ class Client:
         process_note: bool = True,
     ) -> None:
         check_callback("on_event", on_event)
+        if credentials is not None and not callable(credentials):
+            raise TypeError("credentials must be a function: a fixed password belongs into the URL or password_file")
+        if credentials is not None and password_file is not None:
+            raise ValueError("credentials and password_file both give the password: remove one of the two")
         self._on_event = on_event
         self._name_prefix = prefix_of(prefix)
         if not (nodes := [url for listed in texts("urls", urls) for url in _BETWEEN_URLS.split(listed.strip())]):
@@ -100,6 +110,7 @@ class Client:
             node_timeout=seconds("node_timeout", node_timeout),
             patience=seconds("patience", patience),
             password_file=None if password_file is None else path("password_file", password_file),
+            credentials=None if nodes == [_MEMORY] else credentials,
             ca_file=None if ca_file is None else path("ca_file", ca_file),
             cert_file=path("cert_file", cert_file) if has_certificate else None,
             key_file=path("key_file", key_file) if has_certificate else None,

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from . import _native
+from ._credentials import Calls
 from ._settings import Settings
 from ._warnings import Warnings
 
@@ -27,6 +28,7 @@ class Process:
     def __init__(self) -> None:
         self.runtime = _native.Runtime()
         self.warnings = Warnings(self.runtime)
+        self.credentials = Calls()
         self.clients: dict[Settings, _native.Client] = {}
         self.idle_bells: list[_native.Bell] = []
         # Only a release ends a lock. The garbage collector can't know whether the work goes on.
@@ -87,10 +89,16 @@ class Connection:
 
     def client(self) -> _native.Client:
         process, settings = current(), self._settings
+        if provider := settings.provider:
+            provider.note_loop()
         if client := process.clients.get(settings):
             return client
         process.warnings.watch()
-        return process.clients.setdefault(settings, _native.Client(process.runtime, settings.checked()))
+        questions = _native.Questions(process.runtime) if provider else None
+        client = _native.Client(process.runtime, settings.checked(), questions)
+        if provider and questions:
+            process.credentials.serve(questions, provider)
+        return process.clients.setdefault(settings, client)
 
     def close(self) -> _native.Call[object] | None:
         return _disconnect(self._settings)
@@ -105,6 +113,7 @@ def _disconnect(settings: Settings) -> _native.Call[object] | None:
 
 def _before_fork() -> None:
     if process := _processes.get(os.getpid()):
+        process.credentials.before_fork()
         process.warnings.before_fork()
         process.runtime.pause()
 
@@ -113,6 +122,7 @@ def _after_fork() -> None:
     if process := _processes.get(os.getpid()):
         process.runtime.resume()
         process.warnings.after_fork()
+        process.credentials.after_fork()
 
 
 def _at_exit() -> None:
@@ -122,6 +132,7 @@ def _at_exit() -> None:
         for call in [*process.unfinished, *(client.drain() for client in process.clients.copy().values())]:
             while time.monotonic() < deadline and not call.wait(_EXIT_SLICE):
                 pass
+        process.credentials.end()
         process.warnings.end()
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from . import _native
 from ._arguments import content
+from ._credentials import Provider
 
 _IN_MEMORY = (
     "an everlock.Client with memory:// can't be pickled or deep-copied, since its locks exist only in this process: "
@@ -22,6 +23,8 @@ class Settings:
     def __init__(self, arguments: dict[str, Any]) -> None:
         self._arguments = arguments
         self._checked: _native.Settings | None = None
+        provide = arguments.get("credentials")
+        self.provider = None if provide is None else Provider(provide)
 
     def checked(self) -> _native.Settings:
         """Reads the files at its first call, and may raise `ValueError`.

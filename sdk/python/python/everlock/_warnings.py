@@ -92,7 +92,7 @@ class Warnings:
         never = _thread.allocate_lock()
         never.acquire()
         while not never.acquire(timeout=_LOOK_EVERY) and not self._has_ended and logging_lock.acquire():
-            if _is_patched_by_gevent() or _is_patched_by_eventlet():
+            if is_patched():
                 # The handlers now belong to the hub of another thread.
                 self._is_watched = False
                 logging_lock.release()
@@ -123,6 +123,11 @@ class Warnings:
                     eventlet.spawn_n(self.log_all)
 
         eventlet.spawn_n(watch)
+
+
+def is_patched() -> bool:
+    """Whether the program runs in greenlets."""
+    return _is_patched_by_gevent() or _is_patched_by_eventlet()
 
 
 def _is_patched_by_gevent() -> bool:
