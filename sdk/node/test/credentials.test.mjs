@@ -53,12 +53,30 @@ describe("a client with credentials", { concurrency: true }, () => {
     });
   }
 
-  test("gets a new token while it is idle, and none after close", async (t) => {
+  test("gets a new token while it is idle", async (t) => {
+    const tokens = await withTokens(t);
+    // In this process, the calls of other clients would collect its questions.
+    const program = new Program(source(tokens.url.replace("//", "//app@"), `
+      let token = "s3cret-1";
+      globalThis.everlock = new Everlock(urls, { credentials: () => token, nodeTimeoutMs: 10_000 });
+      await everlock.status({ key: "job" });
+      await sleep(100);
+      token = "s3cret-2";
+      say("idle");
+      await once(process.stdin, "data");
+      process.exit();
+    `));
+    await program.says("idle");
+    await tokens.rotate("s3cret-2");
+    await eventually("the client has logged in again", tokens.isConnected);
+    program.tell();
+    await program.ends();
+  });
+
+  test("asks for no token between close and its next call", async (t) => {
     const tokens = await withTokens(t);
     const everlock = tokens.client(tokens.provide);
     assert.ok(await isFree(everlock, "job", SOON));
-    await tokens.rotate("s3cret-2");
-    await eventually("the client has logged in again", tokens.isConnected);
     await everlock.close();
     const calls = tokens.calls.length;
     await sleep(6000);
