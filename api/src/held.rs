@@ -6,12 +6,13 @@ use everlock::clock::Moment;
 use everlock::internal::prelude::*;
 use everlock::internal::{MAX_MIN_HOLD, MAX_OWNER_BYTES};
 use everlock::protocol::Step;
-use everlock::{LockRef, OwnerId, Receipt, Redlock, Resource};
+use everlock::{Error, LockRef, OwnerId, Receipt, Redlock, Resource};
 use serde::de::IgnoredAny;
 use serde_json::Number;
 
 use crate::fields::{MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer};
 use crate::invalid::Invalid;
+use crate::job::RunEnd;
 use crate::millis::millis;
 
 /// A longer receipt might not fit into the body of an extension. It takes hundreds of scattered permits.
@@ -57,6 +58,7 @@ impl HeldFields {
             min_hold: Duration::from_millis(min_hold),
             valid_until: None,
             receipt: None,
+            run: None,
             step: check_step(self.step.as_deref(), self.acquired, self.extended)?,
             key: self.key,
             also,
@@ -83,6 +85,8 @@ pub struct Held {
     pub valid_until: Option<Moment>,
     /// The receipt of the grant, if an extension has it.
     pub receipt: Option<Receipt>,
+    /// The end of a job's run, if a release has an outcome.
+    pub run: Option<RunEnd>,
     /// The step that the request follows, if the client has named it.
     pub step: Option<Step>,
     /// Whether the request has `softFail`.
@@ -90,6 +94,30 @@ pub struct Held {
 }
 
 impl Held {
+    /// Makes it the release after a run. That has the job's minimum hold, unless the client has stated one.
+    pub(crate) fn ending_run(mut self, run: RunEnd, has_min_hold: bool) -> Result<Self, Invalid> {
+        if self.permits.is_some() || !self.also.is_empty() {
+            return Err(Invalid::new("outcome can't be combined with permits, shared or also"));
+        }
+        if !has_min_hold {
+            self.min_hold = run.job.min_hold_after(run.outcome);
+        }
+        // Keeping the lock is a further step, which the client does not know.
+        self.step.take_if(|_| run.job.keeps_lock_after(run.outcome));
+        Ok(Self { run: Some(run), ..self })
+    }
+
+    /// Ends the run of the job with this name, before the release. Returns whether the lock has lost its minimum hold. After
+    /// an error, the lock must not be released, so that the client can repeat its request.
+    pub async fn end_run(
+        &self,
+        redlock: &Redlock,
+        name: impl FnOnce() -> Resource,
+    ) -> Result<bool, Error> {
+        let Some(RunEnd { job, outcome }) = self.run else { return Ok(false) };
+        Ok(!redlock.end_run((&name(), &self.owner), job, outcome, Duration::ZERO).await?)
+    }
+
     /// Whether the validity that the client has stated is over.
     pub fn has_expired(&self, now: Moment) -> bool {
         self.valid_until.is_some_and(|end| end <= now)

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::fields::{MAX_KEY_BYTES, check_length};
 use crate::holders::{Leftover, ListedHolder};
 use crate::invalid::Invalid;
+use crate::job::LastRun;
 
 /// A request for a page of the held locks.
 #[derive(Deserialize)]
@@ -66,6 +67,7 @@ impl ListResponse {
             waiters: lock.waiters,
             holders: lock.holders.into_iter().map(Into::into).collect(),
             leftovers: lock.leftovers.into_iter().map(Into::into).collect(),
+            last_run: lock.last_run.map(Into::into),
         };
         Self { locks: page.locks.into_iter().map(lock).collect(), cursor: page.cursor }
     }
@@ -87,4 +89,8 @@ pub struct ListedLock {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub leftovers: Vec<Leftover>,
+    /// Only for a job with a `period` whose last run is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = LastRun, required = false))]
+    pub last_run: Option<LastRun>,
 }

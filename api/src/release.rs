@@ -11,6 +11,7 @@ use serde_json::Number;
 use crate::code::Code;
 use crate::held::{Held, HeldFields};
 use crate::invalid::Invalid;
+use crate::job::{Ending, RunEnd, check_schedule};
 
 /// A request to release a lock.
 #[derive(Deserialize)]
@@ -42,6 +43,20 @@ pub struct ReleaseRequest {
     /// it, the lock is free at once.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0))]
     min_hold: Option<Number>,
+    /// How the run of a job has ended: `succeeded`, `failed`, `stopped`, or `ended` if that is not known. It needs `period`.
+    /// It is also recorded if the lock is lost. Unless `minHold` is 0, the lock stays for as long as the job needs.
+    outcome: Option<String>,
+    /// With the outcome `failed`: the exit code of a command.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 255))]
+    exit_code: Option<Number>,
+    /// With the outcome `stopped`: `lost`, `revoked`, `held_too_long`, or by default `cancelled`.
+    reason: Option<String>,
+    /// With `outcome`: `period` of the acquire.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 5_356_800_000_u64))]
+    period: Option<Number>,
+    /// With `outcome`: `retries` of the acquire.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 10, default = 0))]
+    retries: Option<Number>,
     /// `step` in the last response to an acquire or an extension. With it, a late release can't end a later
     /// acquisition of the uuid.
     #[cfg_attr(feature = "openapi", schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$"))]
@@ -56,6 +71,9 @@ pub struct ReleaseRequest {
 impl ReleaseRequest {
     /// Checks the request against the bounds of its fields.
     pub fn check(self) -> Result<Held, Invalid> {
+        let ending =
+            Ending { outcome: self.outcome, exit_code: self.exit_code, reason: self.reason };
+        let has_min_hold = self.min_hold.is_some();
         let fields = HeldFields {
             key: self.key,
             uuid: self.uuid,
@@ -68,7 +86,12 @@ impl ReleaseRequest {
             acquired: self.acquired,
             extended: self.extended,
         };
-        fields.check()
+        let held = fields.check()?;
+        let Some(outcome) = ending.check()? else { return Ok(held) };
+        let job = check_schedule(self.period, self.retries)?;
+        let job =
+            job.ok_or_else(|| Invalid::new("outcome needs period: send that of the acquire"))?;
+        held.ending_run(RunEnd { job, outcome }, has_min_hold)
     }
 }
 

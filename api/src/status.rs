@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::fields::{MAX_KEY_BYTES, check_length};
 use crate::holders::Leftover;
 use crate::invalid::Invalid;
+use crate::job::LastRun;
 use crate::millis::{millis, millis_up};
 
 /// A request for the state of a lock.
@@ -87,6 +88,10 @@ pub struct StatusResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub warning: Option<String>,
+    /// Only for a job with a `period` whose last run is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = LastRun, required = false))]
+    pub last_run: Option<LastRun>,
 }
 
 impl From<LockStatus> for StatusResponse {
@@ -110,6 +115,7 @@ impl From<LockStatus> for StatusResponse {
         Self {
             paused_for,
             warning: paused_for.map(warning),
+            last_run: status.last_run.map(Into::into),
             locked: holder.is_some(),
             finished: holder.is_some_and(|holder| holder.finished),
             revoked: holder.is_some_and(|holder| holder.is_revoked),

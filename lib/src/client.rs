@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | `inspect` | `Inspector` | status, lists, revocations and releases by force |
 //! | `guard` | `Renewer` | guards, with their renewals and conversions |
+//! | `job` | `Jobs` | the runs of scheduled jobs, and their records |
 //! | `acquire` | `Acquirer` | the entrance of each request, and requests for several keys |
 //! | `hold` | `Holds`, `Keeper` | extensions and releases |
 //! | `wait` | `Waiters` | the retries of a request, and the queue of each contended lock |
@@ -23,6 +24,7 @@ pub(crate) mod guard;
 mod heal;
 pub(crate) mod hold;
 pub(crate) mod inspect;
+pub(crate) mod job;
 pub(crate) mod spec;
 mod wait;
 
@@ -38,6 +40,7 @@ use self::guard::Renewer;
 use self::heal::Healer;
 use self::hold::Holds;
 use self::inspect::Inspector;
+use self::job::Jobs;
 use self::wait::Waiters;
 use crate::node::Purpose;
 use crate::protocol::op::Op;
@@ -51,6 +54,7 @@ pub(crate) struct Client {
     waiters: PerGroup<Waiters>,
     pub(crate) holds: Holds,
     pub(crate) acquirer: Acquirer,
+    pub(crate) jobs: Jobs,
     pub(crate) renewer: Arc<Renewer>,
     pub(crate) inspector: Inspector,
 }
@@ -62,9 +66,11 @@ impl Client {
         let healers = waiters.map(|waiters| Arc::clone(&waiters.proposer.healer));
         let holds = Holds::new(&waiters);
         let acquirer = Acquirer::new(waiters.clone(), holds.clone());
-        let renewer = Renewer::new(Arc::clone(groups.first()), acquirer.clone(), holds.clone());
+        let jobs = Jobs::new(groups.clone(), acquirer.clone());
+        let renewer =
+            Renewer::new(Arc::clone(groups.first()), acquirer.clone(), holds.clone(), jobs.clone());
         let inspector = Inspector::new(groups.clone(), holds.clone());
-        Arc::new(Self { groups, healers, waiters, holds, acquirer, renewer, inspector })
+        Arc::new(Self { groups, healers, waiters, holds, acquirer, jobs, renewer, inspector })
     }
 
     /// The first group. It serves for what all groups share: the settings, the clock and the names.

@@ -10,7 +10,7 @@ pub use crate::client::acquire::Tentative;
 pub use crate::client::guard::LossCause;
 pub use crate::client::inspect::pause::Pause;
 pub use crate::client::inspect::presence::Presence;
-pub use crate::client::spec::{CallState, Locks, Minimum, Spec, Wait};
+pub use crate::client::spec::{CallState, Locks, Minimum, Spec, Wait, schedule};
 pub use crate::cluster::placement::{Placement, Primary};
 pub use crate::cluster::status::{NodeStatus, is_ready};
 pub use crate::cluster::upgrade::{FORMAT, NEWEST_FORMAT};
@@ -24,6 +24,7 @@ pub use crate::names::MAX_OWNER_BYTES;
 pub use crate::node::redis::server::clients::Connected;
 pub use crate::node::redis::{DataNode, not_initialised};
 pub use crate::observer::health::{ClusterMonitor, NodeHealth};
+pub use crate::protocol::job::{AskAgain, MAX_JOB_RETRIES, MAX_PERIOD, MIN_PERIOD, Schedule};
 pub use crate::protocol::members::admission::ServerFacts;
 pub use crate::protocol::members::marker::{
     DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE, NotVoting,

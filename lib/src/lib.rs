@@ -41,7 +41,7 @@ pub use deadpool_redis;
 pub use redis;
 
 #[doc(inline)]
-pub use crate::api::sync::{Mutex, RwLock, Semaphore};
+pub use crate::api::sync::{Job, Mutex, RwLock, Semaphore};
 pub use crate::api::{Redlock, RedlockBuilder, blocking, sync};
 pub use crate::client::grant::Grant;
 pub use crate::client::grant::lock_ref::LockRef;
@@ -57,6 +57,7 @@ pub use crate::observe::observer;
 #[cfg(feature = "tracing")]
 pub use crate::observe::tracing;
 pub use crate::protocol::hold::receipt::Receipt;
+pub use crate::protocol::job::{RunOutcome, StopReason};
 pub use crate::protocol::token::FencingToken;
 pub use crate::protocol::validity::LossReason;
 
@@ -73,6 +74,7 @@ pub mod operator {
     pub use crate::client::inspect::survey::{Leftover, ListedHolder};
     pub use crate::protocol::inspect::survey::{Acquisition, ListedKind};
     pub use crate::protocol::members::marker::Cause;
+    pub use crate::protocol::stored::run::LastRun;
 }
 
 /// Compiles the example of the repository's README.

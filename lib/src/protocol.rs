@@ -16,6 +16,7 @@ pub(crate) mod confirmation;
 pub(crate) mod heal;
 pub(crate) mod hold;
 pub(crate) mod inspect;
+pub(crate) mod job;
 pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod node_state;

@@ -22,11 +22,11 @@ pub(crate) mod waiting;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE};
-use everlock_api::{AcquireResponse, StatusResponse, millis, millis_up};
+use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE, Schedule};
+use everlock::{Redlock, StopReason};
+use everlock_api::{AcquireResponse, RunEnd, StatusResponse, millis, millis_up};
 use serde_json::{Value, json};
 
 pub(crate) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
@@ -71,6 +71,8 @@ pub(crate) struct Options {
     /// Whether this process renews the lock, and relies on the validity of the grant.
     pub(crate) is_renewed: bool,
     pub(crate) min_hold: Duration,
+    /// The schedule, if the lock is that of a job.
+    pub(crate) job: Option<Schedule>,
     /// How long to wait while another owner holds the lock.
     pub(crate) wait: Duration,
     pub(crate) retry: RetryArgs,
@@ -111,6 +113,11 @@ impl RetryArgs {
     pub(crate) fn patience(&self) -> Duration {
         self.patience.unwrap_or(DEFAULT_PATIENCE)
     }
+
+    /// Sets the patience of a job, unless the user has chosen one.
+    pub(crate) fn follow(&mut self, job: Schedule) {
+        self.patience.get_or_insert_with(|| job.patience());
+    }
 }
 
 impl Options {
@@ -135,8 +142,16 @@ impl Options {
         if !self.min_hold.is_zero() {
             body["minHold"] = json!(millis_up(self.min_hold));
         }
+        if let Some(job) = self.job {
+            add_schedule(&mut body, job);
+            body["standby"] = json!(lock.owner.is_standby.get());
+        }
         body
     }
+}
+
+fn add_schedule(body: &mut Value, job: Schedule) {
+    (body["period"], body["retries"]) = (json!(millis(job.period())), json!(job.retries()));
 }
 
 #[derive(Debug)]
@@ -172,6 +187,20 @@ impl LockClient {
     /// Acquires the lock. If the future is dropped, the lock may be held: call [`LockClient::abandon`].
     /// Later requests name its step.
     pub(crate) async fn acquire(&self, options: &Options) -> Result<Acquired> {
+        loop {
+            let failure = match self.acquire_once(options).await {
+                Err(failure) if options.job.is_some() => failure,
+                acquired => return acquired,
+            };
+            // The run that is in the way may need a retry.
+            let Some(after) = failure.0["askAgainIn"].as_u64() else { return Err(failure) };
+            self.lock.owner.is_standby.set(failure.0["standby"] == true);
+            tokio::time::sleep(Duration::from_millis(after)).await;
+        }
+    }
+
+    /// One wait for the lock, with all the requests that it takes.
+    async fn acquire_once(&self, options: &Options) -> Result<Acquired> {
         let (lock, started) = (&self.lock, SystemClock.now());
         let elapsed = || SystemClock.now().saturating_since(started);
         let mut policy = match &self.backend {
@@ -273,14 +302,15 @@ impl LockClient {
     }
 
     pub(crate) async fn release(&self) -> Result<()> {
-        self.finish(Duration::ZERO).await
+        self.finish(Duration::ZERO, None).await
     }
 
-    /// Releases the lock, which stays for the rest of the minimum hold in [`Acquired`].
-    pub(crate) async fn finish(&self, min_hold: Duration) -> Result<()> {
+    /// Releases the lock, which stays for the rest of a minimum hold that the nodes keep. If it is that of a job, the end
+    /// of its `run` is recorded first.
+    pub(crate) async fn finish(&self, min_hold: Duration, run: Option<RunEnd>) -> Result<()> {
         match &self.backend {
-            Backend::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold).await,
-            Backend::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
+            Backend::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold, run).await,
+            Backend::Proxy(proxy) => proxy.release(&self.lock, min_hold, run).await,
         }
     }
 
@@ -348,6 +378,19 @@ impl Lock {
         let mut body = self.request();
         if !min_hold.is_zero() {
             body["minHold"] = json!(millis(min_hold));
+        }
+        body
+    }
+
+    /// The body of a release.
+    fn release_request(&self, min_hold: Duration, run: Option<RunEnd>) -> Value {
+        let mut body = self.request_with(min_hold);
+        if let Some(RunEnd { job, outcome }) = run {
+            add_schedule(&mut body, job);
+            body["minHold"] = json!(millis(min_hold));
+            body["outcome"] = json!(outcome.name());
+            body["exitCode"] = json!(outcome.exit_code());
+            body["reason"] = json!(outcome.reason().map(StopReason::name));
         }
         body
     }

@@ -4,19 +4,21 @@
 
 use std::time::Duration;
 
+use everlock::internal::prelude::*;
 use everlock::internal::{
-    Caller, DEFAULT_LEASE, KindOptions, LONGEST_MAX_LEASE, MAX_DELAY, MAX_MIN_HOLD,
+    AskAgain, Caller, DEFAULT_LEASE, KindOptions, LONGEST_MAX_LEASE, MAX_DELAY, MAX_MIN_HOLD,
     MAX_OWNER_BYTES, MAX_PERMITS, MAX_RETRIES, MIN_LEASE, Minimum, QueuePlace, SHORTEST_DELAY,
-    Spec, Wait,
+    Schedule, Spec, Tentative, Wait,
 };
 use everlock::protocol::Step;
-use everlock::{Error, OwnerId};
+use everlock::{Error, OwnerId, Redlock, Resource};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
 use crate::fields::{MAX_KEY_BYTES, check_also, check_length, check_step, integer, lease_time};
 use crate::invalid::Invalid;
+use crate::job::check_schedule;
 use crate::millis::millis;
 
 /// Time for the attempts themselves, in addition to the delays between them.
@@ -101,6 +103,18 @@ pub struct AcquireRequest {
     /// same `minHold`. If the response has no `config.minHold`, the lease was raised to this time instead.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0))]
     min_hold: Option<Number>,
+    /// Makes the lock that of a job which each machine starts once in this many milliseconds. The request is refused if a
+    /// run began less than half of this time ago, or is still going. It makes one attempt, and is for one plain lock without
+    /// `minHold`. A grant without `config.period` is from a proxy that ignores this field. The shortest period is 1000. With 0,
+    /// the run is only recorded, and `wait` and `minHold` apply as usual.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 5_356_800_000_u64))]
+    period: Option<Number>,
+    /// With `period`: how often other machines may repeat a run that has not succeeded. A refusal may then have `askAgainIn`.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 10, default = 0))]
+    retries: Option<Number>,
+    /// With `retries`: `standby` of the last refusal. Such a request can only repeat a run, and never begins a period.
+    #[cfg_attr(feature = "openapi", schema(default = false))]
+    standby: Option<bool>,
     /// With `fifo`: if the wait ends, keep the place in the queue for three seconds, and return it as `place`.
     #[cfg_attr(feature = "openapi", schema(default = false))]
     keep_place: Option<bool>,
@@ -149,6 +163,34 @@ impl AcquireRequest {
         self.checked([max_wait, max_lease, renewal_lease], is_conversion)
     }
 
+    /// The schedule, if the request is that of a job.
+    pub fn job(&self) -> Result<Option<Schedule>, Invalid> {
+        let job = check_schedule(self.period.clone(), self.retries.clone())?;
+        let is_scheduled = job != Some(Schedule::UNKNOWN);
+        let is_positive = |given: &Option<Number>| {
+            is_scheduled && given.as_ref().and_then(Number::as_f64) > Some(0.0)
+        };
+        let others = [
+            ("wait", is_positive(&self.wait)),
+            ("retryAttempts", is_positive(&self.retry_attempts)),
+            ("minHold", is_positive(&self.min_hold)),
+            ("permits", self.permits.is_some()),
+            ("also", self.also.as_ref().is_some_and(|also| !also.is_empty())),
+            ("fifo", self.fifo == Some(true)),
+            ("shared", self.shared == Some(true)),
+            ("exclusive", self.exclusive == Some(true)),
+            ("upgradable", self.upgradable == Some(true)),
+            ("upgrade", self.upgrade == Some(true)),
+            ("downgrade", self.downgrade == Some(true)),
+        ];
+        match others.into_iter().find(|(_, is_set)| *is_set && job.is_some()) {
+            Some((field, _)) => {
+                Err(Invalid::new(format!("period can't be combined with {field}: leave that out")))
+            }
+            None => Ok(job),
+        }
+    }
+
     fn checked(
         self,
         [max_wait, max_lease, renewal_lease]: [Duration; 3],
@@ -156,9 +198,12 @@ impl AcquireRequest {
     ) -> Result<(AcquireConfig, Spec), Invalid> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
+        let job = self.job()?;
+        let scheduled = job.filter(|job| *job != Schedule::UNKNOWN);
         let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
         let with_max_wait = |invalid| Invalid { max_wait: Some(millis(max_wait)), ..invalid };
         let wait = integer("wait", self.wait, 0..=millis(max_wait)).map_err(with_max_wait)?;
+        let wait = scheduled.map_or(wait, |_| Some(0));
         let retries = integer("retryAttempts", self.retry_attempts, 0..=MAX_RETRIES.into())?;
         let delays = 0..=millis(MAX_DELAY);
         let delay = integer("retryDelay", self.retry_delay, delays.clone())?;
@@ -196,6 +241,10 @@ impl AcquireRequest {
         let precedence = check_precedence(self.keep_precedence, self.precedence.as_deref())?;
         let mut config = AcquireConfig {
             min_hold: None,
+            period: job.map(|job| millis(job.period())),
+            retries: job.map(Schedule::retries).filter(|retries| *retries > 0),
+            job,
+            is_standby: self.standby == Some(true),
             is_renewed: false,
             step: check_step(self.step.as_deref(), self.acquired, self.extended)?
                 .filter(|_| upgrade || downgrade),
@@ -219,7 +268,10 @@ impl AcquireRequest {
         if upgrade && self.min_hold.is_some() {
             return Err(Invalid::new("minHold can't be combined with upgrade"));
         }
-        let may_stay_for_lease = config.add_min_hold(self.min_hold, max_lease)?;
+        let may_stay_for_lease = config.add_min_hold(
+            scheduled.map_or(self.min_hold, |job| Some(millis(job.min_hold()).into())),
+            max_lease,
+        )?;
         let leases = millis(MIN_LEASE)..=millis(LONGEST_MAX_LEASE);
         let lease_up_to = integer("leaseUpTo", self.lease_up_to, leases)?;
         if let Some(most) = lease_up_to.filter(|_| !may_stay_for_lease) {
@@ -317,6 +369,20 @@ pub struct AcquireConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub min_hold: Option<u64>,
+    /// In milliseconds; needed to release the lock with an `outcome`. Only if it was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub period: Option<u64>,
+    /// Needed like `period`. Only if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    retries: Option<u32>,
+    #[serde(skip)]
+    #[cfg_attr(feature = "openapi", schema(ignore))]
+    pub job: Option<Schedule>,
+    #[serde(skip)]
+    #[cfg_attr(feature = "openapi", schema(ignore))]
+    is_standby: bool,
     #[serde(skip)]
     #[cfg_attr(feature = "openapi", schema(ignore))]
     pub place: Option<QueuePlace>,
@@ -330,6 +396,27 @@ pub struct AcquireConfig {
 }
 
 impl AcquireConfig {
+    /// Begins the run of a job under its lock. Other locks pass at once. After an error, the lock must be dropped.
+    pub async fn begin_run(&self, redlock: &Redlock, lock: &Tentative) -> Result<(), Error> {
+        let Some(job) = self.job else { return Ok(()) };
+        redlock.begin_run(lock, job, self.is_standby, Duration::from_millis(self.lease)).await
+    }
+
+    /// Whether the caller should ask again for the job with this name after this error. If the nodes can't tell, their
+    /// error replaces it.
+    pub async fn ask_again(
+        &self,
+        redlock: &Redlock,
+        name: &Resource,
+        error: &mut Error,
+    ) -> Option<AskAgain> {
+        let job = self.job.filter(|_| matches!(error, Error::Contended { .. }))?;
+        redlock.ask_again(name, job, self.is_standby).await.unwrap_or_else(|outage| {
+            *error = outage;
+            None
+        })
+    }
+
     /// Adds the minimum hold. If the nodes can't keep it, the lease covers it, and this returns `true`.
     fn add_min_hold(&mut self, given: Option<Number>, max_lease: u64) -> Result<bool, Invalid> {
         if self.permits.is_some() || self.exclusive {

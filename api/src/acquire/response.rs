@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use everlock::internal::QueuePlace;
 use everlock::internal::prelude::*;
+use everlock::internal::{AskAgain, QueuePlace};
 use everlock::{Error, Grant, Redlock, Resource};
 use serde::{Deserialize, Serialize};
 
@@ -115,6 +115,15 @@ pub struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub precedence: Option<String>,
+    /// With `contended` and `retries`, if the run in the way may need a retry: send the request again after this many
+    /// milliseconds. Without it, the job is skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub ask_again_in: Option<u64>,
+    /// With `askAgainIn`: send it with that request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub standby: Option<bool>,
 }
 
 impl AcquireResponse {
@@ -174,5 +183,12 @@ impl AcquireResponse {
             position,
             ..Self::default()
         }
+    }
+
+    /// Tells the caller of a job whether to ask again.
+    #[must_use]
+    pub fn with_next(self, next: Option<AskAgain>) -> Self {
+        let (ask_again_in, standby) = next.map(|it| (millis(it.after), it.is_standby)).unzip();
+        Self { ask_again_in, standby, ..self }
     }
 }

@@ -26,6 +26,7 @@
 
 mod guard;
 mod handles;
+mod job;
 
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ pub use self::guard::{
     MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard, SemaphorePermit,
 };
 pub use self::handles::{Mutex, RwLock, Semaphore};
+pub use self::job::{Job, Run};
 use super::sync::handle::Handle;
 use crate::client::inspect::status::LockStatus;
 use crate::error::Error;
@@ -66,6 +68,14 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         Semaphore { handle: Handle::new(&self.0.client.renewer, name), permits }
+    }
+
+    /// Like [`crate::Redlock::job`].
+    pub fn job<R>(&self, name: R, period: Duration) -> Job
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        Job { handle: Handle::new(&self.0.client.renewer, name).with_period(period) }
     }
 
     /// Like [`crate::Redlock::status`].

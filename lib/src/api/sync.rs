@@ -1,4 +1,4 @@
-//! Named locks with the methods of `tokio::sync`: [`Mutex`], [`RwLock`] and [`Semaphore`].
+//! Named locks with the methods of `tokio::sync`: [`Mutex`], [`RwLock`] and [`Semaphore`], and the [`Job`] of a scheduler.
 //!
 //! A *handle* is a client, the name of a lock, and its settings. Creating or cloning one sends nothing to the nodes.
 //! All handles with the same name are the same lock, in any process. They contain no data: they guard something
@@ -46,6 +46,7 @@
 
 mod guard;
 pub(crate) mod handle;
+mod job;
 mod mutex;
 mod rw_lock;
 mod semaphore;
@@ -53,6 +54,7 @@ mod semaphore;
 pub use self::guard::{
     MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard, SemaphorePermit,
 };
+pub use self::job::{Job, Run};
 pub use self::mutex::Mutex;
 pub use self::rw_lock::RwLock;
 pub use self::semaphore::Semaphore;

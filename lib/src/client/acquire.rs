@@ -73,6 +73,15 @@ impl Acquirer {
         result
     }
 
+    /// Acquires a whole lock by its key, for a job whose own request has passed [`Self::enter`].
+    pub(crate) async fn enter_for_job(
+        &self,
+        key: Resource,
+        spec: Box<Spec>,
+    ) -> Result<Tentative, Error> {
+        self.acquire_key((key.clone(), key), spec, CallState::default()).await.map(Tentative::from)
+    }
+
     /// Fails if [`Self::enter`] would refuse the request without asking the nodes.
     pub(crate) fn check(&self, locks: &Locks, spec: &Spec) -> Result<(), Error> {
         self.with_keys(locks.clone(), spec).map(drop)

@@ -8,6 +8,7 @@ mod holding;
 mod last_release;
 mod owners;
 mod renewal;
+mod run;
 mod tenure;
 mod time_limit;
 mod with_lock;
@@ -20,10 +21,12 @@ pub use self::convert::UpgradeError;
 pub use self::held::{Held, LossCause};
 use self::holding::Holding;
 use self::owners::Owners;
+use self::run::Run;
 pub use self::with_lock::Outcome;
 use super::acquire::Acquirer;
 use super::group::Group;
 use super::hold::Holds;
+use super::job::Jobs;
 use super::spec::{CallState, Locks, Spec};
 use crate::config::QueuePlace;
 use crate::error::Error;
@@ -71,6 +74,8 @@ pub struct Guard {
     may_upgrade: bool,
     /// `None` if the client has no hook for events.
     stopwatch: Option<Box<Stopwatch>>,
+    /// The run of a job, until its end is recorded.
+    run: Option<Box<Run>>,
 }
 
 impl Guard {
@@ -86,8 +91,9 @@ impl Guard {
     /// [`min_hold`](crate::AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
     /// continues in the background.
     pub async fn release(mut self) -> Result<(), Error> {
+        let kept = if self.run.is_some() { Box::pin(self.end_run()).await } else { None };
         self.end_hold();
-        let released = self.hold.release().await;
+        let released = self.hold.release(kept).await;
         if let (Some(stopwatch), Err(error)) = (&mut self.stopwatch, &released) {
             stopwatch.stop(error.shows_loss());
         }
@@ -122,6 +128,7 @@ impl Deref for Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
+        self.end_run_in_background();
         self.end_hold();
         self.hold.abandon();
         self.hold.renewer.owners.remove(&self.hold, &self.held.grant);
@@ -134,14 +141,20 @@ pub(crate) struct Renewer {
     pub(crate) group: Arc<Group>,
     acquirer: Acquirer,
     holds: Holds,
+    jobs: Jobs,
     alarms: Arc<Alarms>,
     owners: Owners,
 }
 
 impl Renewer {
-    pub(crate) fn new(group: Arc<Group>, acquirer: Acquirer, holds: Holds) -> Arc<Self> {
+    pub(crate) fn new(
+        group: Arc<Group>,
+        acquirer: Acquirer,
+        holds: Holds,
+        jobs: Jobs,
+    ) -> Arc<Self> {
         let alarms = Alarms::new(&group.clock, &group.background);
-        Arc::new(Self { group, acquirer, holds, alarms, owners: Owners::default() })
+        Arc::new(Self { group, acquirer, holds, jobs, alarms, owners: Owners::default() })
     }
 
     /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
@@ -178,14 +191,20 @@ impl Renewer {
         }
         let claim = self.owners.claim(locks.names(), &spec);
         let state = CallState { place, ..CallState::default() };
-        let grant = self.acquirer.enter(locks, spec, state).await.map_err(refused)?.take();
+        let run = spec.job.map(|job| Box::new(Run::new(job)));
+        let acquired = match spec.job {
+            Some(job) => Box::pin(self.jobs.start(locks, spec, job)).await,
+            None => self.acquirer.enter(locks, spec, state).await,
+        };
+        let grant = acquired.map_err(refused)?.take();
         tenure.follow_default(self);
         let (hold, first) = Holding::begin(self, grant, tenure);
         if !claim.grant(&hold, &first.grant) {
             hold.leave_to_successor();
             return Err(refused(Error::Lost));
         }
-        let mut guard = Guard { hold, held: first, may_upgrade: tenure.is_upgradable, stopwatch };
+        let mut guard =
+            Guard { hold, held: first, may_upgrade: tenure.is_upgradable, stopwatch, run };
         if let Some(stopwatch) = &mut guard.stopwatch {
             stopwatch.acquired(guard.held.token());
         }

@@ -20,6 +20,7 @@ use crate::config::{Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MIN_LEASE, check_want};
 use crate::environment::Environment;
 use crate::error::{ConfigError, Error};
 use crate::names::{InvalidName, OwnerId, Resource, bounded};
+use crate::protocol::job::{MAX_JOB_RETRIES, MAX_PERIOD, MIN_PERIOD, Schedule};
 use crate::protocol::quorum::adoption::Adoption;
 use crate::protocol::want::Want;
 
@@ -44,6 +45,8 @@ pub struct Spec {
     pub min_validity: Duration,
     /// The minimum hold.
     pub minimum: Minimum,
+    /// Makes the request of a guard that of a scheduled job, which has its own minimum hold and its own way to wait.
+    pub job: Option<Schedule>,
     /// How long a guard renews the lock.
     pub max_hold: Option<Duration>,
     /// The time after which the lock of a guard ends. It is checked when the request becomes that of a guard.
@@ -111,6 +114,7 @@ impl Spec {
             has_default_lease: true,
             min_validity: Duration::ZERO,
             minimum: Minimum::None,
+            job: None,
             max_hold: None,
             time_limit: None,
             is_renewed: true,
@@ -137,6 +141,9 @@ impl Spec {
     /// one that is out of its bounds. Without the box, each future on the way to the nodes would have a copy.
     pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Box<Self>, Error> {
         self.check_note()?;
+        if let Some(job) = self.job.filter(|job| *job != Schedule::UNKNOWN) {
+            self.follow_schedule(job)?;
+        }
         ConfigError::check("min_hold", self.minimum.time(), Duration::ZERO..=MAX_MIN_HOLD)?;
         if self.has_default_lease {
             self.lease = self.lease.min(max_lease);
@@ -146,6 +153,16 @@ impl Spec {
         check_want(self.want)?;
         self.check_min_validity()?;
         Ok(Box::new(self))
+    }
+
+    /// Makes it one attempt, with the job's minimum hold.
+    fn follow_schedule(&mut self, job: Schedule) -> Result<(), ConfigError> {
+        if !self.is_plain() || self.fifo || self.minimum != Minimum::None {
+            let bounds = "no value with min_hold, fifo, exclusive, shared or permits";
+            return Err(ConfigError::out_of_bounds("period", &"set", bounds));
+        }
+        (self.minimum, self.wait) = (Minimum::of(job.min_hold()), Wait::up_to(Duration::ZERO));
+        Ok(())
     }
 
     fn check_min_validity(&self) -> Result<(), ConfigError> {
@@ -204,6 +221,13 @@ impl Spec {
     pub(super) const fn renews(&self) -> Option<u64> {
         if let Role::Part { renews, .. } = self.role { renews } else { None }
     }
+}
+
+/// The schedule of a job. Fails if a value is out of its bounds.
+pub fn schedule(period: Duration, retries: u32) -> Result<Schedule, ConfigError> {
+    ConfigError::check("period", period, MIN_PERIOD..=MAX_PERIOD)?;
+    ConfigError::check_number("retries", retries, 0..=MAX_JOB_RETRIES)?;
+    Ok(Schedule { period, retries })
 }
 
 impl From<Vec<Resource>> for Locks {

@@ -27,6 +27,7 @@ use crate::node::redis::DataNode;
 use crate::node::redis::server::clients::Connected;
 use crate::protocol::hold::receipt::Receipt;
 use crate::protocol::inspect::survey::Acquisition;
+use crate::protocol::job::{AskAgain, RunOutcome, Schedule};
 use crate::protocol::step::Step;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
@@ -74,6 +75,7 @@ methods! {
     GuardInternal for Guard;
     fn lease(self: &Self) -> Duration;
     fn undo(self: Self);
+    fn finish(self: Self, outcome: RunOutcome) -> impl Future<Output = Result<(), Error>>;
     fn become_writer(self: &mut Self, max_wait: Duration) -> impl Future<Output = Result<(), Error>>;
 }
 
@@ -117,6 +119,12 @@ methods! {
     fn acquire_guard(self: &Self, locks: Locks, spec: Spec) -> impl Future<Output = Result<Guard, Error>>;
     fn acquire_guard_in(self: &Self, locks: Locks, spec: Spec, place: Option<QueuePlace>)
         -> impl Future<Output = Result<Guard, Error>>;
+    fn begin_run(self: &Self, lock: &Tentative, job: Schedule, is_standby: bool, lease: Duration)
+        -> impl Future<Output = Result<(), Error>>;
+    fn ask_again(self: &Self, name: &Resource, job: Schedule, is_standby: bool)
+        -> impl Future<Output = Result<Option<AskAgain>, Error>>;
+    fn end_run(self: &Self, lock: (&Resource, &OwnerId), job: Schedule, outcome: RunOutcome, within: Duration)
+        -> impl Future<Output = Result<bool, Error>>;
     fn release_in_background(self: &Self, grant: &Grant);
     fn release_step(self: &Self, held: LockRef)
         -> impl Future<Output = Result<(Released, Option<Step>), Error>>;

@@ -236,6 +236,11 @@ impl NodeState {
                 let owner = OwnerId::unchecked(revocation::OWNER);
                 self.copy(reading, lock, Lock { entry, owner, expires: now.plus(*life) })
             }
+            Op::RecordRun { version, started, text, life, .. } => {
+                let entry = Entry::Held { number: *version, since: *started };
+                let owner = OwnerId::unchecked(text);
+                self.record_run(reading, lock, &Lock { entry, owner, expires: now.plus(*life) })
+            }
             Op::Release { owner, up_to, tombstone, .. } => {
                 self.release(reading, lock, owner, *up_to, *tombstone)
             }
@@ -389,6 +394,19 @@ impl NodeState {
             copy.expires = copy.expires.max(lock.expires);
         }
         self.set(resource, copy.entry, &copy.owner, copy.expires);
+        Vote::Granted
+    }
+
+    /// Stores the record of a run by the rules of `record_run.lua`.
+    fn record_run(&mut self, reading: &Reading<'_>, key: &Resource, record: &Lock) -> Vote {
+        if reading.marker.is_none_or(|stored| stored.recovery.is_none()) {
+            return Vote::Absent;
+        }
+        let present = self.lock(key, reading.time);
+        if present.is_some_and(|present| present.entry.number() >= record.entry.number()) {
+            return Vote::Exists;
+        }
+        self.set(key, record.entry, &record.owner, record.expires);
         Vote::Granted
     }
 

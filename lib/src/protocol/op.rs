@@ -90,6 +90,8 @@ pub enum Op {
     RecordStep { lock: Resource, number: u64 },
     /// Stores a revocation under its `key`: `repair.lua`. `revoked.lua` reads it.
     Revoke { key: Resource, number: u64, acquired_at: u64, life: Duration },
+    /// Stores the record of a job's last run under its `key`, unless the node has a later version: `record_run.lua`.
+    RecordRun { key: Resource, version: u64, started: u64, text: Arc<str>, life: Duration },
 
     /// Takes an entry of a shared lock, and fences the token: `share.lua`.
     AcquireShare {
@@ -182,6 +184,7 @@ impl Op {
             | Self::Inspect { lock }
             | Self::RecordStep { lock, .. }
             | Self::Revoke { key: lock, .. }
+            | Self::RecordRun { key: lock, .. }
             | Self::StoreTombstone { key: lock, .. }
             | Self::AcquireShare { lock, .. }
             | Self::ExtendShare { lock, .. }
@@ -227,6 +230,7 @@ impl Op {
             Self::RenewTicket { .. } | Self::SetReservation { .. } => "renew_ticket",
             Self::LeaveQueue { .. } | Self::RemoveReservation { .. } => "leave_queue",
             Self::CountQueue { .. } | Self::CountReservations { .. } => "queue",
+            Self::RecordRun { .. } => "record_run",
             Self::Ping => "ping",
         }
     }
@@ -281,6 +285,7 @@ impl Op {
                 Self::Copy { .. }
                     | Self::CopyShare { .. }
                     | Self::Revoke { .. }
+                    | Self::RecordRun { .. }
                     | Self::DeleteStale { .. }
                     | Self::DeleteOvertaken { .. }
             )

@@ -17,6 +17,7 @@ mod dropped_guards;
 pub(crate) mod ending;
 mod events;
 pub(crate) mod handles;
+mod jobs;
 pub(crate) mod leftovers;
 pub(crate) mod loss_handlers;
 pub(crate) mod losses;

@@ -159,7 +159,7 @@ fn nothing_is_hidden_or_deprecated() {
 /// No part can reach all others through `Client`. Only the builder makes a `Redlock`.
 #[test]
 fn each_part_of_the_client_uses_only_those_below_it() {
-    let order = "spec grant group heal attempt wait hold acquire guard inspect";
+    let order = "spec grant group heal attempt wait hold acquire job guard inspect";
     let wrong = imports::out_of_order(&files("src", "rs"), "client", order);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     absent("src/client", "Redlock", "");

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use everlock::clock::Moment;
 use everlock::internal::prelude::*;
-use everlock::internal::{AttemptCounter, CallState, LONGEST_MAX_LEASE, Tentative, Want};
+use everlock::internal::{AttemptCounter, CallState, LONGEST_MAX_LEASE, Want};
 use everlock::observer::{Event, Observer};
 use everlock::protocol::{Report, Step};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource};
-use everlock_api::{AcquireRequest, AcquireResponse, millis, receipt};
+use everlock_api::{AcquireRequest, AcquireResponse, RunEnd, millis, receipt};
 use serde_json::Map;
 
 use super::releasing::follow_steps;
@@ -22,6 +22,8 @@ use crate::terminal::output::print_stderr;
 /// How long to wait for the other nodes after a quorum has responded. A node that does not respond must
 /// not delay the exit. A lock that remains there ends with its lease.
 const FINISH_WITHIN: Duration = Duration::from_millis(200);
+/// The longest time for which the success of a job with retries waits for the nodes to keep its lock.
+const KEEP_WITHIN: Duration = Duration::from_secs(5);
 /// The longest time by which a rebuild delays the exit.
 pub(super) const REBUILD_WITHIN: Duration = Duration::from_secs(3);
 
@@ -55,7 +57,10 @@ pub(super) async fn acquire(
     let names = lock.keys().map(Resource::new).collect::<std::result::Result<Vec<_>, _>>();
     let locks = names.map_err(Error::from)?.into();
     let state = CallState::new(AttemptCounter::default(), config.place.clone());
-    let acquired = redlock.acquire_tentatively(locks, spec, state).await.map(Tentative::take);
+    let acquired = match redlock.acquire_tentatively(locks, spec, state).await {
+        Ok(locks) => config.begin_run(redlock, &locks).await.map(|()| locks.take()),
+        Err(error) => Err(error),
+    };
     match acquired {
         Ok(grant) => {
             let prefix = (!lock.also.is_empty()).then_some(0);
@@ -72,9 +77,12 @@ pub(super) async fn acquire(
                 valid_until: grant.valid_until(),
             })
         }
-        Err(error) => {
+        Err(mut error) => {
             finish(redlock).await;
-            Err(error.into())
+            let next = config.ask_again(redlock, &name(&lock.key)?, &mut error).await;
+            Err(next.into_iter().fold(error.into(), |failure: Failure, next| {
+                failure.with("askAgainIn", millis(next.after)).with("standby", next.is_standby)
+            }))
         }
     }
 }
@@ -101,13 +109,25 @@ pub(super) async fn extend_by(redlock: &Redlock, lock: &Lock, by: Duration) -> R
 }
 
 /// Releases the lock, and then what a minority of the nodes has kept of it.
-pub(super) async fn release(redlock: &Redlock, lock: &Lock, min_hold: Duration) -> Result<()> {
+pub(super) async fn release(
+    redlock: &Redlock,
+    lock: &Lock,
+    min_hold: Duration,
+    run: Option<RunEnd>,
+) -> Result<()> {
     let (first, held) = (named(lock)?, held(lock)?);
+    let is_kept = match run {
+        Some(RunEnd { job, outcome }) => {
+            let of = (&name(&lock.key)?, &lock.owner.uuid);
+            redlock.end_run(of, job, outcome, KEEP_WITHIN).await.unwrap_or(false)
+        }
+        None => true,
+    };
     let released = follow_steps(async |step| {
         let held = step.map_or_else(|| first.clone(), |step| held.clone().after(&step));
         match redlock.release_step(held.min_hold(min_hold)).await {
             Ok((released, rest)) => {
-                lock.owner.has_lost_minimum.set(released.min_hold_lost);
+                lock.owner.has_lost_minimum.set(released.min_hold_lost || !is_kept);
                 (Ok(()), rest)
             }
             Err(error) => (Err(error.into()), None),
@@ -123,14 +143,17 @@ pub(super) async fn finish(redlock: &Redlock) {
     redlock.drained(FINISH_WITHIN).await;
 }
 
+fn name(key: &str) -> Result<Resource, Error> {
+    Ok(Resource::new(key)?)
+}
+
 /// The lock for the library.
 fn held(lock: &Lock) -> Result<LockRef, Error> {
-    let name = |key: &String| Resource::new(key.as_str()).map_err(Error::from);
     let mut held = LockRef::from((&name(&lock.key)?, &lock.owner.uuid));
     if let Some(permits) = lock.permits {
         held = held.permits(permits);
     }
-    let also = lock.also.iter().map(name);
+    let also = lock.also.iter().map(|key| name(key));
     Ok(held.also(also.collect::<Result<Vec<_>, _>>()?))
 }
 

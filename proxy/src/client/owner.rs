@@ -22,6 +22,8 @@ pub(crate) struct Owner {
     pub(super) receipt: RefCell<Option<String>>,
     /// Whether the end of the job has found its lock gone, so that nothing keeps its minimum hold.
     pub(crate) has_lost_minimum: Cell<bool>,
+    /// Whether it has found a run of its job going, and may only repeat that.
+    pub(super) is_standby: Cell<bool>,
 }
 
 impl Owner {
@@ -33,6 +35,7 @@ impl Owner {
             step: RefCell::new(None),
             receipt: RefCell::new(None),
             has_lost_minimum: Cell::new(false),
+            is_standby: Cell::new(false),
         }
     }
 
@@ -44,6 +47,7 @@ impl Owner {
             step: RefCell::new(step),
             receipt: RefCell::new(None),
             has_lost_minimum: Cell::new(false),
+            is_standby: Cell::new(false),
         }
     }
 

@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock_api::{ReleaseResponse, StatusResponse, millis};
+use everlock_api::{ReleaseResponse, RunEnd, StatusResponse, millis};
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -94,6 +94,11 @@ impl Proxy {
     async fn accept(&self, lock: &Lock, options: &Options, done: Done) -> Result<Acquired> {
         let mut answer: Granted = done.read()?;
         let config = answer.known.config.take().expect("its uuid was checked");
+        if options.job.is_some() && config.period.is_none() {
+            let problem =
+                "the proxy does not know periods: upgrade it, or replace --period by --min-hold";
+            return Err(problem.to_owned().into());
+        }
         let mut valid_until = done.valid_until(answer.known.validity);
         let lease = Duration::from_millis(config.lease);
         let min_hold = Duration::from_millis(config.min_hold.unwrap_or_default());
@@ -152,19 +157,19 @@ impl Proxy {
         extended.map_err(|refused| refused.failure)?.extended()
     }
 
-    pub(super) async fn release(&self, lock: &Lock, min_hold: Duration) -> Result<()> {
-        self.release_within(lock, min_hold, RELEASE_WITHIN).await
+    pub(super) async fn release(
+        &self,
+        lock: &Lock,
+        min_hold: Duration,
+        run: Option<RunEnd>,
+    ) -> Result<()> {
+        self.release_within(lock, lock.release_request(min_hold, run), RELEASE_WITHIN).await
     }
 
     /// Repeats a release while its response has a step. If the user has given the uuid, it does so only once the
     /// lock is free: a later step may be that of a repetition.
-    async fn release_within(
-        &self,
-        lock: &Lock,
-        min_hold: Duration,
-        within: Duration,
-    ) -> Result<()> {
-        let (mut body, until) = (lock.request_with(min_hold), SystemClock.now() + within);
+    async fn release_within(&self, lock: &Lock, mut body: Value, within: Duration) -> Result<()> {
+        let until = SystemClock.now() + within;
         let mut may_be_released = false;
         follow_steps(async |step: Option<String>| {
             if let Some(step) = step {
@@ -220,7 +225,7 @@ impl Proxy {
 
     /// Releases a lock that may have been acquired. Errors are ignored, since it may not have been.
     pub(super) async fn abandon(&self, lock: &Lock) {
-        let _ = self.release_within(lock, Duration::ZERO, ABANDON_WITHIN).await;
+        let _ = self.release_within(lock, lock.request(), ABANDON_WITHIN).await;
     }
 
     /// Retries until the outcome is known. Sets `was_unclear` if an earlier request may have been executed.

@@ -71,6 +71,7 @@ impl AcquireArgs {
             is_renewed: false,
             is_default_lease: self.lease.is_none(),
             min_hold: Duration::ZERO,
+            job: None,
             wait: self.wait,
             retry: self.retry,
         };

@@ -25,6 +25,9 @@ pub(super) const LIST_AFTER: &str = "\
 Locks with waiters are first, and then those that have been held longest. WAITERS is a lower bound:
 each request with --fifo counts, and of the others one for each proxy or process.
 
+For a job with --period, KIND is the outcome of its run. `everlock status KEY` also shows that after the
+lock has ended.
+
 The kinds `leftover` and `placeholder` are values that some nodes have, and no holder. They keep these
 nodes from granting the lock. `everlock release KEY --force` deletes them.";
 

@@ -16,13 +16,16 @@ mod warden;
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, ValueEnum};
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::internal::{LONGEST_MAX_LEASE, MAX_MIN_HOLD};
-use everlock::{Error, OwnerId};
+use everlock::internal::{
+    LONGEST_MAX_LEASE, MAX_JOB_RETRIES, MAX_MIN_HOLD, MAX_PERIOD, MIN_PERIOD, Schedule, schedule,
+};
+use everlock::{Error, OwnerId, RunOutcome};
+use everlock_api::RunEnd;
 
 use self::audit::Audit;
 use self::held::HeldLock;
@@ -35,7 +38,7 @@ use crate::client::{
     ClientArgs, KeyArgs, LockClient, MAX_NOTE_BYTES, MAX_WAIT, Options, Owner, RetryArgs, nesting,
     note,
 };
-use crate::settings::{duration, shown};
+use crate::settings::{duration, number, shown};
 use crate::terminal::output::{Failure, Result, print_stderr};
 use crate::terminal::signals::{OF_USERS, Signals, end_by};
 
@@ -71,6 +74,16 @@ pub(super) struct LockArgs {
     /// The command to run, with its arguments
     #[arg(value_name = "COMMAND", trailing_var_arg = true, required = true)]
     command: Vec<OsString>,
+    /// How often your scheduler starts this command, from 1s to 62 days. The job is skipped if a run began
+    /// less than half of this time ago, or is still going. `everlock status` shows the last run. It
+    /// sets --if-held skip, and --patience to an eighth of this time, up to 10m
+    #[arg(long, value_name = "TIME", value_parser = duration(MIN_PERIOD, MAX_PERIOD))]
+    #[arg(conflicts_with_all = ["min_hold", "wait", "also", "permits", "shared", "exclusive", "fifo"])]
+    period: Option<Duration>,
+    /// Let other machines repeat a run that has not succeeded, up to this many times in a period. A
+    /// machine that finds a run going then waits for its outcome [default: 0]
+    #[arg(long, value_name = "NUMBER", requires = "period", value_parser = number(0, MAX_JOB_RETRIES))]
+    retries: Option<u32>,
     /// How long the lock stays if this machine dies. It is renewed while the command runs [default:
     /// 30s on one primary, 60s under Sentinel, otherwise 15s; at most the maximum lease]
     #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
@@ -86,9 +99,8 @@ pub(super) struct LockArgs {
     /// the lease [default: 5s, or a third of the lease]
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE / 2))]
     kill_after: Option<Duration>,
-    /// Hold the lock for at least this time, up to 31 days, also if the command ends earlier. With it, a
-    /// job that several machines start at about the same time runs once. Choose more than the spread of
-    /// their starts plus --patience, and at most half of the job's period
+    /// Hold the lock for at least this time, up to 31 days, also if the command ends earlier. For a
+    /// scheduled job, use --period
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_MIN_HOLD))]
     min_hold: Option<Duration>,
     /// End the command if it runs for longer than this time, and exit with 76 [default: no limit]
@@ -129,15 +141,26 @@ impl LockArgs {
         Audit::open(path, identity, (&prefix, &self.keys), owner).map(Some)
     }
 
-    pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
-        let lease = self.checked_lease()?;
-        let min_hold = self.min_hold.unwrap_or_default();
+    fn owner(&self) -> Result<OwnerId> {
+        if self.no_note {
+            return Ok(OwnerId::fresh());
+        }
         let note = self.note.clone().unwrap_or_else(|| default_note(&self.command));
-        let uuid = if self.no_note {
-            OwnerId::fresh()
-        } else {
-            OwnerId::fresh().with_note(&note).map_err(Error::from)?
-        };
+        Ok(OwnerId::fresh().with_note(&note).map_err(Error::from)?)
+    }
+
+    /// The schedule of a job, which also sets the defaults of other flags.
+    fn follow_period(&mut self) -> Result<Option<Schedule>> {
+        let Some(period) = self.period else { return Ok(None) };
+        let job = schedule(period, self.retries.unwrap_or(0))?;
+        self.if_held.get_or_insert(IfHeld::Skip);
+        self.retry.follow(job);
+        Ok(Some(job))
+    }
+
+    pub(super) async fn run(mut self, matches: &ArgMatches) -> Result<ExitCode> {
+        let (lease, job, uuid) = (self.checked_lease()?, self.follow_period()?, self.owner()?);
+        let min_hold = self.min_hold.unwrap_or_default();
         let audit = self.open_audit(matches, &uuid)?;
         let refused =
             |failure: &Failure| audit.iter().for_each(|it| it.failed(Event::Refused, failure));
@@ -147,6 +170,7 @@ impl LockArgs {
             is_renewed: true,
             is_default_lease: self.lease.is_none(),
             min_hold,
+            job,
             wait: self.wait.or(no_wait).unwrap_or(Duration::MAX),
             retry: self.retry,
         };
@@ -193,15 +217,18 @@ impl LockArgs {
             Err(_) => held.has_started(),
         };
         let held_for = SystemClock.now().saturating_since(acquired_at);
+        let run = job.map(|job| RunEnd { job, outcome: outcome(&ended, &held) });
+        let of_run = run.map(|run| run.job.min_hold_after(run.outcome));
+        let (min_hold, on_nodes) = of_run.map_or((min_hold, acquired.min_hold), |it| (it, it));
         let keeps_minimum = held_for < min_hold && has_run && !held.is_revoked();
         // Only the lease covers a minimum that the nodes don't keep.
-        let must_stay = keeps_minimum && acquired.min_hold.is_zero();
+        let must_stay = keeps_minimum && on_nodes.is_zero();
         let released = if !has_run || held.is_revoked() {
-            client.release().await
+            client.finish(Duration::ZERO, run).await
         } else if must_stay {
             client.release_if_revoked().await
         } else {
-            client.finish(acquired.min_hold).await
+            client.finish(on_nodes, run).await
         };
         audit.as_ref().inspect(|it| it.ended((token, held_for), &ended, &released));
         let status = ended?;
@@ -218,6 +245,19 @@ impl LockArgs {
             (None, Some(signal)) => end_by(signal),
             (code, _) => ExitCode::from(code.and_then(|code| code.try_into().ok()).unwrap_or(1)),
         })
+    }
+}
+
+/// How the run of a job has ended. A signal counts as 128 plus its number, as in a shell.
+fn outcome(ended: &Result<ExitStatus>, held: &HeldLock<'_>) -> RunOutcome {
+    match ended {
+        Ok(status) if status.success() => RunOutcome::Succeeded,
+        Ok(status) => {
+            let code = status.code().or_else(|| Some(128 + status.signal()?));
+            RunOutcome::Failed { exit_code: code.and_then(|code| code.try_into().ok()) }
+        }
+        Err(failure) if failure.is_not_held() => RunOutcome::Stopped(held.stop_reason()),
+        Err(_) => RunOutcome::Failed { exit_code: None },
     }
 }
 

@@ -1,7 +1,7 @@
 //! Estimates what the requests of each identity to this proxy have stored on the nodes.
 //!
 //! Nodes keep the token of each key for an hour after its last use, an entry for each reader and each holder of permits,
-//! and a record of each release that has found nothing.
+//! a record of each release that has found nothing, and the last run of each job.
 //!
 //! Invariant: without a limit, the memory for an identity is constant. With one, it is a fraction of the limit, and of
 //! what the identity holds.
@@ -26,6 +26,8 @@ const KEPT: Duration = Duration::from_hours(1);
 /// The bytes of a record without its texts, and those of each permit without its owner.
 const RECORD_BYTES: usize = 400;
 const PERMIT_BYTES: usize = 100;
+/// The most that the words and the note of a run, or the owner of a try, add to that.
+const RUN_BYTES: usize = 200;
 /// Releases of keys that nobody holds may store this much in an hour. Further ones are not recorded.
 const MAX_MISSED_BYTES: usize = 1 << 20;
 /// Expired records are forgotten this often.
@@ -43,6 +45,10 @@ pub(crate) enum Stored<'a> {
     Entry { key: &'a str, owner: &'a str, permits: usize },
     /// The record of an owner's release.
     Release { key: &'a str, owner: &'a str },
+    /// The record of a job's last run.
+    Run(&'a str),
+    /// One of the tries of a job with retries, by its number.
+    Try(&'a str, u32),
 }
 
 impl Stored<'_> {
@@ -50,6 +56,7 @@ impl Stored<'_> {
         RECORD_BYTES
             + match self {
                 Self::Key(key) => 2 * key.len(),
+                Self::Run(key) | Self::Try(key, _) => 2 * key.len() + RUN_BYTES,
                 Self::Entry { key, owner, permits } => {
                     2 * key.len() + permits * (PERMIT_BYTES + owner.len())
                 }

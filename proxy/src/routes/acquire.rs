@@ -7,9 +7,9 @@ use std::time::Duration;
 use everlock::Error;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{AttemptCounter, CallState, Spec};
+use everlock::internal::{AskAgain, AttemptCounter, CallState, Spec, Tentative};
 use everlock_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
-use futures_util::future::{Either, TryFutureExt as _};
+use futures_util::future::{Either, FutureExt as _, TryFutureExt as _};
 use hyper::StatusCode;
 
 use super::common::failure::failure;
@@ -54,7 +54,7 @@ pub(crate) async fn handle(
     let acquired = tokio::select! {
         biased;
         acquired = acquiring => acquired,
-        () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining(), None)),
+        () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining())),
     };
     audit::acquire(app, &caller.identity, &config, acquired.as_ref().map(|(grant, ..)| grant));
     storage::acquired(app, caller, &config, acquired.is_ok());
@@ -83,7 +83,16 @@ pub(crate) async fn handle(
             answer.valid_from = Some(valid_from);
             Ok(answer)
         }
-        Err(error) => Ok(refused(app, config, &error)),
+        Err(mut error) if config.job.is_some() => {
+            let identity = match &namespaces {
+                Namespaces::One => &caller.identity,
+                Namespaces::Two { customer, .. } => customer,
+            };
+            let name = app.resource(identity, key);
+            let next = Box::pin(config.ask_again(&app.redlock, &name, &mut error)).await;
+            Ok(refused(app, config, &error, next))
+        }
+        Err(error) => Ok(refused(app, config, &error, None)),
     }
 }
 
@@ -125,22 +134,25 @@ fn acquire_names<'a>(
 ) -> impl Future<Output = Result<NamedGrant, Error>> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
     // The boxes keep the future of other clients small.
+    let take = |locks: Tentative| {
+        let grant = locks.take();
+        let (step, receipt) = (grant.step(), receipt(&app.redlock, || grant.receipt()));
+        (grant, step, receipt)
+    };
     match namespaces {
-        Namespaces::One => {
-            Either::Left(own.acquire(spec, state, config.step.as_ref()).map_ok(|locks| {
-                let grant = locks.take();
-                let (step, receipt) = (grant.step(), receipt(&app.redlock, || grant.receipt()));
-                (grant, step, receipt)
-            }))
+        Namespaces::One if config.job.is_none() => {
+            Either::Left(own.acquire(spec, state, config.step.as_ref()).map_ok(take))
         }
-        Namespaces::Two { customer, user } => Either::Right(Box::pin(linked::acquire(
-            own.under(customer),
-            own.under(user),
-            spec,
-            state,
-            config.step.as_ref(),
-            config.longest_wait(),
-        ))),
+        Namespaces::One => Either::Right(
+            async move {
+                let lock = own.acquire(spec, state, None).await?;
+                config.begin_run(&app.redlock, &lock).await.map(|()| take(lock))
+            }
+            .boxed(),
+        ),
+        Namespaces::Two { customer, user } => Either::Right(
+            linked::acquire(own.under(customer), own.under(user), spec, state, config).boxed(),
+        ),
     }
 }
 
@@ -149,27 +161,24 @@ fn is_overload(config: &AcquireConfig, error: &Error) -> bool {
     error.is_overloaded() && !config.is_downgrade
 }
 
-fn refused(app: &App, config: AcquireConfig, error: &Error) -> Answer {
+fn refused(app: &App, config: AcquireConfig, error: &Error, next: Option<AskAgain>) -> Answer {
     if is_overload(&config, error) {
         let message = "overloaded: this proxy has more acquires than it can send to the nodes within their wait";
         telemetry::log_overload(message);
         let problem =
             Problem { soft_fail: config.soft_fail, ..Problem::new(Code::TooManyRequests, message) };
-        return Answer { is_overload: true, ..failed(config, error.attempts(), &problem, None) };
+        return Answer { is_overload: true, ..failed(config, error.attempts(), &problem) };
     }
     let problem = failure(app, "acquire", error, config.soft_fail);
     if matches!(problem.code, Code::InvalidRequest | Code::Internal) {
         return problem.answer(Some("acquired"));
     }
-    failed(config, error.attempts(), &problem, Some(error))
+    let (attempts, message) = (error.attempts(), problem.message.clone());
+    let body = AcquireResponse::refused(config, attempts, problem.code, message, Some(error));
+    problem.with_body(&body.with_next(next))
 }
 
-fn failed(
-    config: AcquireConfig,
-    attempts: u32,
-    problem: &Problem,
-    error: Option<&Error>,
-) -> Answer {
+fn failed(config: AcquireConfig, attempts: u32, problem: &Problem) -> Answer {
     let message = problem.message.clone();
-    problem.with_body(&AcquireResponse::refused(config, attempts, problem.code, message, error))
+    problem.with_body(&AcquireResponse::refused(config, attempts, problem.code, message, None))
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use everlock_api::{Leftover, ListedLock, StatusResponse};
+use everlock_api::{LastRun, Leftover, ListedLock, StatusResponse};
 
 use super::table::columns;
-use crate::printable;
 use crate::settings::shown;
+use crate::{printable, timestamp};
 
 pub(crate) const HEAD: [&str; 7] =
     ["KEY", "KIND", "WAITERS", "HELD", "REMAINING", "ACQUISITION", "NOTE"];
@@ -37,10 +37,13 @@ pub(crate) fn rows(lock: &ListedLock) -> impl Iterator<Item = HolderRow> {
             format!("{}({})", note.unwrap_or_default(), on_nodes(leftover)),
         ]
     });
+    // A job's lock may also be held by hand, with another note than that of the last run.
+    let is_holder = |run: &&LastRun| lock.holders.iter().any(|holder| holder.note == run.note);
+    let kind = lock.last_run.as_ref().filter(is_holder).map_or(&lock.kind, |run| &run.outcome);
     let holders = lock.holders.iter().filter(move |_| is_shown).map(move |holder| {
         [
             printable::line(&lock.key).into_owned(),
-            printable::line(if holder.revoked { "revoked" } else { &lock.kind }).into_owned(),
+            printable::line(if holder.revoked { "revoked" } else { kind }).into_owned(),
             lock.waiters.to_string(),
             or_dash(holder.held_for.map(time)),
             or_dash(holder.remaining.map(time)),
@@ -79,13 +82,17 @@ pub(crate) fn describe_status(status: &StatusResponse) -> String {
                 Some(format!("; waiters: at least {all}, with {queued} in the queue"))
             }
         };
+    let run = status.last_run.as_ref();
+    let is_abandoned = run.is_some_and(|run| run.outcome == "abandoned" && run.note == status.note);
     let parts = [
         Some(state),
         note,
         held_for.map(|time| format!(" for {time}")),
         remaining.map(|time| {
-            if status.finished {
-                format!(", finished, free in {time} when its minimum hold is over")
+            if is_abandoned {
+                format!(", not renewed any more, free in {time}")
+            } else if status.finished {
+                format!(", released, free in {time} when its minimum hold is over")
             } else if status.revoked {
                 format!(", revoked, free in {time} at most")
             } else {
@@ -109,7 +116,41 @@ pub(crate) fn describe_status(status: &StatusResponse) -> String {
     let leftovers = status.leftovers.iter().map(|it| format!("\n  {}", describe_leftover(it)));
     let remedy = status.blocked.then(|| "\n`everlock release KEY --force` frees it".to_owned());
     let pause = status.warning.as_ref().map(|text| format!("\n{}", printable::line(text)));
-    parts.into_iter().flatten().chain(holders).chain(leftovers).chain(remedy).chain(pause).collect()
+    let ends = [run.map(describe_run), remedy, pause].into_iter().flatten();
+    parts.into_iter().flatten().chain(holders).chain(leftovers).chain(ends).collect()
+}
+
+/// The lines about a job, such as `last run: failed with exit code 3 after 12s, began at 2027-01-09T03:00:00Z by web-1`.
+fn describe_run(run: &LastRun) -> String {
+    let at = |millis: u64| timestamp::at(Duration::from_secs(millis / 1_000));
+    let outcome = match (run.outcome.as_str(), run.reason.as_deref(), run.exit_code) {
+        (_, _, Some(code)) => format!("failed with exit code {code}"),
+        (_, Some("lost"), _) => "stopped, since its lock was lost,".to_owned(),
+        (_, Some("revoked"), _) => "stopped, since its lock was revoked,".to_owned(),
+        (_, Some("held_too_long"), _) => "stopped at its maximum hold".to_owned(),
+        (_, Some("cancelled"), _) => "stopped by its caller".to_owned(),
+        ("abandoned", ..) => "abandoned, since its holder stopped renewing the lock".to_owned(),
+        ("ended", ..) => "ended with an unknown outcome".to_owned(),
+        (outcome, ..) => printable::line(outcome).into_owned(),
+    };
+    let took = run.ended_at.map(|end| end.saturating_sub(run.started_at));
+    let success = run.succeeded_at.zip(run.since_success);
+    let success = success.map(|(end, since)| format!("{}, {} ago", at(end), time(since)));
+    let parts = [
+        Some(format!("\nlast run: {outcome}")),
+        took.map(|took| format!(" after {}", time(took))),
+        Some(format!("; it began at {}", at(run.started_at))),
+        (run.retry > 0).then(|| format!(" as retry {}", run.retry)),
+        run.note.as_ref().map(|note| format!(", by {}", printable::line(note))),
+        Some(format!("\nlast success: {}", success.as_deref().unwrap_or("none is known"))),
+        run.overdue.then(|| {
+            format!(
+                "\noverdue: no run has begun since, although the period is {}",
+                time(run.period)
+            )
+        }),
+    ];
+    parts.into_iter().flatten().collect()
 }
 
 /// Such as `leftover of web-1 on 1 node, for 59m12s more`.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use everlock::internal::binding::{Connection, is_misconfigured};
 use everlock::internal::prelude::*;
-use everlock::internal::{AttemptCounter, CallState, Caller, Locks, Minimum, Spec, Want};
+use everlock::internal::{
+    AskAgain, AttemptCounter, CallState, Caller, Locks, Minimum, Schedule, Spec, Want,
+};
 use everlock::{Error, Grant, Guard, OwnerId, Redlock, Resource};
 use everlock_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
 use serde::de::IgnoredAny;
@@ -17,6 +19,7 @@ use crate::lock::Uncollected;
 use crate::outcome::{Failure, Outcome, Success, parse, retry_after, text};
 use crate::queue::{Event, Queue};
 use crate::session::Session;
+use crate::steps::resource;
 
 /// A hundred years, which JavaScript sends for a wait without a limit.
 const MAX_WAIT: Duration = Duration::from_hours(24 * 365 * 100);
@@ -55,6 +58,7 @@ impl<'a> Request<'a> {
         let (request, mut extras): (Box<AcquireRequest>, Extras) = (parse(body)?, parse(body)?);
         let within =
             extras.patient_for.map_or_else(|| connection.patience_for(Duration::ZERO), duration);
+        let within = within.max(request.job()?.map_or_default(Schedule::patience));
         let redlock = connection.redlock(within).await?;
         let (config, mut spec) = request.check_without_new_owner(
             MAX_WAIT,
@@ -76,9 +80,16 @@ pub(crate) async fn acquire(session: &Arc<Session>, body: &str) -> Outcome {
     let Request { redlock, locks, spec, config, extras } =
         Request::read(&session.connection, body).await?;
     let state = CallState::new(AttemptCounter::default(), config.place.clone());
-    let grant = match redlock.acquire_tentatively(locks, spec, state).await {
-        Ok(locks) => locks.take(),
-        Err(error) => return Err(refused(config, error)),
+    let acquired = match redlock.acquire_tentatively(locks, spec, state).await {
+        Ok(locks) => config.begin_run(redlock, &locks).await.map(|()| locks.take()),
+        Err(error) => Err(error),
+    };
+    let grant = match acquired {
+        Ok(grant) => grant,
+        Err(mut error) => {
+            let next = config.ask_again(redlock, &resource(&config.key), &mut error).await;
+            return Err(refused(config, error, next));
+        }
     };
     // The caller's own owner may hold the lock from another call, too.
     let mut unseen = Unseen {
@@ -113,6 +124,7 @@ pub(crate) async fn lock(
         spec.minimum = Minimum::of(extras.min_hold.map_or_default(duration));
         (spec.max_hold, spec.time_limit) =
             (extras.max_hold.map(duration), extras.time_limit.map(duration));
+        spec.job = config.job;
         spec.is_renewed = extras.renew != Some(false);
         let locking = Box::pin(redlock.acquire_guard_in(locks, spec, config.place.clone()));
         (locking, Box::new(config), extras.uuid.is_some())
@@ -124,7 +136,7 @@ pub(crate) async fn lock(
                            uuid, so that each call has its own";
             return Err(Failure::new(Code::Contended.name(), message));
         }
-        Err(error) => return Err(refused(*config, error)),
+        Err(error) => return Err(refused(*config, error, None)),
     };
     guard.on_lost(move |_| queue.push(Event::Lost(call)));
     let body = text(&locked(&guard, !config.also.is_empty()));
@@ -157,7 +169,7 @@ fn granted(redlock: &Redlock, grant: &Grant, mut config: AcquireConfig) -> Acqui
     body
 }
 
-fn refused(mut config: AcquireConfig, error: Error) -> Failure {
+fn refused(mut config: AcquireConfig, error: Error, next: Option<AskAgain>) -> Failure {
     if config.uuid.is_empty() {
         // As over HTTP, a program may send this `config` again.
         OwnerId::fresh().as_str().clone_into(&mut config.uuid);
@@ -168,7 +180,7 @@ fn refused(mut config: AcquireConfig, error: Error) -> Failure {
     let (code, message) = (Code::of(&error), error.to_string().into());
     let mut body = AcquireResponse::refused(config, error.attempts(), code, message, Some(&error));
     body.retry_after = retry_after(&error);
-    Failure(json!(body))
+    Failure(json!(body.with_next(next)))
 }
 
 /// A grant that JavaScript has not collected yet.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
-use everlock::{Error, Guard, Held};
+use everlock::{Error, Guard, Held, RunOutcome};
 use tokio::sync::Mutex;
 
 use crate::session::Session;
@@ -70,8 +70,9 @@ impl Lock {
         Ok(guard.insert(reader).held())
     }
 
-    pub(crate) async fn release(self) -> Result<(), Error> {
+    /// The run of a job gets this outcome.
+    pub(crate) async fn release(self, outcome: RunOutcome) -> Result<(), Error> {
         let Some(guard) = self.guard.lock().await.take() else { return Ok(()) };
-        guard.release().await
+        guard.finish(outcome).await
     }
 }

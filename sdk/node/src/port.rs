@@ -6,9 +6,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use everlock::Error;
 use everlock::internal::binding::start_thread;
 use everlock::internal::prelude::*;
+use everlock::{Error, RunOutcome};
+use everlock_api::Ending;
 use napi::bindgen_prelude::{Function, ObjectFinalize};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Result};
@@ -19,7 +20,7 @@ use tokio::runtime::Handle;
 use crate::acquire::{self, duration};
 use crate::calls::Calls;
 use crate::client::Client;
-use crate::outcome::{Failure, Success};
+use crate::outcome::{Failure, Success, parse};
 use crate::queue::Wake;
 use crate::{exit, steps};
 
@@ -123,16 +124,13 @@ impl Port {
     /// Begins a call of a lock. Some take a time.
     #[napi(catch_unwind)]
     pub fn change(&self, number: u32, lock: u32, operation: String, millis: f64) {
+        if operation == "release" {
+            return self.release(number, lock, RunOutcome::Ended);
+        }
         let (mut calls, time) = (self.0.borrow_mut(), duration(millis));
-        let is_release = operation == "release";
-        let found = if is_release { calls.take_lock(lock) } else { calls.lock(lock).cloned() };
-        let is_last_release = is_release && found.is_some() && !calls.has_locks();
+        let found = calls.lock(lock).cloned();
         let found = move || found.ok_or(Error::Lost);
         match operation.as_str() {
-            "release" => calls.begin(number, false, move || async move {
-                found()?.release().await.map_err(Failure::of_lock)?;
-                Ok(Success::empty())
-            }),
             "extend" => calls.begin(number, false, move || async move {
                 found()?.held.extend(time).await.map_err(Failure::of_lock)?;
                 Ok(Success::empty())
@@ -152,7 +150,28 @@ impl Port {
             _ => unreachable!("{operation} is no operation of a lock"),
         }
         drop(calls);
-        exit::wait_if_exiting(is_last_release);
+        exit::wait_if_exiting(false);
+    }
+
+    /// Begins the release of a job's lock. The body has `outcome`, `exitCode` and `reason`, as a release over HTTP does.
+    #[napi(catch_unwind)]
+    pub fn finish(&self, number: u32, lock: u32, body: String) -> Result<()> {
+        let outcome = parse::<Ending>(&body).and_then(Ending::check);
+        let outcome = outcome.map_err(|invalid| napi::Error::from_reason(invalid.message))?;
+        self.release(number, lock, outcome.unwrap_or(RunOutcome::Ended));
+        Ok(())
+    }
+
+    fn release(&self, number: u32, lock: u32, outcome: RunOutcome) {
+        let mut calls = self.0.borrow_mut();
+        let found = calls.take_lock(lock);
+        let is_last = found.is_some() && !calls.has_locks();
+        calls.begin(number, false, move || async move {
+            found.ok_or(Error::Lost)?.release(outcome).await.map_err(Failure::of_lock)?;
+            Ok(Success::empty())
+        });
+        drop(calls);
+        exit::wait_if_exiting(is_last);
     }
 
     /// See [`Calls::cancel`].

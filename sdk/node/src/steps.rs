@@ -15,7 +15,7 @@ use everlock_api::{
 use crate::client::max_lease;
 use crate::outcome::{Failure, Outcome, Success, parse, text};
 
-fn resource(key: &str) -> Resource {
+pub(crate) fn resource(key: &str) -> Resource {
     Resource::new(key).expect("the API's keys are shorter than the longest name")
 }
 
@@ -35,7 +35,10 @@ pub(crate) async fn extend(connection: &Arc<Connection>, body: &str) -> Outcome 
 pub(crate) async fn release(connection: &Arc<Connection>, body: &str) -> Outcome {
     let held = parse::<ReleaseRequest>(body)?.check()?;
     let redlock = connection.redlock(Duration::ZERO).await?;
-    let (released, rest) = redlock.release_step(held.lock(resource, held.step.as_ref())).await?;
+    let is_lost = held.end_run(redlock, || resource(&held.key)).await?;
+    let (mut released, rest) =
+        redlock.release_step(held.lock(resource, held.step.as_ref())).await?;
+    released.min_hold_lost |= is_lost;
     if let Some(step) = rest {
         // A minority of the nodes has kept the lock with a later step. If this fails, that ends with its lease.
         let _ = redlock.release_step(held.lock(resource, Some(&step))).await;

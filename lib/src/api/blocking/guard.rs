@@ -8,13 +8,14 @@ use std::time::Duration;
 use crate::api::sync::handle;
 use crate::client::guard::{Guard, Held, UpgradeError};
 use crate::error::Error;
+use crate::protocol::job::RunOutcome;
 use crate::runtime::executor::block_on;
 
 /// A guard that blocks when it is dropped.
 #[derive(derive_more::Debug)]
 #[debug("{held:?}")]
 pub(super) struct BlockingGuard {
-    held: Held,
+    pub(super) held: Held,
     /// `None` after the release.
     guard: Option<Guard>,
 }
@@ -47,7 +48,14 @@ impl BlockingGuard {
         })?
     }
 
-    fn release(&mut self) -> Result<(), Error> {
+    /// Sets the outcome of a job's run for the release.
+    pub(super) fn set_outcome(&mut self, outcome: RunOutcome) {
+        if let Some(guard) = &mut self.guard {
+            guard.set_outcome(outcome);
+        }
+    }
+
+    pub(super) fn release(&mut self) -> Result<(), Error> {
         self.guard.take().map_or(Ok(()), |guard| block_on(handle::release(guard))?)
     }
 }

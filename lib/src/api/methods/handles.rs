@@ -1,9 +1,11 @@
 //! The methods that most programs need: those that give a handle of a lock or a lease, and the builder.
 
+use std::time::Duration;
+
 use crate::api::Redlock;
 use crate::api::builder::RedlockBuilder;
 use crate::api::sync::handle::Handle;
-use crate::api::sync::{Mutex, RwLock, Semaphore};
+use crate::api::sync::{Job, Mutex, RwLock, Semaphore};
 use crate::error::{ConfigError, Error};
 use crate::lease::LeaseOptions;
 use crate::lease::redlock::{RedlockBackend, RedlockLease, lease_on};
@@ -38,6 +40,15 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         Semaphore { handle: Handle::new(&self.client.renewer, name), permits }
+    }
+
+    /// A handle of the scheduled job with this name, which each machine starts once in this `period` of 1 s to 62 days. Its
+    /// methods report an invalid name or period.
+    pub fn job<R>(&self, name: R, period: Duration) -> Job
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        Job { handle: Handle::new(&self.client.renewer, name).with_period(period) }
     }
 
     /// A lease that is stored by these nodes, as a lock with the same name.

@@ -14,13 +14,15 @@ use crate::client::hold::Released;
 use crate::client::inspect::pause::Pause;
 use crate::client::inspect::presence::Presence;
 use crate::client::inspect::revoke::Revocation;
+use crate::client::job::End;
 use crate::client::spec::{CallState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
 use crate::config::QueuePlace;
 use crate::error::Error;
-use crate::names::Resource;
+use crate::names::{OwnerId, Resource};
 use crate::node::redis::DataNode;
 use crate::protocol::inspect::survey::Acquisition;
+use crate::protocol::job::{AskAgain, RunOutcome, Schedule};
 use crate::protocol::step::Step;
 
 impl Redlock {
@@ -58,6 +60,40 @@ impl Redlock {
             Ok(spec) => Either::Left(self.client.renewer.acquire_guard_in(locks, spec, place)),
             Err(error) => Either::Right(ready(Err(error))),
         }
+    }
+
+    /// Begins the run of a job under a lock that has no guard. After an error, the caller must drop the lock.
+    pub(crate) async fn begin_run(
+        &self,
+        lock: &Tentative,
+        job: Schedule,
+        is_standby: bool,
+        lease: Duration,
+    ) -> Result<(), Error> {
+        Box::pin(self.client.jobs.begin(lock.grant(), job, is_standby, lease)).await
+    }
+
+    /// Whether a caller that was refused a job should ask again.
+    pub(crate) async fn ask_again(
+        &self,
+        name: &Resource,
+        job: Schedule,
+        is_standby: bool,
+    ) -> Result<Option<AskAgain>, Error> {
+        Box::pin(self.client.jobs.after_refusal(name, job, is_standby)).await
+    }
+
+    /// Ends a run that has no guard. Its release must follow, with [`Schedule::min_hold_after`]. If the lock gets its minimum
+    /// hold only now, that is tried `within` this time, and the result says whether it has it.
+    pub(crate) async fn end_run(
+        &self,
+        (name, owner): (&Resource, &OwnerId),
+        job: Schedule,
+        outcome: RunOutcome,
+        within: Duration,
+    ) -> Result<bool, Error> {
+        let lock = &self.client.group().namespace.key(name)?;
+        Box::pin(self.client.jobs.end(End { lock, owner, job, outcome }, within)).await
     }
 
     /// Releases a lock whose grant the caller will never see. It does not stay for its minimum hold.

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::guard::{Guard, Held, Renewer};
-use crate::client::spec::{Locks, Minimum, Spec, Wait};
+use crate::client::spec::{Locks, Minimum, Spec, Wait, schedule};
 use crate::config::Caller;
 use crate::error::Error;
 use crate::names::Resource;
+use crate::protocol::job::{RunOutcome, Schedule};
 use crate::protocol::want::Want;
 
 #[derive(Clone, derive_more::Debug)]
@@ -29,6 +30,7 @@ pub(crate) struct Settings {
     pub(crate) lease: Option<Duration>,
     pub(crate) max_wait: Duration,
     pub(crate) min_hold: Duration,
+    pub(crate) job: Option<Schedule>,
     pub(crate) max_hold: Option<Duration>,
     pub(crate) time_limit: Option<Duration>,
     pub(crate) fifo: bool,
@@ -49,6 +51,7 @@ impl Handle {
                 lease: None,
                 max_wait: Duration::MAX,
                 min_hold: Duration::ZERO,
+                job: None,
                 max_hold: None,
                 time_limit: None,
                 fifo: false,
@@ -60,6 +63,12 @@ impl Handle {
     /// The handle of a lock with readers and writers.
     pub(crate) fn with_readers(self) -> Self {
         Self { has_readers: true, ..self }
+    }
+
+    /// The handle of a scheduled job.
+    pub(crate) const fn with_period(mut self, period: Duration) -> Self {
+        self.settings.job = Some(Schedule { period, retries: 0 });
+        self
     }
 
     pub(crate) fn add_name<R>(&mut self, name: R)
@@ -112,6 +121,7 @@ impl Handle {
             is_writer: self.has_readers && want == Want::Whole,
             note: settings.note.clone(),
             minimum: Minimum::of(settings.min_hold),
+            job: settings.job.map(|job| schedule(job.period, job.retries)).transpose()?,
             max_hold: settings.max_hold,
             time_limit: settings.time_limit,
             wait: Wait::up_to(max_wait),
@@ -127,6 +137,11 @@ impl Handle {
 pub(crate) async fn release(guard: Guard) -> Result<(), Error> {
     let was_valid = guard.is_valid();
     ending(was_valid, guard.release().await)
+}
+
+/// The outcome of a run whose work has this result.
+pub(crate) const fn outcome_of<T, E>(result: &Result<T, E>) -> RunOutcome {
+    if result.is_ok() { RunOutcome::Succeeded } else { RunOutcome::Failed { exit_code: None } }
 }
 
 fn ending(was_valid: bool, released: Result<(), Error>) -> Result<(), Error> {
@@ -224,3 +239,40 @@ macro_rules! setters {
     };
 }
 pub(crate) use setters;
+
+/// The setters of a job with the field `handle`.
+macro_rules! job_setters {
+    () => {
+        /// Lets other machines repeat a run that has failed, or whose machine has died, up to this many times in a period.
+        /// From 0, the default, to 10. Use it only for work that is safe to repeat.
+        ///
+        /// A start that finds a run going then waits for its outcome, until 40 % of the period have passed since the first run
+        /// began. A machine never repeats its own run.
+        pub const fn retries(mut self, retries: u32) -> Self {
+            if let Some(job) = &mut self.handle.settings.job {
+                job.retries = retries;
+            }
+            self
+        }
+
+        /// After how long the run of a machine that has died counts as abandoned: see [`Mutex::lease`](crate::Mutex::lease).
+        pub const fn lease(mut self, lease: std::time::Duration) -> Self {
+            self.handle.settings.lease = Some(lease);
+            self
+        }
+
+        /// How long the lock of a run is renewed: see [`Mutex::max_hold`](crate::Mutex::max_hold).
+        pub const fn max_hold(mut self, max_hold: std::time::Duration) -> Self {
+            self.handle.settings.max_hold = Some(max_hold);
+            self
+        }
+
+        /// The name of the holder in the lock and in the last run: see [`Mutex::note`](crate::Mutex::note).
+        pub fn note(mut self, note: impl Into<String>) -> Self {
+            let note = Some(note.into()).filter(|note| !note.is_empty());
+            self.handle.settings.note = note.map(Into::into);
+            self
+        }
+    };
+}
+pub(crate) use job_setters;

@@ -293,11 +293,12 @@ impl Holding {
         );
     }
 
-    /// Ends the acquisition, and waits for the nodes.
-    pub(super) async fn release(&self) -> Result<(), Error> {
+    /// Ends the acquisition, and waits for the nodes. The lock of a job may have got a minimum hold at its end, which is `kept`.
+    pub(super) async fn release(&self, kept: Option<Duration>) -> Result<(), Error> {
         match self.end() {
             State::Held(term) if self.needs_release(&term) => {
                 let (lock, age) = (term.grant.with_minimum(), self.age(term.since));
+                let lock = lock.min_hold(kept.unwrap_or_default());
                 self.renewer.holds.release_with_age(lock, Some(age)).await.map(drop)
             }
             State::Held(term) => {

@@ -17,12 +17,14 @@ use self::cursor::{Cursor, hash, unknown};
 use super::Inspector;
 use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
 use crate::client::group::Group;
+use crate::client::job::records::last_runs;
 use crate::error::{ConfigError, Error};
 use crate::names::Resource;
 use crate::protocol::inspect::survey::{
     ListedKind, is_blocked, is_unanimous, limit, owners, permits_taken, placeholders,
 };
 use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::stored::run::LastRun;
 use crate::protocol::vote::Vote;
 
 /// A page ends when it has this many locks, or after this many steps of about 500 names each.
@@ -60,6 +62,8 @@ pub struct ListedLock {
     pub limit: Option<u16>,
     /// The number of permits that the holders of a semaphore have together. It is 0 for other kinds.
     pub permits_taken: u32,
+    /// The last run, if the lock is that of a [job](crate::Job).
+    pub last_run: Option<LastRun>,
 }
 
 impl Inspector {
@@ -165,7 +169,10 @@ async fn listed(
         return Ok(Vec::new());
     }
     let (scanned, others) = at.voters.split_at(group.quorum());
-    let (mut answers, failures) = group.survey(scanned, &keys, scan_timeout(group)).await;
+    let ((mut answers, failures), mut runs) = tokio::join!(
+        group.survey(scanned, &keys, scan_timeout(group)),
+        last_runs(group, scanned, &keys, scan_timeout(group))
+    );
     if !failures.is_empty() {
         return Err(group.too_few(failures));
     }
@@ -202,6 +209,7 @@ async fn listed(
             leftovers,
             limit: limit(&owners),
             permits_taken: permits_taken(&owners),
+            last_run: runs.remove(key),
             holders: owners.iter().map(|owner| ListedHolder::of(owner, now)).collect(),
             waiters: seen.iter().map(|node| node.waiters).max().unwrap_or_default(),
         })

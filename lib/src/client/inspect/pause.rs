@@ -139,6 +139,7 @@ async fn lasting(node: &dyn Node, keys: Arc<[Resource]>) -> Result<Vec<ListedLoc
             leftovers: Vec::new(),
             limit: limit(&owners),
             permits_taken: permits_taken(&owners),
+            last_run: None,
         })
     };
     Ok(keys.iter().zip(first.iter().zip(&second)).filter_map(listed).collect())

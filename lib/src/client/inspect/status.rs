@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Inspector;
 use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
 use crate::client::group::Group;
+use crate::client::job::records::last_run;
 use crate::error::Error;
 use crate::names::{NodeId, Resource, note};
 use crate::protocol::inspect::lock_state::LockState;
@@ -16,6 +17,7 @@ use crate::protocol::inspect::survey::{ListedKind, Seen, is_blocked, owners, pla
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::op::Op;
 use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::stored::run::LastRun;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Reply, Vote};
 
@@ -46,6 +48,9 @@ pub struct LockStatus {
     /// For how long new locks are paused, since the nodes are new or may have lost data. **The lock may then have a holder
     /// that this status does not show.**
     pub paused_for: Option<Duration>,
+    /// The last run, if the lock is that of a [job](crate::Job). `None` if that is unknown: the job has never run, or its
+    /// record has expired or is lost.
+    pub last_run: Option<LastRun>,
 }
 
 /// The holder of a lock.
@@ -72,11 +77,12 @@ impl Inspector {
         let inspect = Op::Inspect { lock: resource.clone() };
         let (nodes, keys): (Vec<_>, _) =
             ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
-        let (replies, queue_length, (answers, _), paused_for) = tokio::join!(
+        let (replies, queue_length, (answers, _), paused_for, last_run) = tokio::join!(
             group.ask(&inspect),
             self.count_tickets(&name),
             group.survey(&nodes, &keys, group.settings.node_timeout),
-            paused_for(group,)
+            paused_for(group),
+            last_run(group, &resource)
         );
         let seen = of_lock(&answers, 0);
         let possible = owners(&seen, nodes.len());
@@ -120,6 +126,7 @@ impl Inspector {
             is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
             leftovers,
             paused_for,
+            last_run,
             holder,
             queue_length: queue_length?,
             waiters: waiters.unwrap_or_default(),

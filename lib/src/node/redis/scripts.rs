@@ -136,6 +136,7 @@ scripts! {
     EXTEND = "extend.lua";
     RECLAIM = "reclaim.lua";
     REPAIR = "repair.lua";
+    RECORD_RUN = "record_run.lua";
     RELEASE = "release.lua";
     STORE_TOMBSTONE = "store_tombstone.lua";
     FINISH = "finish.lua";
@@ -162,11 +163,12 @@ scripts! {
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
-pub(super) static ALL: [&LazyLock<Script>; 17] = [
+pub(super) static ALL: [&LazyLock<Script>; 18] = [
     &ACQUIRE,
     &EXTEND,
     &RECLAIM,
     &REPAIR,
+    &RECORD_RUN,
     &RELEASE,
     &STORE_TOMBSTONE,
     &FINISH,

@@ -170,7 +170,7 @@ impl NodeMetrics {
 
     fn answered(&self, operation: &'static str, vote: &Vote, took: Duration) {
         let operation = match operation {
-            "repair" => "extend",
+            "repair" | "record_run" => "extend",
             "renew_ticket" | "leave_queue" => "queue",
             other => other,
         };

@@ -13,6 +13,7 @@ fn options(wait: u64, patience: Option<u64>) -> Options {
         is_default_lease: true,
         is_renewed: true,
         min_hold: Duration::ZERO,
+        job: None,
         wait: Duration::from_millis(wait),
         retry: RetryArgs {
             fifo: false,

@@ -6,9 +6,9 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
-use everlock::LossReason;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::{Renewal, Renewed};
+use everlock::{LossReason, StopReason};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
@@ -42,6 +42,7 @@ pub(super) struct HeldLock<'a> {
     failure: RefCell<Option<Failure>>,
     is_renewing: Cell<bool>,
     has_started: Cell<bool>,
+    has_reached_max_hold: Cell<bool>,
 }
 
 impl<'a> HeldLock<'a> {
@@ -75,6 +76,7 @@ impl<'a> HeldLock<'a> {
             failure: RefCell::default(),
             is_renewing: Cell::new(false),
             has_started: Cell::new(false),
+            has_reached_max_hold: Cell::new(false),
         }
     }
 
@@ -99,6 +101,17 @@ impl<'a> HeldLock<'a> {
     /// Whether the last renewal has found the lock revoked.
     pub(super) fn is_revoked(&self) -> bool {
         self.failure.borrow().as_ref().is_some_and(|it| it.code() == "revoked")
+    }
+
+    /// Why the command was ended, for the record of its run.
+    pub(super) fn stop_reason(&self) -> StopReason {
+        if self.has_reached_max_hold.get() {
+            StopReason::HeldTooLong
+        } else if self.is_revoked() {
+            StopReason::Revoked
+        } else {
+            StopReason::Lost
+        }
     }
 
     /// Renews the lock until it is lost.
@@ -190,6 +203,7 @@ impl<'a> HeldLock<'a> {
             let why = if self.is_revoked() { "it was revoked" } else { "it is not held any more" };
             return Some(why.to_owned());
         } else if let Some((time, _)) = self.max_hold.filter(|(_, end)| now >= *end) {
+            self.has_reached_max_hold.set(true);
             return Some(format!("it was held for --max-hold, {}", shown(time)));
         } else if now >= self.valid_until() {
             "its validity ended"

@@ -118,12 +118,19 @@ impl<'de> Visitor<'de> for &KnownFields {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<String>, A::Error> {
-        let mut warnings = Vec::new();
+        let (mut warnings, mut has_retries, mut has_period) = (Vec::new(), false, false);
         while let Some((FieldName(name), IgnoredAny)) = map.next_entry()? {
+            has_retries |= name == "retries";
+            has_period |= name == "period";
             let is_known = self.own.iter().chain(&self.passed_on).any(|known| *known == name);
             if !is_known && warnings.len() < MAX_WARNINGS {
                 warnings.push(self.warning(&name));
             }
+        }
+        let counts_attempts = self.own.iter().any(|field| field == "retryAttempts");
+        if has_retries && !has_period && counts_attempts && warnings.len() < MAX_WARNINGS {
+            warnings
+                .push("'retries' is ignored without period: did you mean retryAttempts?".into());
         }
         Ok(warnings)
     }
@@ -182,6 +189,7 @@ mod tests {
             ("softfail", "softFail"),
             ("timeout", "lease or wait"),
             ("keys", "also"),
+            ("retries", "retryAttempts"),
         ] {
             let body = json!({"key": "k", name: 1}).to_string();
             let warnings = warnings(Operation::Acquire, body.as_bytes());

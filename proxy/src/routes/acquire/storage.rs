@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use everlock::internal::Schedule;
 use everlock::internal::prelude::*;
 use everlock_api::AcquireConfig;
 
@@ -18,13 +19,20 @@ fn entry(config: &AcquireConfig) -> Option<Stored<'_>> {
     config.permits.map(|_| Stored::Entry { key: &config.key, owner: &config.uuid, permits })
 }
 
+/// The tries that a job may take.
+fn tries(config: &AcquireConfig) -> impl Iterator<Item = Stored<'_>> {
+    let retries = config.job.map(Schedule::retries).filter(|retries| *retries > 0);
+    retries.into_iter().flat_map(|retries| 0..=retries).map(|retry| Stored::Try(&config.key, retry))
+}
+
 /// Counts what an acquire will store. Returns an error if that is too much.
 pub(super) fn reserve(app: &App, caller: &Caller, config: &AcquireConfig) -> Result<(), Problem> {
     if !app.storage.has_limit() {
         return Ok(());
     }
-    let all: Vec<_> =
+    let mut all: Vec<_> =
         keys(&config.key, &config.also).map(Stored::Key).chain(entry(config)).collect();
+    all.extend(config.job.map(|_| Stored::Run(&config.key)).into_iter().chain(tries(config)));
     app.storage.reserve(caller, &all, app.redlock.now(), config.longest_wait() + RESERVED)
 }
 
@@ -42,5 +50,10 @@ pub(super) fn acquired(app: &App, caller: &Caller, config: &AcquireConfig, is_gr
             keys(&config.key, &config.also).map(Stored::Key).chain(entry(config)).collect();
         let held = Duration::from_millis(config.lease.max(config.min_hold.unwrap_or(0)));
         app.storage.add(caller, &all, now, held);
+        if let Some(job) = config.job {
+            let tries: Vec<_> = tries(config).chain([Stored::Key(&config.key)]).collect();
+            app.storage.add(caller, &tries, now, job.period() / 2);
+            app.storage.add(caller, &[Stored::Run(&config.key)], now, job.record_life());
+        }
     }
 }

@@ -110,6 +110,9 @@ pub(in crate::routes) async fn release(
     unsent.1.clear();
     let _turn = turn?;
     let released = locks::release(app, caller, held).await;
+    if let Some(run) = held.run.filter(|_| released.is_ok()) {
+        app.storage.add(caller, &[Stored::Run(&held.key)], now, run.job.record_life());
+    }
     match &released {
         Ok(_) if held.permits.is_some() => {
             app.storage.remove(caller, Stored::Entry { key: &held.key, owner, permits: 1 }, now);

@@ -29,7 +29,7 @@ use everlock::internal::{CallState, MIN_LEASE, NewLease, Spec, Tentative, Wait, 
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, LockRef};
-use everlock_api::{Held, receipt};
+use everlock_api::{AcquireConfig, Held, receipt};
 
 use super::names::{Ended, NamedGrant, Names};
 
@@ -46,10 +46,9 @@ pub(in crate::routes) async fn acquire(
     user: Names<'_>,
     spec: Spec,
     state: CallState,
-    step: Option<&Step>,
-    longest_wait: Duration,
+    config: &AcquireConfig,
 ) -> Result<NamedGrant, Error> {
-    let deadline = SystemClock.now() + longest_wait;
+    let (step, deadline) = (config.step.as_ref(), SystemClock.now() + config.longest_wait());
     let left = || deadline.saturating_since(SystemClock.now());
     let (steps, count) = (customer.split(step), customer.count());
     let acquire = async |half: usize, wait| {
@@ -65,23 +64,24 @@ pub(in crate::routes) async fn acquire(
             (error, _) => error,
         })
     };
-    let take = |first: Tentative, second: Tentative| {
+    let take = async |first: Tentative, second: Tentative| {
+        config.begin_run(&customer.app.redlock, &first).await?;
         let (first, second) = (first.take(), second.take());
         let step = Step::join([&first.step(), &second.step()], count);
         let both =
             receipt(&customer.app.redlock, || Some(first.receipt()?.join(second.receipt()?)));
-        (first, step, both)
+        Ok((first, step, both))
     };
     let mut wait = spec.wait;
     loop {
         let first = acquire(0, wait).await?;
         let error = match acquire(1, wait.with_time(left().min(TURN))).await {
             Ok(second) if second.grant().attempts() == 1 && first.grant().is_valid() => {
-                return Ok(take(first, second));
+                return take(first, second).await;
             }
             // The wait has used a part of the first lease, or all of it.
             Ok(second) => match acquire(0, wait.with_time(Duration::ZERO)).await {
-                Ok(renewed) => return Ok(take(renewed, second)),
+                Ok(renewed) => return take(renewed, second).await,
                 Err(error) => error,
             },
             Err(error) => error,

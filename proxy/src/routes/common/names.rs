@@ -31,6 +31,11 @@ impl<'a> Names<'a> {
         keys.map(|key| self.app.resource(self.identity, key)).collect()
     }
 
+    /// The name of the first key.
+    pub(in crate::routes) fn first(self) -> everlock::Resource {
+        self.app.resource(self.identity, self.key)
+    }
+
     /// Acquires all names, or none. A conversion follows this `step`.
     pub(in crate::routes) fn acquire(
         self,
@@ -60,12 +65,15 @@ impl<'a> Names<'a> {
         held: &Held,
         step: Option<&Step>,
     ) -> Result<Ended, Error> {
-        self.app.redlock.release_step(self.lock(held, step)).await
+        let is_lost = held.end_run(&self.app.redlock, || self.first()).await?;
+        let (mut released, rest) = self.app.redlock.release_step(self.lock(held, step)).await?;
+        released.min_hold_lost |= is_lost;
+        Ok((released, rest))
     }
 
     /// The state of the first key.
     pub(in crate::routes) async fn status(self) -> Result<LockStatus, Error> {
-        self.app.redlock.status(self.app.resource(self.identity, self.key)).await
+        self.app.redlock.status(self.first()).await
     }
 
     pub(in crate::routes) const fn under(self, identity: &'a Identity) -> Self {

@@ -286,3 +286,21 @@ async fn the_limit_in_kubernetes_follows_the_memory_of_the_nodes() {
     let flags = given.map_or_else(Vec::new, |size| vec!["--identity-max-stored", size]);
     has_limit(&server_of("200mb").await, &flags, 50 << 20).await;
 }
+
+#[tokio::test]
+async fn the_record_of_a_job_is_private_and_counts_towards_the_memory_of_its_identity() {
+    let (_nodes, proxy) = limited(&["--identity-max-stored", "64KiB"]).await;
+    let mut granted = Vec::new();
+    for (identity, period) in [("jobs", json!(60_000)), ("locks", Value::Null)] {
+        let holder = Holder::new(proxy.client(), &issue(identity, SECRET).await);
+        let mut count = 0;
+        let body = |count: u32| json!({"key": format!("k{count}"), "period": period});
+        while holder.post("/lock/acquire", &body(count)).await.status == 200 {
+            count += 1;
+        }
+        let status = holder.post("/lock/status", &json!({"key": "k0"})).await.json;
+        assert_eq!(status["lastRun"].is_null(), period.is_null(), "{identity}: {status}");
+        granted.push(count);
+    }
+    assert!(granted[0] > 0 && 2 * granted[0] < granted[1], "{granted:?}");
+}

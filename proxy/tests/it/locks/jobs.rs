@@ -24,7 +24,7 @@ async fn a_daily_job_on_ten_machines_runs_once() {
         assert_eq!(jobs.iter().filter(|job| job.stdout() == "ran\n").count(), 1, "{mode:?}");
         let (_, shown, _) = bench.run(&words("status k")).await;
         assert!(shown.starts_with("held by nightly"), "{shown}");
-        assert!(shown.contains("finished, free in 22h 59m"), "{shown}");
+        assert!(shown.contains("released, free in 22h 59m"), "{shown}");
     }))
     .await;
 }

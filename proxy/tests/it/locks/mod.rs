@@ -21,6 +21,7 @@ mod proxies;
 mod reclaims;
 mod relay;
 mod renewals;
+mod runs;
 mod scenarios;
 mod steps;
 mod stuck;

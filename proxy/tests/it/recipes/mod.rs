@@ -13,7 +13,7 @@ use everlock_testkit::{ProcessUnderTest, RedisServer, eventually};
 
 use crate::support::{BINARY, SOON, run, words};
 
-/// The flags of `docs/guides/recipes.md#scheduled-jobs`.
+/// The flags of a nightly job that states its own times.
 const JOB: &str = "--if-held skip --min-hold 1h --patience 4m";
 
 /// Starts `everlock lock` with a shell script.

@@ -4,10 +4,12 @@
 
 use std::time::Duration;
 
-use everlock_testkit::RedisServer;
+use everlock::internal::schedule;
+use everlock_testkit::{RedisCluster, RedisServer};
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{initialised, succeeds};
+use super::{finished, initialised, lock, succeeds};
 use crate::support::words;
 
 const PAGE: &str = include_str!("../../../../docs/guides/recipes.md");
@@ -28,15 +30,11 @@ fn flags_in<'a>(text: &'a str, flag: &str) -> &'a str {
     flags.find(|flags| flags.contains(flag)).unwrap()
 }
 
-fn time_of(flags: &str, flag: &str) -> Duration {
-    everlock::internal::duration::parse_duration(words(flags.split_once(flag).unwrap().1)[0])
-        .unwrap()
-}
-
 struct Schedule<'a> {
     server: RedisServer,
     url: String,
     flags: &'a str,
+    period: Duration,
     started: Instant,
     offset: Duration,
 }
@@ -57,7 +55,7 @@ impl Schedule<'_> {
         let flags = self.flags;
         self.advance_to(time);
         let (first, second) = tokio::join!(self.runs(flags), self.runs(flags));
-        self.advance_to(time + MOMENT + time_of(flags, "--patience"));
+        self.advance_to(time + MOMENT + schedule(self.period, 0).unwrap().patience());
         let runs = [first, second, self.runs(flags).await];
         assert!(first != second && !runs[2], "{flags}, {when}: {runs:?}");
     }
@@ -66,7 +64,8 @@ impl Schedule<'_> {
 async fn check(flags: &str, period: Duration) {
     let server = RedisServer::builder().with_clock().start();
     let url = initialised(&server.url(), "30s").await;
-    let mut job = Schedule { server, url, flags, started: Instant::now(), offset: Duration::ZERO };
+    let mut job =
+        Schedule { server, url, flags, period, started: Instant::now(), offset: Duration::ZERO };
     job.runs_once_at(period / 24 + MOMENT, "at first").await;
     job.runs_once_at(period, "after a short day").await;
     job.runs_once_at(period * 2 + period / 3, "with a delay").await;
@@ -88,20 +87,50 @@ async fn check(flags: &str, period: Duration) {
     initialised(&job.server.url(), "30s").await;
     assert!(job.runs(flags).await, "{flags}");
     job.runs_once_at(period * 6, "after its minimum hold was lost").await;
-    assert!(time_of(flags, "--min-hold") <= period / 2, "{flags}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nightly_jobs_of_cron_systemd_and_the_help_run_once_a_day() {
     for text in [section(), UNIT, succeeds("help lock").await.as_str()] {
-        check(flags_in(text, "--if-held skip"), DAY).await;
+        check(flags_in(text, "--period 1d"), DAY).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_with_shorter_periods_run_once_in_each() {
-    for (row, period) in [("| an hour | `", DAY / 24), ("| 5 minutes | `", DAY / 288)] {
-        let (flags, _) = section().split_once(row).unwrap().1.split_once('`').unwrap();
-        check(&format!("--if-held skip {flags}"), period).await;
+    for (flags, period) in [("--period 1h", DAY / 24), ("--period 5m", DAY / 288)] {
+        check(flags, period).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_machines_run_a_job_once_in_each_of_twenty_periods_also_without_a_node() {
+    let (nodes, day) =
+        (RedisCluster::start_with_clocks(3), i64::try_from(DAY.as_millis()).unwrap());
+    let urls = nodes.urls().join(",");
+    succeeds(&format!("cluster init --new --node {urls}")).await;
+    let job = format!("lock job --node {urls} --period 1d -- echo ran");
+    for period in 0..40 {
+        if period == 20 {
+            nodes.kill(1);
+        }
+        let mut runs = Vec::new();
+        for late in [0, day / 6, day / 3] {
+            (0..3).for_each(|node| nodes.set_clock_offset(node, period * day + late));
+            runs.push(succeeds(&job).await.lines().any(|line| line == "ran"));
+        }
+        assert_eq!(runs, [true, false, false], "period {period}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_patience_of_a_period_covers_the_pause_after_a_restart() {
+    let server = RedisServer::start();
+    let url = initialised(&server.url(), "5s").await + "&stale=0s";
+    server.restart();
+    let job = || lock(&format!("job --node {url} --period 1h"), "echo ran");
+    let started = Instant::now();
+    let outputs = join_all([job(), job(), job()].map(finished)).await;
+    assert_eq!(outputs.concat(), "ran\n");
+    assert!(started.elapsed() > Duration::from_secs(5), "there was no pause");
 }

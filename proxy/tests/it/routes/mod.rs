@@ -14,6 +14,7 @@ mod outage;
 mod overload;
 mod release;
 mod requests;
+mod runs;
 mod status;
 mod steps;
 mod warnings;

@@ -130,6 +130,7 @@ impl Theme {
                     (O::Finish, 2),
                     (O::Undo, 1),
                     (O::Revoke, 1),
+                    (O::RecordRun, 1),
                     (O::CutOff, 1),
                     (O::CutOffOwner, 1),
                 ],

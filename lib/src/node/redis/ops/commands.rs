@@ -13,8 +13,8 @@ use crate::names::{OwnerId, Resource};
 use crate::node::redis::codec::arguments::{ExtensionArguments, Joined, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
-    ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, STORE_TOMBSTONE, TRIM, UNDO,
-    begin, script, variant,
+    ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RECORD_RUN, RELEASE, REPAIR, STORE_TOMBSTONE, TRIM,
+    UNDO, begin, script, variant,
 };
 use crate::protocol::members::marker::KEEP_TOKENS;
 use crate::protocol::op::{AcquireMode, Op, Turn};
@@ -74,6 +74,11 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
             let value =
                 Entry::Held { number: *number, since: *acquired_at }.head() + revocation::OWNER;
             copy(write, keys, key, &value, *life);
+        }
+        Op::RecordRun { key, version, started, text, life } => {
+            let value = Entry::Held { number: *version, since: *started }.head() + text;
+            let all = [&*keys.of(key.as_str()), keys.tokens(), keys.marker()];
+            script(write, &RECORD_RUN, &all).arg(value).arg(millis_ceil(*life));
         }
         Op::Release { .. } | Op::RecordStep { .. } => release(write, keys, iter::once(op), known),
         Op::StoreTombstone { key, up_to } => {

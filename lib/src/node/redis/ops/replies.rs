@@ -213,11 +213,11 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
         }
         (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("held"), [left, value]) => held(left, value)?,
         (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("absent"), [])
-        | (Op::Copy { .. } | Op::Revoke { .. } | Op::StoreTombstone { .. }, None, [Value::Int(0)])
+        | (Op::Copy { .. } | Op::Revoke { .. } | Op::RecordRun { .. } | Op::StoreTombstone { .. }, None, [Value::Int(0)])
         // The key may expire between the two commands.
         | (Op::Inspect { .. }, None, [Value::Nil, _] | [_, Value::Int(-2)]) => Vote::Absent,
-        (Op::Copy { .. } | Op::Revoke { .. } | Op::StoreTombstone { .. }, None, [Value::Int(1)]) => Vote::Granted,
-        (Op::Copy { .. } | Op::Revoke { .. }, None, [Value::Int(-1)]) => Vote::Exists,
+        (Op::Copy { .. } | Op::Revoke { .. } | Op::RecordRun { .. } | Op::StoreTombstone { .. }, None, [Value::Int(1)]) => Vote::Granted,
+        (Op::Copy { .. } | Op::Revoke { .. } | Op::RecordRun { .. }, None, [Value::Int(-1)]) => Vote::Exists,
         (Op::Undo { .. }, None, [deleted]) => {
             Vote::Undone { deleted: number::<u64>(deleted)? == 1 }
         }

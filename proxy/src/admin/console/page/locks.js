@@ -37,8 +37,14 @@ function force({ identity, key, latest, holders, holderCount, kind }, label) {
   return element('button', { type: 'button', 'data-force': JSON.stringify({ identity, key, latest, held, label }) }, label);
 }
 
+/** The run of a job, such as `job, failed, exit code 3`. */
+function outcomeOf({ outcome, exitCode, reason }) {
+  return ['job', outcome, exitCode !== undefined && `exit code ${exitCode}`, reason?.replaceAll('_', ' ')].filter(Boolean).join(', ');
+}
+
 /** How a lock is held, such as `semaphore, 3 of 5 permits taken, 2 holders`. */
-function kindOf({ kind, limit, permitsTaken, holderCount }) {
+function kindOf({ kind, limit, permitsTaken, holderCount, holders, lastRun }) {
+  if (lastRun && holders.some(({ note }) => (note ?? undefined) === lastRun.note)) return outcomeOf(lastRun);
   const isSemaphore = kind === 'permits';
   return [
     isSemaphore ? 'semaphore' : kind,

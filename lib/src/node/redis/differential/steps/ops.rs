@@ -14,9 +14,9 @@ use crate::protocol::rebuild::tombstone::HolderId;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::protocol::stored::entry::{Call, Entry};
 use crate::protocol::stored::heir::Heir;
-use crate::protocol::stored::revocation;
 use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::protocol::stored::unconverted;
+use crate::protocol::stored::{revocation, run};
 use crate::protocol::token::FencingToken;
 use crate::time::{micros, millis_ceil};
 
@@ -448,6 +448,13 @@ impl Steps {
                 key: revocation::key(&lock, owner.as_str()),
                 number,
                 acquired_at,
+                life: self.lease(data),
+            },
+            O::RecordRun => Op::RecordRun {
+                key: run::key(&lock).unwrap(),
+                version: number,
+                started: acquired_at,
+                text: owner.as_str().into(),
                 life: self.lease(data),
             },
             O::AcquireShare => self.acquire_share(data),

@@ -1,0 +1,81 @@
+//! The guard of a scheduled job, which reports how its run has ended.
+//!
+//! Invariant: a guard whose lock is lost reports that, whatever the work says.
+
+use std::time::Duration;
+
+use super::{Guard, LossCause};
+use crate::client::job::End;
+use crate::error::Error;
+use crate::observer::Event;
+use crate::protocol::job::{RunOutcome, Schedule, StopReason};
+
+/// The longest time for which a success waits for the nodes to keep its lock.
+const KEEP_WITHIN: Duration = Duration::from_secs(5);
+
+pub(super) struct Run {
+    job: Schedule,
+    /// What the work has said.
+    outcome: Option<RunOutcome>,
+}
+
+impl Run {
+    pub(super) const fn new(job: Schedule) -> Self {
+        Self { job, outcome: None }
+    }
+}
+
+impl Guard {
+    /// Like [`Self::release`]. The run of a job gets this outcome.
+    pub(crate) async fn finish(mut self, outcome: RunOutcome) -> Result<(), Error> {
+        self.set_outcome(outcome);
+        self.release().await
+    }
+
+    /// Sets the outcome for the release or the drop.
+    pub(crate) fn set_outcome(&mut self, outcome: RunOutcome) {
+        if let Some(run) = &mut self.run {
+            run.outcome = Some(outcome);
+        }
+    }
+
+    fn outcome(&self, said: RunOutcome) -> RunOutcome {
+        self.held.loss().map_or(said, |cause| {
+            RunOutcome::Stopped(match cause {
+                LossCause::Expired | LossCause::Gone => StopReason::Lost,
+                LossCause::Revoked => StopReason::Revoked,
+                LossCause::TimeLimit | LossCause::MaxHold => StopReason::HeldTooLong,
+            })
+        })
+    }
+
+    /// Records the end while the lock is still renewed. Returns the minimum hold, if the lock has got it only now.
+    pub(super) async fn end_run(&mut self) -> Option<Duration> {
+        let run = self.run.as_ref()?;
+        let (job, outcome) = (run.job, self.outcome(run.outcome.unwrap_or(RunOutcome::Ended)));
+        self.set_outcome(outcome);
+        let (renewer, grant) = (&self.hold.renewer, &self.held.grant);
+        let end = End { lock: &grant.key, owner: &grant.owner, job, outcome };
+        if !matches!(renewer.jobs.end(end, KEEP_WITHIN.min(grant.remaining())).await, Ok(true)) {
+            renewer.group.event(&Event::MinHoldLost);
+        }
+        self.run = None;
+        job.keeps_lock_after(outcome).then(|| job.min_hold_after(outcome))
+    }
+
+    /// Records the end of a run whose guard is dropped.
+    pub(super) fn end_run_in_background(&mut self) {
+        let Some(run) = self.run.take() else { return };
+        let unsaid = RunOutcome::of_drop(std::thread::panicking());
+        let (job, outcome) = (run.job, self.outcome(run.outcome.unwrap_or(unsaid)));
+        let (renewer, grant) = (&self.hold.renewer, &self.held.grant);
+        let (jobs, lock, owner) = (renewer.jobs.clone(), grant.key.clone(), grant.owner.clone());
+        renewer.group.background.spawn(move || {
+            let (jobs, lock, owner) = (jobs.clone(), lock.clone(), owner.clone());
+            async move {
+                // If this fails, the run counts as abandoned.
+                let _ = jobs.record_end(End { lock: &lock, owner: &owner, job, outcome }).await;
+            }
+        });
+    }
+}

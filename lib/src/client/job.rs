@@ -1,0 +1,254 @@
+//! Begins and ends the runs of scheduled jobs. `protocol/job.rs` has the rules.
+//!
+//! Invariant: a record that can't be read or written changes nothing about a lock.
+//!
+//! If the future of a start is dropped, its lock is undone. A try that it has taken stays used.
+
+pub(crate) mod records;
+
+use std::time::Duration;
+
+use super::acquire::{Acquirer, Tentative};
+use super::grant::Grant;
+use super::group::{Group, PerGroup};
+use super::spec::{CallState, Locks, Minimum, Spec, Wait};
+use crate::config::{Caller, DEFAULT_LEASE, MIN_LEASE};
+use crate::error::{ConfigError, Error};
+use crate::names::{OwnerId, Resource};
+use crate::protocol::inspect::survey::{ListedKind, Owner, Seen, owners};
+use crate::protocol::job::{AskAgain, Occupancy, RunOutcome, Schedule, try_key};
+use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::stored::run::{self, Record, Start};
+use crate::protocol::vote::Report;
+use crate::protocol::want::Want;
+
+/// The time between two attempts in an outage.
+const RETRY_EVERY: Duration = Duration::from_millis(250);
+
+/// The jobs of one client. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct Jobs {
+    groups: PerGroup<Group>,
+    acquirer: Acquirer,
+}
+
+/// The end of a run, as its holder reports it.
+#[derive(Clone, Copy)]
+pub(crate) struct End<'a> {
+    pub(crate) lock: &'a Resource,
+    pub(crate) owner: &'a OwnerId,
+    pub(crate) job: Schedule,
+    pub(crate) outcome: RunOutcome,
+}
+
+impl Jobs {
+    pub(crate) const fn new(groups: PerGroup<Group>, acquirer: Acquirer) -> Self {
+        Self { groups, acquirer }
+    }
+
+    /// Acquires the lock of a job and begins its run. It outlasts outages for the job's patience, and stands by for a
+    /// retry. [`Error::Contended`] means that the job is skipped.
+    pub(crate) async fn start(
+        &self,
+        locks: Locks,
+        mut spec: Box<Spec>,
+        job: Schedule,
+    ) -> Result<Tentative, Error> {
+        let Locks::One(name) = &locks else {
+            return Err(ConfigError::out_of_bounds("also", &"set", "no value for a job").into());
+        };
+        let first = self.groups.first();
+        // What an attempt has left in an outage must not look like the run of another machine.
+        spec.owner = Some(spec.owner_id(first));
+        let (mut is_standby, mut patient_until) = (false, first.now() + job.patience());
+        loop {
+            let begun = async {
+                let lock =
+                    self.acquirer.enter(locks.clone(), spec.clone(), CallState::default()).await?;
+                self.begin(lock.grant(), job, is_standby, spec.lease).await.map(|()| lock)
+            };
+            let next = match begun.await {
+                Err(refusal @ Error::Contended { .. }) => {
+                    self.after_refusal(name, job, is_standby).await.and_then(|it| it.ok_or(refusal))
+                }
+                Err(error) => Err(error),
+                Ok(lock) => return Ok(lock),
+            };
+            match next {
+                Ok(again) => {
+                    tokio::time::sleep(again.after).await;
+                    (is_standby, patient_until) = (again.is_standby, first.now() + job.patience());
+                }
+                Err(error) if may_pass(&error) && first.now() < patient_until => {
+                    tokio::time::sleep(RETRY_EVERY.min(first.remaining(patient_until))).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Begins a run under this grant, whose holder renews it with this `lease`. After an error, the caller must undo the
+    /// grant. [`Error::Contended`] means that the period has no try left.
+    pub(crate) async fn begin(
+        &self,
+        grant: &Grant,
+        job: Schedule,
+        is_standby: bool,
+        lease: Duration,
+    ) -> Result<(), Error> {
+        let (lock, owner) = (&grant.key, &grant.owner);
+        let (group, key) = (self.groups.of(lock), run::key(lock)?);
+        let found = records::read(group, [key.clone(), lock.clone()]).await.ok();
+        // The request may be the repetition of one that was granted.
+        let since = found.as_ref().and_then(|[_, seen]| held_since(group, seen, owner));
+        let mut start =
+            Start { lock, owner, job, lease, retry: 0, at: since.unwrap_or(grant.number) };
+        if job.retries > 0 {
+            start.retry = self.take_try(start, is_standby).await?;
+        }
+        // Without the last record, the new one would forget the last success. The end of the run tries again.
+        let Some([last, _]) = found else { return Ok(()) };
+        let last = Record::latest(&Vec::from_iter(&last));
+        if !last.as_ref().is_some_and(|last| last.has(start)) {
+            records::write(group, key, &Record::begin(start, last.as_ref()), job).await;
+        }
+        Ok(())
+    }
+
+    /// Takes the first free try, and returns its number. Only the holder of the job's lock does so.
+    async fn take_try(&self, start: Start<'_>, is_standby: bool) -> Result<u32, Error> {
+        let Start { lock, owner, job, at, .. } = start;
+        let (group, first) = (self.groups.of(lock), try_key(lock, 0)?);
+        let whole = job.half().saturating_sub(group.age(at));
+        if !is_standby && self.hold(first.clone(), owner, whole).await? {
+            return Ok(0);
+        }
+        let [first] = records::read(group, [first]).await?;
+        let rest = owner_of(group, &first).and_then(|owner| owner.remaining());
+        if let Some(rest) = rest.filter(|rest| !is_standby || job.admits_standby(*rest)) {
+            for retry in 1..=job.retries {
+                if self.hold(try_key(lock, retry)?, owner, rest).await? {
+                    return Ok(retry);
+                }
+            }
+        }
+        Err(Error::Contended { attempts: 1, retry_after: rest, report: Report::default() })
+    }
+
+    /// Acquires a key for this time, or gives that minimum hold to a key that the owner has. Returns `false` if it is
+    /// refused.
+    async fn hold(&self, key: Resource, owner: &OwnerId, time: Duration) -> Result<bool, Error> {
+        let (time, max_lease) = (time.max(MIN_LEASE), self.groups.first().max_lease());
+        let spec = Spec {
+            owner: Some(owner.clone()),
+            minimum: Minimum::OnNodes(time),
+            wait: Wait::up_to(Duration::ZERO),
+            caller: Caller::Repeater,
+            ..Spec::new(Want::Whole).with_lease(Some(time.min(DEFAULT_LEASE).min(max_lease)))
+        };
+        match self.acquirer.enter_for_job(key, spec.checked(max_lease)?).await {
+            Ok(lock) => {
+                drop(lock.take());
+                Ok(true)
+            }
+            Err(Error::Contended { .. } | Error::Revoked { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether a machine that was refused the job with this name should ask again.
+    pub(crate) async fn after_refusal(
+        &self,
+        name: &Resource,
+        job: Schedule,
+        is_standby: bool,
+    ) -> Result<Option<AskAgain>, Error> {
+        if job.retries == 0 {
+            return Ok(None);
+        }
+        let key = self.groups.first().namespace.key(name)?;
+        let group = self.groups.of(&key);
+        let keys = [try_key(&key, 0)?, try_key(&key, job.retries)?, key];
+        let [first, last, lock] = records::read(group, keys).await?;
+        let occupancy = match owner_of(group, &lock) {
+            Some(owner) if owner.copies[0].kind == ListedKind::Exclusive => owner
+                .acquired_at()
+                .map_or(Occupancy::Closed, |at| Occupancy::Running(group.age(at))),
+            None if lock.iter().filter(|it| it.holders.is_empty()).count() >= group.quorum() => {
+                Occupancy::Free
+            }
+            _ => Occupancy::Closed,
+        };
+        let first_try = owner_of(group, &first).and_then(|owner| owner.remaining());
+        Ok(job.after_refusal(is_standby, occupancy, first_try, owner_of(group, &last).is_none()))
+    }
+
+    /// Records the end of a run, before its release. After a success with retries, it also gives the lock its minimum hold,
+    /// and tries that `within` this time. Only that can fail. Returns `false` if the lock was lost before.
+    pub(crate) async fn end(&self, end: End<'_>, within: Duration) -> Result<bool, Error> {
+        let (group, must_keep) = (self.groups.of(end.lock), end.job.keeps_lock_after(end.outcome));
+        let until = group.now() + within;
+        loop {
+            let kept = match self.record_end(end).await {
+                _ if !must_keep => return Ok(true),
+                Ok(lock) => self.keep(end, &lock).await,
+                Err(error) => Err(error),
+            };
+            match kept {
+                Err(error) if may_pass(&error) && group.now() + RETRY_EVERY < until => {
+                    tokio::time::sleep(RETRY_EVERY).await;
+                }
+                kept => return kept,
+            }
+        }
+    }
+
+    /// Records an end, unless the owner has neither the last run nor the lock. Returns what the nodes have of that lock.
+    pub(crate) async fn record_end(&self, end: End<'_>) -> Result<Vec<Seen>, Error> {
+        let End { lock, owner, job, outcome } = end;
+        let (group, key) = (self.groups.of(lock), run::key(lock)?);
+        let [last, seen] = records::read(group, [key.clone(), lock.clone()]).await?;
+        let own = match Record::latest(&Vec::from_iter(&last)) {
+            Some(last) if last.is_of(lock, owner.as_str()) => Some(last),
+            // The nodes have missed its start, or have lost it.
+            last => held_since(group, &seen, owner).map(|at| {
+                let start = Start { lock, owner, job, lease: Duration::ZERO, retry: 0, at };
+                Record::begin(start, last.as_ref())
+            }),
+        };
+        if let Some(record) = own {
+            records::write(group, key, &record.end(outcome, group.number()), job).await;
+        }
+        Ok(seen)
+    }
+
+    /// Lets the lock of a success last for the rest of its half period.
+    async fn keep(&self, end: End<'_>, seen: &[Seen]) -> Result<bool, Error> {
+        let group = self.groups.of(end.lock);
+        let Some(since) = held_since(group, seen, end.owner) else {
+            // The release may be a repetition.
+            let finished = StoredOwner::Finished(end.owner.as_str());
+            return Ok(owner_of(group, seen).is_some_and(|it| StoredOwner::of(it.id) == finished));
+        };
+        let rest = end.job.half().saturating_sub(group.age(since));
+        // A very short lease would be over before the nodes have granted it. The release cuts it to the rest.
+        let time = rest.max(end.job.half().min(DEFAULT_LEASE));
+        Ok(rest.is_zero() || self.hold(end.lock.clone(), end.owner, time).await?)
+    }
+}
+
+/// Whether the cause of an error may end by itself.
+fn may_pass(error: &Error) -> bool {
+    matches!(error, Error::Unavailable { report, .. } if !report.needs_remedy())
+}
+
+/// The earliest owner that may hold a lock, by what these nodes have of it.
+fn owner_of<'a>(group: &Group, seen: &'a [Seen]) -> Option<Owner<'a>> {
+    owners(&Vec::from_iter(seen), group.nodes.len()).into_iter().next()
+}
+
+/// When this owner has acquired a lock, if it may still hold it.
+fn held_since(group: &Group, seen: &[Seen], owner: &OwnerId) -> Option<u64> {
+    let all = owners(&Vec::from_iter(seen), group.nodes.len());
+    all.iter().find(|it| it.id == owner.as_str())?.acquired_at()
+}
