@@ -27,13 +27,16 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 			c.undo(w)
 		}
 	}()
-	fields, wait := w.request, newWaiting(ctx, w.wait, len(c.urls))
+	fields, wait := w.request, newWaiting(ctx, w, len(c.urls))
 	for ctx.Err() == nil {
 		asked, isLast := wait.nextRequest()
 		askedMillis := asked.Milliseconds()
 		fields.Wait, fields.KeepPlace, fields.KeepPrecedence = &askedMillis, w.FIFO && !isLast, !w.FIFO && !isLast
 		r := c.post(ctx, "acquire", fields, wait.timeout(asked))
 		mayHold = mayHold || r.err == nil || r.isUnknown()
+		if r.err == nil && w.isJob && r.Config.Period == 0 {
+			return nil, invalid("%q: the proxy does not know periods: upgrade it", w.Key)
+		}
 		if r.err == nil {
 			w.followGrant(r)
 			if until(r.validUntil) > w.firstLease()/4 {
@@ -66,6 +69,11 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 		}
 		err = refusalOf(w.Key, r)
 		pause, goesOn := wait.after(r, asked, isLast)
+		if r.AskAgainIn != nil {
+			// The run that is going may fail. The patience begins anew with the next request.
+			pause, goesOn, fields.Standby = max(millis(*r.AskAgainIn), minPause), true, r.Standby
+			wait.began = time.Now().Add(pause)
+		}
 		if !goesOn {
 			return nil, err
 		}
@@ -92,23 +100,30 @@ type waiting struct {
 	began, answered      time.Time
 	limit, next, allowed time.Duration
 	isEndless            bool
+	isJob                bool // Its limit is only for outages, so no request waits for the lock.
 	proxies, failures    int
 }
 
-func newWaiting(ctx context.Context, limit time.Duration, proxies int) waiting {
-	now := time.Now()
+func newWaiting(ctx context.Context, wish *wish, proxies int) waiting {
+	now, limit := time.Now(), wish.wait
+	if wish.isJob {
+		limit = wish.patience()
+	}
 	w := waiting{began: now, answered: now, limit: limit, next: firstRequest, allowed: longestRequest, proxies: proxies}
 	deadline, hasDeadline := ctx.Deadline()
 	if hasDeadline {
 		w.next = min(w.next, max(deadline.Sub(now)/2, 0))
 	}
-	w.isEndless = limit == forever && !hasDeadline
+	w.isEndless, w.isJob = limit == forever && !hasDeadline, wish.isJob
 	return w
 }
 
 func (w *waiting) left() time.Duration { return max(w.limit-time.Since(w.began), 0) }
 
 func (w *waiting) nextRequest() (asked time.Duration, isLast bool) {
+	if w.isJob {
+		return 0, true
+	}
 	left := w.left()
 	asked = min(left, w.next, w.allowed)
 	return asked, asked == left

@@ -158,6 +158,9 @@ func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Loc
 }
 
 func (c *Client) obtain(ctx context.Context, wish *wish) (*Lock, error) {
+	if c.fake != nil && wish.isJob {
+		return c.fake.startRun(ctx, c, wish)
+	}
 	if c.fake != nil {
 		return c.fake.lock(ctx, c, wish)
 	}
@@ -179,11 +182,15 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*
 // release is logged.
 func (c *Client) Do(
 	ctx context.Context, name string, work func(ctx context.Context, token uint64) error, options ...Option,
-) (err error) {
+) error {
 	lock, err := c.Lock(ctx, name, options...)
 	if err != nil {
 		return err
 	}
+	return c.doUnder(ctx, lock, name, work)
+}
+
+func (c *Client) doUnder(ctx context.Context, lock *Lock, name string, work func(context.Context, uint64) error) (err error) {
 	defer func() {
 		// After any other error, the work was protected to its end.
 		if released := lock.Unlock(ctx); errors.Is(released, ErrLost) {

@@ -302,16 +302,15 @@ func TestTheReadmeWorksInAnotherModule(t *testing.T) {
 		t.Fatal("no example has", word)
 		return ""
 	}
-	schedule, err := os.ReadFile("testdata/schedule_test.go")
+	nightly, err := os.ReadFile("testdata/nightly_test.go")
 	is(t, err, nil)
 	folder, url := t.TempDir(), startCluster(t, 1).startProxy(t).url()
 	for name, code := range map[string]string{
-		"main.go":          strings.ReplaceAll(block("go", "func main"), "http://127.0.0.1:8080", url),
-		"unit_test.go":     block("go", "everlock.Fake"),
-		"proxy_test.go":    block("go", "func start"),
-		"schedule_test.go": fmt.Sprintf("%sconst proxyURL = %q", schedule, url),
-		"recipes_test.go": `package main; import ("context"; "errors"; "everlock");` +
-			strings.ReplaceAll(block("go", "func runNightly"), "time.Hour", "hour"),
+		"main.go":         strings.ReplaceAll(block("go", "func main"), "http://127.0.0.1:8080", url),
+		"unit_test.go":    block("go", "everlock.Fake"),
+		"proxy_test.go":   block("go", "func start"),
+		"nightly_test.go": string(nightly),
+		"recipes_test.go": `package main; import ("context"; "time"; "everlock");` + block("go", "func runNightly"),
 	} {
 		is(t, os.WriteFile(filepath.Join(folder, name), []byte(code), 0o600), nil)
 	}

@@ -28,6 +28,7 @@ type Fake struct {
 	tokens        uint64
 	holders       []*fakeHolder
 	waiters       []*wish
+	runs          map[string]*fakeRun
 	changed       chan struct{} // It is closed when waiters should try again, and nil without waiters.
 }
 
@@ -105,13 +106,13 @@ func (f *Fake) lock(ctx context.Context, c *Client, w *wish) (*Lock, error) {
 	return nil, errors.Join(ctx.Err(), held)
 }
 
-func (f *Fake) release(l *Lock) error {
+func (f *Fake) release(l *Lock, outcome string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err := f.admit(l.wish.Key)
 	for _, h := range f.holders {
 		if h.Lock == l && h.staysUntil.IsZero() {
-			stays := l.wish.minHold
+			stays := max(l.wish.minHold, f.endRun(l, outcome, ""))
 			if l.isUnused.Load() {
 				stays = 0
 			}
@@ -134,7 +135,7 @@ func (f *Fake) status(ctx context.Context, name string) (Status, error) {
 	if err := errors.Join(ctx.Err(), f.admit(name)); err != nil {
 		return Status{}, err
 	}
-	s := Status{Locked: f.busy[name], QueueLength: len(f.queue(name))}
+	s := Status{Locked: f.busy[name], QueueLength: len(f.queue(name)), LastRun: f.lastRun(name)}
 	for _, h := range f.holdersOf(name) {
 		one := Holder{Note: h.wish.note, HeldFor: time.Since(h.since), Remaining: h.left(), Permits: h.Permits()}
 		if h.wish.limit() == 0 {
@@ -280,6 +281,7 @@ func (f *Fake) lose(h *fakeHolder, why error, minHold time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lose(why)
+	f.endRun(h.Lock, "stopped", h.stopReason)
 	h.staysUntil = h.since.Add(minHold)
 	f.wake()
 }

@@ -51,6 +51,9 @@ type Lock struct {
 	renewWithin time.Duration
 
 	limit *timeLimit // nil without one
+
+	// For a job: the outcome of its work if that is known, and the name of a loss.
+	outcome, stopReason string
 }
 
 type renewal struct {
@@ -151,7 +154,8 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	l.unlock.Do(func() {
 		watch = l.watch
 		l.mu.Lock()
-		left, fields := l.remaining(), l.wish.held()
+		left := l.remaining()
+		fields := l.ending()
 		l.end(nil)
 		l.client.forget(l)
 		if l.timer != nil {
@@ -165,7 +169,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 		}
 		l.mu.Unlock()
 		if fake := l.client.fake; fake != nil {
-			l.unlocked = fake.release(l)
+			l.unlocked = fake.release(l, fields.Outcome)
 		} else {
 			// A lost lock may still be on the nodes.
 			l.unlocked = l.client.release(context.WithoutCancel(ctx), fields, min(left, releaseWithin))
@@ -314,6 +318,7 @@ func (l *Lock) remaining() time.Duration {
 }
 
 func (l *Lock) lose(why error) {
+	l.stopReason = l.whyStopped()
 	l.planReleaseAtLimit()
 	l.end(fmt.Errorf("%w: %q: %w", ErrLost, l.wish.Key, why))
 	l.client.forget(l)

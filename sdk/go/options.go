@@ -36,6 +36,9 @@ type wish struct {
 	isLeaseCut, hasLease bool
 	// chosenLease is the lease of the grant if the proxy has chosen it, and otherwise 0.
 	chosenLease time.Duration
+	period      time.Duration
+	// lacksOutcome says that the caller of a job won't tell how the run has ended.
+	isJob, lacksOutcome bool
 }
 
 // Lease sets how long the lock outlives a holder that dies. The proxy chooses the default: 30 s on one primary, 60 s
@@ -88,7 +91,7 @@ func (c *Client) newWish(name string, options []Option) (*wish, error) {
 	for _, option := range options {
 		option(w)
 	}
-	if err := w.check(c.prefix); err != nil {
+	if err := cmp.Or(w.checkJob(), w.check(c.prefix)); err != nil {
 		return nil, err
 	}
 	w.MinHold = w.minHold.Milliseconds()
@@ -126,6 +129,9 @@ func (w *wish) boundLease() {
 // followGrant takes over the leases of a grant. A proxy that ignores leaseUpTo sends no renewalLease.
 func (w *wish) followGrant(r *reply) {
 	w.chosenLease = 0
+	if w.isJob {
+		w.MinHold = r.Config.MinHold
+	}
 	if !w.hasLease && r.RenewalLease > 0 {
 		w.lease, w.chosenLease = leaseWithin(millis(r.RenewalLease), w.maxHold), millis(r.Config.Lease)
 	} else if !w.isLeaseCut {
@@ -158,7 +164,7 @@ func leaseWithin(lease, rest time.Duration) time.Duration {
 }
 
 // lasts returns the longest time for which the lock stays without a release.
-func (w *wish) lasts() time.Duration { return max(w.lease, w.minHold) }
+func (w *wish) lasts() time.Duration { return max(w.lease, w.minHold, w.period/2) }
 
 func (w *wish) check(prefix string) error {
 	isBad := func(name string) bool {

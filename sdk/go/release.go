@@ -51,17 +51,17 @@ func (c *Client) undo(w *wish) {
 	go func() {
 		_ = c.release(context.Background(), held, 0)
 		time.Sleep(disconnectNoticed)
-		if err := c.release(context.Background(), held, releaseTimeout); errors.Is(err, ErrUnavailable) && w.minHold > 0 {
+		if err := c.release(context.Background(), held, releaseTimeout); errors.Is(err, ErrUnavailable) && (w.minHold > 0 || w.isJob) {
 			c.warn(w.Key, fmt.Sprint("a failed request may have taken the lock, which ends within ", w.lasts()), "error", err)
 		}
 		close(done)
 	}()
 }
 
-// repeat goes on with a release that has failed, if it would shorten a minimum hold. No uuid is used twice, so a late
-// release ends no other lock.
+// repeat goes on with a release that has failed, if it would shorten a minimum hold or is that of a job. No uuid is used
+// twice, so a late release ends no other lock.
 func (c *Client) repeat(w *wish, fields request) {
-	if fields.MinHold < w.MinHold {
+	if fields.MinHold < w.MinHold || w.isJob {
 		c.releaseUntil(time.Now().Add(w.lasts()), fields)
 	}
 }

@@ -33,6 +33,8 @@ type Status struct {
 	PausedFor time.Duration
 	// Warning explains the pause to people, and is empty otherwise.
 	Warning string
+	// LastRun is the record of a job. It is nil if no run is known.
+	LastRun *Run
 
 	_ struct{} // Later releases may add fields.
 }
@@ -107,6 +109,7 @@ type statusBody struct {
 	QueueLength, WritersWaiting int
 	PausedFor                   int64
 	Warning                     string
+	LastRun                     *runBody
 	Holders                     []struct {
 		holderBody
 		PermitNumbers []int
@@ -132,7 +135,7 @@ func (b *statusBody) asStatus() Status {
 	s := Status{
 		Locked: *b.Locked, Holder: b.asHolder(nil), Finished: b.Finished,
 		QueueLength: b.QueueLength, WritersWaiting: b.WritersWaiting, Blocked: b.Blocked,
-		PausedFor: millis(b.PausedFor), Warning: b.Warning,
+		PausedFor: millis(b.PausedFor), Warning: b.Warning, LastRun: b.LastRun.asRun(),
 	}
 	for _, h := range b.Holders {
 		s.Holders = append(s.Holders, h.asHolder(h.PermitNumbers))

@@ -39,6 +39,9 @@ func (l *Lock) SetTimeLimit(ctx context.Context, d time.Duration) error {
 	if l.isZero() {
 		return invalid("the lock is released")
 	}
+	if l.wish.isJob {
+		return invalid("a job takes no time limit: use MaxHold")
+	}
 	if err := checkTimeLimit(d, l.wish.maxHold); err != nil {
 		return err
 	}

@@ -39,6 +39,11 @@ type request struct {
 	Precedence     string   `json:"precedence,omitempty"`
 	ValidFor       int64    `json:"validFor,omitempty"`
 	Receipt        string   `json:"receipt,omitempty"`
+	Period         int64    `json:"period,omitempty"`
+	Retries        int      `json:"retries,omitempty"`
+	Standby        bool     `json:"standby,omitempty"`
+	Outcome        string   `json:"outcome,omitempty"`
+	Reason         string   `json:"reason,omitempty"`
 }
 
 // held returns the fields that name the lock in an extension or a release.
@@ -48,8 +53,10 @@ func (r *request) held() request {
 
 // grantConfig has the fields of a grant's config that the client reads.
 type grantConfig struct {
-	UUID  string `json:"uuid"`
-	Lease int64  `json:"lease"`
+	UUID    string `json:"uuid"`
+	Lease   int64  `json:"lease"`
+	MinHold int64  `json:"minHold"`
+	Period  int64  `json:"period"`
 }
 
 type body struct {
@@ -75,6 +82,8 @@ type body struct {
 	Holder        string            `json:"holder"`
 	LeaseLeft     int64             `json:"retryAfter"`
 	MinHoldLost   bool              `json:"minHoldLost"`
+	AskAgainIn    *int64            `json:"askAgainIn"`
+	Standby       bool              `json:"standby"`
 }
 
 // confirms reports whether the body says that this very request has succeeded.

@@ -117,19 +117,10 @@ func TestTheRecipeForGocronRunsAJobOnceOnThreeMachines(t *testing.T) {
 	equal(t, runs.Load(), 1)
 }
 
-func TestWithoutAMinimumHoldEachMachineRunsTheJob(t *testing.T) {
-	t.Parallel()
-	d, runs := deploy(t, 1), 0
-	for range 3 {
-		is(t, newMachine(t, locker{d.locks, 0}, func() { runs++ }, gocron.WithName("a")).run(t), nil)
-	}
-	equal(t, runs, 3)
-}
-
 func TestTheTableForGocron(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, 1)
-	hourly := locker{d.locks, time.Hour}
+	twoHourly := locker{d.locks, 2 * time.Hour}
 	// keptFor returns the minutes for which a finished job keeps its lock.
 	keptFor := func(t *testing.T, name string) int {
 		status, err := d.locks.Status(t.Context(), name)
@@ -138,49 +129,52 @@ func TestTheTableForGocron(t *testing.T) {
 		return minutes(status.Remaining)
 	}
 	eachRow(t, "With gocron", map[string]func(*testing.T){
-		"WithDistributedLocker(locker) | All jobs of the scheduler have the locker's minimum hold.": func(t *testing.T) {
+		"WithDistributedLocker(locker) | All jobs of the scheduler have the locker's period.": func(t *testing.T) {
 			for _, name := range []string{"one", "other"} {
-				is(t, newMachine(t, hourly, nothing, gocron.WithName(name)).run(t), nil)
+				is(t, newMachine(t, twoHourly, nothing, gocron.WithName(name)).run(t), nil)
 				equal(t, keptFor(t, name), 60)
 			}
 		},
-		"WithDistributedJobLocker(locker) | This job has its own minimum hold.": func(t *testing.T) {
+		"WithDistributedJobLocker(locker) | This job has its own period.": func(t *testing.T) {
 			m := &machine{ended: make(chan error, 1)}
-			own := gocron.WithDistributedJobLocker(m.reporting(locker{d.locks, 20 * time.Minute}))
-			m.start(t, hourly, nothing, gocron.WithName("own"), own)
+			own := gocron.WithDistributedJobLocker(m.reporting(locker{d.locks, 40 * time.Minute}))
+			m.start(t, twoHourly, nothing, gocron.WithName("own"), own)
 			is(t, m.run(t), nil)
 			equal(t, keptFor(t, "own"), 20)
 		},
 		"WithName(name) | The lock has this name.": func(t *testing.T) {
-			is(t, newMachine(t, hourly, nothing, gocron.WithName("named")).run(t), nil)
+			is(t, newMachine(t, twoHourly, nothing, gocron.WithName("named")).run(t), nil)
 			is(t, errorOf(d.locks.TryLock(t.Context(), "named")), everlock.ErrHeld)
 		},
 		"a job without WithName | The lock has the name of the job's function.": func(t *testing.T) {
-			is(t, newMachine(t, hourly, nothing).run(t), nil)
+			is(t, newMachine(t, twoHourly, nothing).run(t), nil)
 			equal(t, keptFor(t, "switching.nothing"), 60)
-			is(t, newMachine(t, hourly, nothing).run(t), everlock.ErrHeld)
+			is(t, newMachine(t, twoHourly, nothing).run(t), everlock.ErrHeld)
 		},
-		"Locker.Lock | TryLock takes the lock without waiting.": func(t *testing.T) {
+		"Locker.Lock | StartJob skips the job if it is running, or began less than half a period ago.": func(t *testing.T) {
 			d.take(t, "busy", everlock.Lease(long))
-			is(t, newMachine(t, hourly, func() { t.Error("it has run") }, gocron.WithName("busy")).run(t), everlock.ErrHeld)
+			is(t, newMachine(t, twoHourly, func() { t.Error("it has run") }, gocron.WithName("busy")).run(t), everlock.ErrHeld)
 		},
-		"Lock.Unlock | Unlock frees the lock when the minimum hold is over.": func(t *testing.T) {
-			m, began := newMachine(t, locker{d.locks, short}, nothing, gocron.WithName("again")), time.Now()
+		"Lock.Unlock | Unlock records the run as ended, since gocron does not tell its outcome.": func(t *testing.T) {
+			m, began := newMachine(t, locker{d.locks, 2 * time.Second}, nothing, gocron.WithName("again")), time.Now()
 			is(t, m.run(t), nil)
+			status, err := d.locks.Status(t.Context(), "again")
+			is(t, err, nil)
+			equal(t, status.LastRun.Outcome, "ended")
 			eventually(t, "the job runs again", func() bool { return m.run(t) == nil })
-			equal(t, time.Since(began) > short*9/10, true)
+			equal(t, time.Since(began) > 900*time.Millisecond, true)
 		},
 		"AfterLockError(listener) | The listener gets ErrHeld or ErrUnavailable.": func(t *testing.T) {
 			d := deploy(t, 1)
-			m := newMachine(t, locker{d.locks, time.Hour}, func() { t.Error("it has run") }, gocron.WithName("a"))
+			m := newMachine(t, locker{d.locks, 8 * time.Second}, func() { t.Error("it has run") }, gocron.WithName("a"))
 			d.take(t, "a", everlock.Lease(long))
 			is(t, m.run(t), everlock.ErrHeld)
 			d.nodes[0].kill()
 			is(t, m.run(t), everlock.ErrUnavailable)
 		},
-		"RunNow() | The run is skipped during the minimum hold.": func(t *testing.T) {
+		"RunNow() | The run is skipped within half a period after the last start.": func(t *testing.T) {
 			runs := 0
-			m := newMachine(t, hourly, func() { runs++ }, gocron.WithName("by hand"))
+			m := newMachine(t, twoHourly, func() { runs++ }, gocron.WithName("by hand"))
 			is(t, m.run(t), nil)
 			is(t, m.run(t), everlock.ErrHeld)
 			equal(t, runs, 1)

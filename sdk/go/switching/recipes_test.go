@@ -13,16 +13,16 @@ import (
 )
 
 type locker struct {
-	locks   *everlock.Client
-	minHold time.Duration
+	locks  *everlock.Client
+	period time.Duration
 }
 
 func (l locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
-	return l.locks.TryLock(ctx, job, everlock.MinHold(l.minHold))
+	return l.locks.StartJob(ctx, job, l.period)
 }
 
 func scheduleReport(locks *everlock.Client, report func()) (gocron.Scheduler, error) {
-	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker{locks, time.Hour}))
+	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker{locks, 24 * time.Hour}))
 	if err != nil {
 		return nil, err
 	}
