@@ -21,7 +21,9 @@ final class Acquisition {
     private final Transport transport;
     private final JsonObject request;
     private final long wait;
-    private final Moment began = Moment.now();
+    /** The wait of a scheduled job is only for outages, so none of its requests waits for the lock. */
+    private final boolean isScheduled;
+    private Moment began = Moment.now();
     private Moment answered = began;
     private long next = FIRST_REQUEST;
     private long allowed = LONGEST_REQUEST;
@@ -36,6 +38,7 @@ final class Acquisition {
         this.transport = client.transport();
         this.request = request;
         this.wait = wait;
+        this.isScheduled = Json.number(request, "period") > 0;
         this.refusal = reply -> reply.exception(request);
     }
 
@@ -103,16 +106,24 @@ final class Acquisition {
     private Reply ask() throws InterruptedException {
         while (!Thread.interrupted()) {
             long left = left();
-            long asked = Math.min(left, Math.min(next, allowed));
-            Reply reply = send(asked, asked == left);
+            long asked = isScheduled ? 0 : Math.min(left, Math.min(next, allowed));
+            boolean isLast = isScheduled || asked == left;
+            Reply reply = send(asked, isLast);
             if (reply.isSuccess()) {
                 JsonObject config = Json.object(reply.body(), "config");
+                if (isScheduled && !config.has("period")) {
+                    throw new EverlockException(Quotes.key(request) + ": the proxy does not know periods: upgrade it",
+                            "unsupported");
+                }
                 if (!request.has("lease")) {
                     request.addProperty("lease", Json.number(config, "lease"));
                 }
                 if (reply.validUntil().left() > Json.number(request, "lease") / 4) {
                     if (uncutLease != null) {
                         request.addProperty("lease", uncutLease > 0 ? uncutLease : Lock.DEFAULT_LEASE);
+                    }
+                    if (isScheduled) {
+                        request.addProperty("minHold", Json.number(config, "minHold"));
                     }
                     return reply;
                 }
@@ -126,13 +137,24 @@ final class Acquisition {
                 request.remove("lease");
                 continue;
             }
-            long pause = pauseAfter(reply, asked, asked == left);
+            long pause = pauseAfter(reply, asked, isLast);
+            if (reply.body().has("askAgainIn")) {
+                standBy(reply.body());
+                continue;
+            }
             if (pause == GIVE_UP) {
                 throw refusal.apply(reply);
             }
             Thread.sleep(Math.min(pause + ThreadLocalRandom.current().nextLong(pause / 2 + 1), left()));
         }
         throw new InterruptedException();
+    }
+
+    /** The run that is going may fail. The wait begins anew with the next request. */
+    private void standBy(JsonObject refused) throws InterruptedException {
+        request.addProperty("standby", Json.flag(refused, "standby"));
+        Thread.sleep(Math.max(Json.number(refused, "askAgainIn"), Lock.MIN_LEASE));
+        began = Moment.now();
     }
 
     private long left() {

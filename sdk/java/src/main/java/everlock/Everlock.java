@@ -62,6 +62,11 @@ public final class Everlock implements AutoCloseable {
         return mutex(name).asReadWriteLock();
     }
 
+    /** A job that runs once in each period, which says how often your scheduler starts it: every second to 62 days. */
+    public ScheduledJob job(String name, Duration period) {
+        return ScheduledJob.of(mutex(name), period);
+    }
+
     /** The calls for a mutex that another process releases. */
     public ManualLocks manual() {
         return new ManualLocks(this);

@@ -1,5 +1,6 @@
 package everlock;
 
+import com.google.gson.JsonPrimitive;
 import java.time.Duration;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
@@ -14,11 +15,14 @@ import net.javacrumbs.shedlock.support.Utils;
  * Locks the jobs of ShedLock.
  *
  * <p>{@code lockAtMostFor} is the minimum hold of a mutex, which the release lowers to {@code lockAtLeastFor}. The lock
- * is renewed as well, so that it outlives most restarts of a single Redis server.
+ * is renewed as well, so that it outlives most restarts of a single Redis server. Each run is recorded as
+ * "ended", since ShedLock tells a provider neither its outcome nor its period.
  */
 public final class EverlockLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** A shorter lease could end before its response arrives, in milliseconds. */
     private static final long SHORTEST_LEASE = 50;
+    /** With it, the proxy records the run, and leaves the lock as it is. */
+    private static final JsonPrimitive UNKNOWN_PERIOD = new JsonPrimitive(0);
     /** The note of a job begins with this. */
     private static final String HOST = String.format("%.64s", Utils.getHostname().replaceAll("[^ -~]", "_"));
 
@@ -57,7 +61,7 @@ public final class EverlockLockProvider implements ExtensibleLockProvider, AutoC
     private JobHolding acquire(LockConfiguration job) throws InterruptedException {
         // Without the client's lease, which could outlast lockAtMostFor.
         Lock lock = Lock.named(locks, job.getName()).note(locks.processNote().ofJob(HOST))
-                .minHold(job.getLockAtMostFor());
+                .minHold(job.getLockAtMostFor()).with("period", UNKNOWN_PERIOD);
         long most = job.getLockAtMostFor().toMillis();
         if (most < Lock.DEFAULT_LEASE) {
             try {

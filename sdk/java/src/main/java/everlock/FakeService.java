@@ -31,6 +31,7 @@ final class FakeService implements Service {
     private final Set<String> busy = new HashSet<>();
     private final Holders holders = new Holders();
     private final HeldLocks heldLocks = new HeldLocks();
+    private final FakeRuns runs = new FakeRuns();
     private boolean isUnavailable;
     private long now;
     private long nextToken = FIRST_TOKEN;
@@ -129,6 +130,7 @@ final class FakeService implements Service {
             held.forEach(grant -> sharing.add(grant.describe()));
             status.add("holders", sharing);
         }
+        runs.describe(name, status, now);
         return new LockStatus(status);
     }
 
@@ -227,6 +229,7 @@ final class FakeService implements Service {
         private final long closings = heldLocks.closings();
         private final long start;
         private boolean isManual;
+        private boolean hasStoodBy;
 
         Waiter(FakeRequest request, long limit) {
             this.request = request;
@@ -244,7 +247,9 @@ final class FakeService implements Service {
                 synchronized (FakeService.this) {
                     requireAvailable(Json.text(request.fields(), "key"));
                     List<Grant> others = grantsOf(request.names());
-                    if (!isBusy() && hasTurn(!others.isEmpty()) && fits(request, others)) {
+                    boolean hasTry = hasStoodBy ? runs.mayRepeat(request.fields(), now)
+                            : !runs.isUsedUp(request.fields(), now);
+                    if (hasTry && !isBusy() && hasTurn(!others.isEmpty()) && fits(request, others)) {
                         var grant = new Grant(request, freePermits(request, others));
                         grants.add(grant);
                         if (isManual) {
@@ -256,7 +261,7 @@ final class FakeService implements Service {
                         }
                         return grant;
                     }
-                    actions = passTime(others);
+                    actions = Json.number(request.fields(), "period") > 0 ? standBy(others) : passTime(others);
                 }
                 actions.forEach(Runnable::run);
             }
@@ -279,6 +284,17 @@ final class FakeService implements Service {
         private boolean hasTurn(boolean isHeld) {
             return waiters.stream().takeWhile(other -> other != request)
                     .noneMatch(other -> other.precedes(request, isHeld));
+        }
+
+        /** A scheduled job waits only for a run that it may repeat. */
+        private List<Runnable> standBy(List<Grant> others) throws InterruptedException {
+            if (!runs.standsBy(request.fields(), now)) {
+                throw contended(request, others);
+            }
+            hasStoodBy = true;
+            holders.warnIfNested(request.fields());
+            FakeService.this.wait();
+            return List.of();
         }
 
         /** A wait with a limit spends real time only on a holder that may still release the lock. */
@@ -317,6 +333,7 @@ final class FakeService implements Service {
         private boolean isClosed;
         private boolean isManual;
         private boolean hasTimeLimit;
+        private RunEnd runEnd = RunEnd.UNKNOWN;
 
         Grant(FakeRequest request, List<Integer> numbers) {
             this.request = request;
@@ -328,7 +345,7 @@ final class FakeService implements Service {
             }
             hasTimeLimit = request.times().hasTimeLimit();
             validUntil = since + request.lasts();
-            keptUntil = since + Json.number(request.fields(), "minHold");
+            keptUntil = since + Math.max(Json.number(request.fields(), "minHold"), runs.begin(request.fields(), now));
         }
 
         @Override
@@ -397,6 +414,13 @@ final class FakeService implements Service {
         }
 
         @Override
+        public void setOutcome(String outcome) {
+            synchronized (FakeService.this) {
+                runEnd = new RunEnd(outcome, null);
+            }
+        }
+
+        @Override
         public void close() {
             synchronized (FakeService.this) {
                 boolean wasClosed = isClosed;
@@ -433,7 +457,7 @@ final class FakeService implements Service {
         public void unlock(long least) {
             synchronized (FakeService.this) {
                 isClosed = true;
-                keptUntil = since + least;
+                keptUntil = since + Math.max(least, runs.end(request.fields(), runEnd, now));
                 holders.remove(this);
                 heldLocks.remove(this);
                 removeEnded();
@@ -458,6 +482,7 @@ final class FakeService implements Service {
                 return List.of();
             }
             loss = reason;
+            runs.end(request.fields(), now >= validUntil ? RunEnd.HELD_TOO_LONG : RunEnd.LOST, now);
             holders.remove(this);
             heldLocks.remove(this);
             return actions;

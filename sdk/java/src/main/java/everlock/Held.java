@@ -51,6 +51,7 @@ public final class Held implements AutoCloseable {
      */
     public void setTimeLimit(Duration time) throws InterruptedException {
         long millis = Arguments.millis("timeLimit", time, Lock.MIN_LEASE);
+        Arguments.require(!lock.isJob(), "a job takes no time limit: use maxHold");
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
@@ -82,5 +83,9 @@ public final class Held implements AutoCloseable {
         if (wasValid) {
             lock.noteRelease();
         }
+    }
+
+    void setOutcome(String outcome) {
+        holding.setOutcome(outcome);
     }
 }

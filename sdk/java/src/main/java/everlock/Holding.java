@@ -28,5 +28,8 @@ interface Holding {
     default void reportLoss() {
     }
 
+    /** For a job: sets what the release records, unless the lock is lost. */
+    void setOutcome(String outcome);
+
     void close();
 }

@@ -43,6 +43,7 @@ final class Job implements JobHolding {
     /** Why the latest extension has not taken effect. */
     private Reply failure;
     private String loss;
+    private RunEnd runEnd = RunEnd.UNKNOWN;
     private boolean isOver;
 
     Job(ProxyService client, JsonObject request, Reply grant, Moment began) {
@@ -106,10 +107,12 @@ final class Job implements JobHolding {
         synchronized (this) {
             rest = Math.max(end.left(), storedEnd.left());
             if (rest == 0) {
+                runEnd = loss == null ? RunEnd.HELD_TOO_LONG : runEnd;
                 lose("lockAtMostFor is over");
             }
             isOver = true;
             timer.cancel(false);
+            runEnd.addTo(fields, request);
             if (unclear > 0) {
                 client.releases().undoLater(fields, rest);
             }
@@ -161,6 +164,7 @@ final class Job implements JobHolding {
     private synchronized CompletableFuture<Void> renew() {
         long valid = validUntil.left();
         if (!isOver && mayLast() == 0) {
+            runEnd = RunEnd.LOST;
             lose("lockAtMostFor has ended before an extension succeeded");
         }
         if (isOver) {
@@ -191,6 +195,7 @@ final class Job implements JobHolding {
                 return store(end);
             }
         } else if (reply.isGone() && end.left() > 0) {
+            runEnd = reply.is("revoked") ? RunEnd.REVOKED : RunEnd.LOST;
             lose(reply.failure());
         } else if (!reply.isSuccess()) {
             failure = reply;

@@ -61,6 +61,11 @@ final class Json {
         return names;
     }
 
+    /** The longest time after its grant for which a lock stays because of a minimum hold or a period. */
+    static long longestMinimum(JsonObject request) {
+        return Math.max(number(request, "minHold"), number(request, "period") / 2);
+    }
+
     /** The fields of an acquire that name its lock in an extension or a release. */
     static JsonObject held(JsonObject request, long minHold) {
         var fields = new JsonObject();

@@ -179,9 +179,13 @@ public final class Lock {
 
     /** Follows a release by the application. Permits guard no data, and a minimum hold outlasts the release. */
     void noteRelease() {
-        if (!fields.has("permits") && Json.number(fields, "minHold") == 0 && Transactions.mayWrite()) {
+        if (!fields.has("permits") && Json.number(fields, "minHold") == 0 && !isJob() && Transactions.mayWrite()) {
             client.earlyReleases().note(keys());
         }
+    }
+
+    boolean isJob() {
+        return fields.has("period");
     }
 
     Everlock client() {
@@ -205,7 +209,7 @@ public final class Lock {
         return request;
     }
 
-    private Lock with(String field, JsonPrimitive value) {
+    Lock with(String field, JsonPrimitive value) {
         JsonObject copy = fields.deepCopy();
         copy.add(field, value);
         return new Lock(client, copy, note, times);

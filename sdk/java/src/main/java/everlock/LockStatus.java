@@ -83,16 +83,21 @@ public final class LockStatus {
         return text(fields, "warning");
     }
 
+    /** The last run of a job, also after its lock has ended. It is empty if none is known. */
+    public Optional<LastRun> lastRun() {
+        return fields.get("lastRun") instanceof JsonObject run ? Optional.of(new LastRun(run)) : Optional.empty();
+    }
+
     @Override
     public String toString() {
         return fields.toString();
     }
 
-    private static Optional<String> text(JsonObject of, String field) {
+    static Optional<String> text(JsonObject of, String field) {
         return Optional.of(Json.text(of, field)).filter(text -> !text.isEmpty());
     }
 
-    private static Optional<Duration> time(JsonObject of, String field) {
+    static Optional<Duration> time(JsonObject of, String field) {
         return of.get(field) instanceof JsonPrimitive value && value.isNumber()
                 ? Optional.of(Duration.ofMillis(value.getAsLong())) : Optional.empty();
     }

@@ -8,7 +8,10 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
 
-/** Repeats releases for some seconds, and for longer if they shorten a minimum hold. Times are in milliseconds. */
+/**
+ * Repeats releases for some seconds, and for longer if they shorten a minimum hold or end a run. Times are in
+ * milliseconds.
+ */
 final class Releases {
     static final long WITHIN = 7_000;
     static final long TIMEOUT = 3_000;
@@ -30,12 +33,12 @@ final class Releases {
      * Tries each proxy, and goes on for the given time. Returns the reason if the lock was gone, or else null.
      *
      * @param rest how long the lock stays without this release
-     * @param shortens whether it would shorten a minimum hold
+     * @param mustArrive whether it would shorten a minimum hold, or record an outcome
      */
-    String release(JsonObject fields, long within, long rest, boolean shortens) {
+    String release(JsonObject fields, long within, long rest, boolean mustArrive) {
         Reply reply = send(fields, within);
         if (!reply.isSuccess() && !reply.isGone()) {
-            failed(fields, reply, rest, shortens && reply.isTransient());
+            failed(fields, reply, rest, mustArrive && reply.isTransient());
         } else if (Json.flag(reply.body(), "minHoldLost")) {
             Warnings.log(fields, "the minimum hold is lost with the data of the nodes, so the job can run again");
         }
@@ -85,7 +88,7 @@ final class Releases {
     /** Releases what an acquire may have taken. It does so three times, since releases may overtake the acquire. */
     void undo(JsonObject request) {
         JsonObject fields = Json.held(request, 0);
-        undo(fields, Moment.now(), planLast(fields, Json.number(request, "minHold")));
+        undo(fields, Moment.now(), planLast(fields, Json.longestMinimum(request)));
     }
 
     /** The same if the caller sends the first release. */

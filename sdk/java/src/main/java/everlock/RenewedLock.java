@@ -50,6 +50,7 @@ final class RenewedLock implements Holding {
     private String failure;
     private boolean isRevoked;
     private boolean isClosed;
+    private RunEnd runEnd = RunEnd.UNKNOWN;
 
     private record Renewal(int proxy, Moment sent, TimeLimit.Plan plan) {
     }
@@ -136,6 +137,13 @@ final class RenewedLock implements Holding {
     }
 
     @Override
+    public void setOutcome(String outcome) {
+        synchronized (state) {
+            runEnd = left() > 0 ? new RunEnd(outcome, null) : runEnd;
+        }
+    }
+
+    @Override
     public void close() {
         long minHold = Json.number(request, "minHold");
         long within;
@@ -144,13 +152,14 @@ final class RenewedLock implements Holding {
         synchronized (state) {
             within = isRevoked ? Releases.WITHIN : left();
             fields = Json.held(request, isRevoked ? 0 : minHold);
-            rest = Math.max(lease, minHold - since.elapsed());
+            runEnd.addTo(fields, request);
+            rest = Math.max(lease, Json.longestMinimum(request) - since.elapsed());
         }
         if (stop()) {
             leaveClient();
-            boolean shortens = Json.number(fields, "minHold") < minHold;
+            boolean mustArrive = Json.number(fields, "minHold") < minHold || fields.has("outcome");
             // A lost lock may still be on the nodes.
-            String reason = lost.getNow(client.releases().release(fields, within, rest, shortens));
+            String reason = lost.getNow(client.releases().release(fields, within, rest, mustArrive));
             if (reason != null) {
                 throw LockLostException.of(request, reason);
             }
@@ -240,6 +249,7 @@ final class RenewedLock implements Holding {
             timeLimit.releaseAfter(lease, validUntil.left()).ifPresent(delay ->
                     releaseAtLimit = Threads.after(delay, () -> client.releases().releaseLost(fields, within)));
         }
+        runEnd = isRevoked ? RunEnd.REVOKED : since.elapsed() >= times.maxHold() ? RunEnd.HELD_TOO_LONG : RunEnd.LOST;
         lost.complete(reason);
     }
 

@@ -77,6 +77,11 @@ final class WatchedHolding implements Holding {
     }
 
     @Override
+    public void setOutcome(String outcome) {
+        holding.setOutcome(outcome);
+    }
+
+    @Override
     public void close() {
         boolean reports = watch.claimEnd();
         boolean isLost = false;

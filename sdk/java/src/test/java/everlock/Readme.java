@@ -25,13 +25,8 @@ final class Readme {
 
     /** All matches, of which there must be one at least. */
     static List<MatchResult> find(String pattern) throws IOException {
-        return find(Path.of("README.md"), pattern);
-    }
-
-    /** The same for a page that the README links to. */
-    static List<MatchResult> find(Path page, String pattern) throws IOException {
-        var matches = Pattern.compile(pattern).matcher(Files.readString(page)).results().toList();
-        assertFalse(matches.isEmpty(), page + " lacks " + pattern);
+        var matches = Pattern.compile(pattern).matcher(Files.readString(Path.of("README.md"))).results().toList();
+        assertFalse(matches.isEmpty(), "README.md lacks " + pattern);
         return matches;
     }
 }

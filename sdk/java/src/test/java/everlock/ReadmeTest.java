@@ -33,9 +33,9 @@ class ReadmeTest {
                 var threads = Thread.getAllStackTraces().keySet();
                 theReportNeedsItsLock();
                 Everlock locks = new FakeEverlock().client();
-                assertEquals("free", describe(locks));
+                assertEquals("unknown", describe(locks));
                 nightly(locks, () -> bill(locks));
-                assertEquals("done", describe(locks));
+                assertEquals("succeeded", describe(locks));
                 assertEquals(threads, Thread.getAllStackTraces().keySet());
                 List.of(new EverlockException("a"), new ContendedException("a"), new UnavailableException("a"),
                         new LockLostException("a")).forEach(error -> assertEquals("a", error.getMessage()));

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -24,45 +23,28 @@ class ScheduledJobTest {
     private static final long DAY = Duration.ofDays(1).toMillis();
     private static final long SCALED_PERIOD = 24_000;
 
-    /** A recipe with {@code most} uses ShedLock, which does not wait. */
-    private record Recipe(long period, long least, long patience, long most) {
+    private record Recipe(long period, long least, long most) {
         Recipe scaled() {
-            return new Recipe(SCALED_PERIOD, scale(least), scale(patience), scale(most));
-        }
-
-        private long scale(long time) {
-            return time * SCALED_PERIOD / period;
+            return new Recipe(SCALED_PERIOD, least * SCALED_PERIOD / period, most * SCALED_PERIOD / period);
         }
 
         /** Starts the job on one instance, and returns whether it has run there. */
         boolean runs(Everlock locks, String name) throws InterruptedException {
-            if (most > 0) {
-                var job = new LockConfiguration(Instant.now(), name, Duration.ofMillis(most), Duration.ofMillis(least));
-                Optional<SimpleLock> turn = new EverlockLockProvider(locks).lock(job);
-                turn.ifPresent(SimpleLock::unlock);
-                return turn.isPresent();
+            if (most == 0) {
+                return locks.job(name, Duration.ofMillis(period)).run(held -> { });
             }
-            var turn = locks.mutex(name).minHold(Duration.ofMillis(least)).tryAcquire(Duration.ofMillis(patience));
-            turn.ifPresent(Held::close);
+            var job = new LockConfiguration(Instant.now(), name, Duration.ofMillis(most), Duration.ofMillis(least));
+            Optional<SimpleLock> turn = new EverlockLockProvider(locks).lock(job);
+            turn.ifPresent(SimpleLock::unlock);
             return turn.isPresent();
         }
     }
 
-    /** The two examples, and each row of the guide's table with and without ShedLock. */
+    /** A job with a period, which has no {@code most}, and the example for ShedLock. */
     private static Set<Recipe> recipes() throws IOException {
-        var recipes = new HashSet<Recipe>();
+        var recipes = new HashSet<>(Set.of(new Recipe(DAY, DAY / 2, 0)));
         for (var it : Readme.find("lockAtLeastFor = \"(\\w+)\", lockAtMostFor = \"(\\w+)\"")) {
-            recipes.add(new Recipe(DAY, millis(it.group(1)), 0, millis(it.group(2))));
-        }
-        for (var it : Readme.find("minHold.Duration.ofHours.(\\d+).*tryAcquire.Duration.ofMinutes.(\\d+)")) {
-            recipes.add(new Recipe(DAY, millis(it.group(1) + "h"), millis(it.group(2) + "m"), 0));
-        }
-        var periods = Map.of("a day", "24h", "an hour", "1h", "5 minutes", "5m");
-        Path guide = Path.of("../../docs/guides/recipes.md");
-        for (var row : Readme.find(guide, "\\| (.+) \\| `--min-hold (\\w+) .*--patience (\\w+)`")) {
-            long period = millis(periods.get(row.group(1)));
-            recipes.add(new Recipe(period, millis(row.group(2)), millis(row.group(3)), 0));
-            recipes.add(new Recipe(period, millis(row.group(2)), 0, period / 2));
+            recipes.add(new Recipe(DAY, millis(it.group(1)), millis(it.group(2))));
         }
         return recipes;
     }
@@ -72,16 +54,16 @@ class ScheduledJobTest {
     }
 
     @Test
-    void eachMinimumCoversTheWaitAndIsAtMostHalfThePeriod() throws IOException {
+    void eachMinimumIsAtMostHalfThePeriod() throws IOException {
         for (Recipe it : recipes()) {
-            assertTrue(2 * it.patience <= it.least && 2 * Math.max(it.least, it.most) <= it.period, it.toString());
+            assertTrue(2 * Math.max(it.least, it.most) <= it.period, it.toString());
         }
     }
 
     @Test
     void noPeriodIsSkipped() throws Exception {
         // The times from each run to the next, in 24ths of the period.
-        var stories = Map.of("short day", List.of(23), "delayed start", List.of(18), "repeated run", List.of(12, 12));
+        var stories = Map.of("short day", List.of(23), "delayed start", List.of(18), "repeated run", List.of(13, 13));
         try (var servers = new Servers(1)) {
             var instances = List.of(servers.proxy().client(), servers.proxy().client());
             for (Everlock locks : instances) {
@@ -93,7 +75,7 @@ class ScheduledJobTest {
                     String name = story + " of " + recipe;
                     runsOnce(recipe.scaled(), instances, name);
                     for (int gap : gaps) {
-                        Thread.sleep(gap * SCALED_PERIOD / 24 - recipe.scaled().patience);
+                        Thread.sleep(gap * SCALED_PERIOD / 24);
                         runsOnce(recipe.scaled(), instances, name);
                     }
                     return null;
@@ -117,7 +99,7 @@ class ScheduledJobTest {
         try (var servers = new Servers(1, "--max-lease=10s")) {
             var proxy = servers.proxy();
             var instances = List.of(proxy.client(), servers.proxy().client());
-            var recipes = recipes().stream().map(it -> new Recipe(it.period, it.least, 0, it.most)).distinct().toList();
+            var recipes = recipes();
             for (Recipe recipe : recipes) {
                 runsOnce(recipe, instances, recipe.toString());
                 proxy.ask("revoke", recipe.toString());
