@@ -10,6 +10,7 @@
 import { AsyncResource } from "node:async_hooks";
 import { untilAborted } from "../../typescript/src/clock.js";
 import { EverlockError, InvalidRequestError, type LockLostError, NotHeldError, UnavailableError } from "../../typescript/src/errors.js";
+import type { RunEnd } from "../../typescript/src/jobs.js";
 import { READERS } from "../../typescript/src/kinds.js";
 import { describe } from "../../typescript/src/names.js";
 import { endsWithin } from "../../typescript/src/operations.js";
@@ -45,7 +46,7 @@ export interface Source {
   /** The releases for which an acquire with the same uuid waits. */
   readonly releases: Releases;
   /** Releases a lock by its uuid. */
-  release(lock: HeldLock): Promise<Released>;
+  release(lock: HeldLock & RunEnd): Promise<Released>;
 }
 
 /** The fields in which the grant of a conversion differs from the last one. */
@@ -75,6 +76,7 @@ export class NativeHold implements Acquisition, Holder {
   /** For a lock that `lose` has taken from the library: whether its owner has asked for it again since. */
   #isAcquiredAgain: (() => boolean) | undefined;
   #releasing: Promise<void> | undefined;
+  #outcome: string | undefined;
   #isEnded = false;
   #onEnd: (() => void) | undefined;
 
@@ -134,6 +136,10 @@ export class NativeHold implements Acquisition, Holder {
 
   downgrade(term: Granted): Promise<Granted> {
     return this.#converting(this.#downgrade(term));
+  }
+
+  setOutcome(outcome: string): void {
+    this.#outcome = outcome;
   }
 
   release(): Promise<void> {
@@ -233,7 +239,7 @@ export class NativeHold implements Acquisition, Holder {
     if (this.#loss !== undefined) {
       unreleased.unregister(this);
     }
-    const released = this.#port.change(this.#number, "release").outcome;
+    const { outcome: released } = this.#outcome ? this.#port.finish(this.#number, this.#outcome) : this.#port.change(this.#number, "release");
     if (this.#isAcquiredAgain?.() === false) {
       await this.#releaseRest();
     }

@@ -20,6 +20,7 @@ export interface NativePort {
   client(number: number, options: string): NativeClient;
   call(number: number, client: NativeClient, operation: Operation, body: string): void;
   change(number: number, lock: number, operation: Change, millis: number): void;
+  finish(number: number, lock: number, body: string): void;
   cancel(number: number): void;
   collect(): string;
   remaining(lock: number): number;

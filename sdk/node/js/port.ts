@@ -108,6 +108,13 @@ export class Port {
     return this.#begun(number, operation);
   }
 
+  /** Begins the release of a job's lock, which records this outcome unless the lock is lost. */
+  finish(lock: number, outcome: string): Call<unknown> {
+    const number = this.#entries.next();
+    this.native.finish(number, lock, JSON.stringify({ outcome }));
+    return this.#begun(number, "release");
+  }
+
   /** Waits for the releases that are under way. */
   async releases(): Promise<void> {
     await Promise.all(this.#entries.values().map(({ operation, outcome }) => operation === "release" && outcome));

@@ -1,6 +1,7 @@
 /** The operations of a client on the addon. Their requests and responses are those of the HTTP API. */
 
 import { untilAborted } from "../../typescript/src/clock.js";
+import { runEndOf } from "../../typescript/src/jobs.js";
 import { READERS } from "../../typescript/src/kinds.js";
 import { Limits } from "../../typescript/src/limits.js";
 import type { ListResponse, RevokeResponse } from "../../typescript/src/listing.js";
@@ -38,7 +39,7 @@ export interface Settings {
 export function nativeService(settings: Settings): Service {
   const { client, prefix } = settings;
   const [releases, rivals] = [new Releases(), new Rivals()];
-  const source: Source = { settings, releases, release: (lock) => ask("release", withPrefix(lock, prefix), { key: lock.key }) };
+  const source: Source = { settings, releases, release: (lock) => ask("release", Object.assign(withPrefix(lock, prefix), runEndOf(lock)), { key: lock.key }) };
 
   async function ask<T>(operation: Operation, request: { readonly key: string }, { key, signal }: Abortable & { key: string }): Promise<T> {
     checkFinite(request);
@@ -112,7 +113,7 @@ function withPrefix(options: HeldLock, prefix: string): HeldLock {
 
 /** The fields of the HTTP API, and those of `Extras` in `src/acquire.rs`. */
 function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }: Settings, defaultNote: string | undefined): object {
-  const { key, also, uuid, wait, retryAttempts, maxHold, timeLimit } = options;
+  const { key, also, uuid, wait, retryAttempts, maxHold, timeLimit, period } = options;
   const request = {
     key: prefix + key,
     also: also?.map((other) => prefix + other),
@@ -138,10 +139,13 @@ function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }:
     place: options.place,
     keepPrecedence: options.keepPrecedence,
     precedence: options.precedence,
+    period,
+    retries: period ? options.retries : undefined,
+    standby: period ? options.standby : undefined,
     maxHold: maxHold === Infinity ? undefined : maxHold,
     timeLimit: timeLimit === Infinity ? undefined : timeLimit,
     renew: options.renew,
-    patientFor: isPatient && !retryAttempts ? Math.min(longestWaitOf(options), FOREVER) || 0 : undefined,
+    patientFor: isPatient && !retryAttempts && !period ? Math.min(longestWaitOf(options), FOREVER) || 0 : undefined,
   };
   checkFinite(request);
   return request;

@@ -6,16 +6,17 @@ import { ContendedError, type EverlockError, InvalidRequestError, NotHeldError, 
 import { Hold } from "./hold.js";
 import { isGiven } from "./names.js";
 import type { Operations } from "./operations.js";
+import type { HoldRequest } from "./service.js";
 import { TimeLimit, maxLeaseOf } from "./time-limit.js";
 import type { Reply } from "./transport.js";
 import type { Acquired, LockOptions } from "./types.js";
 import { answeredAt, remaining, validityOf } from "./validity.js";
-import { longestWaitOf } from "./waiting.js";
+import { longestWaitOf, waitFor, waitForRun } from "./waiting.js";
 
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 export async function acquireHold(
   operations: Operations,
-  given: LockOptions,
+  given: HoldRequest,
   uuid: string,
   onReleaseFailure: ((error: EverlockError) => void) | undefined,
 ): Promise<Hold> {
@@ -27,7 +28,7 @@ export async function acquireHold(
   let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
   let first: Reply<Acquired>;
   try {
-    first = await operations.acquire(options, uuid);
+    first = await operations.acquire(options, uuid, given.period ? waitForRun : waitFor);
   } catch (error) {
     if (options === uncut || isGiven(given.lease) || maxLeaseOf(error) === undefined) {
       throw error;
@@ -36,7 +37,7 @@ export async function acquireHold(
     options = uncut;
     first = await operations.acquire(options, uuid);
   }
-  const { renew = true, minHold = 0 } = options;
+  const { renew = true, minHold = first.body.config.minHold ?? 0 } = options;
   // Renewals need not cover `minHold` again.
   const asked = options === uncut ? Math.min(first.body.config.lease, wanted) : wanted;
   try {

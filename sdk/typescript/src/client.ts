@@ -6,11 +6,12 @@ import { acquireHold } from "./acquiring.js";
 import { brand } from "./brand.js";
 import { type Method, copyOf } from "./call-options.js";
 import { Endpoints, refuseRedisUrl } from "./endpoints.js";
-import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
+import { ConfigurationError, ContendedError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { withEvents } from "./events.js";
 import { globalFetch } from "./global-fetch.js";
 import { callHook, checkHook } from "./hooks.js";
-import { Limits } from "./limits.js";
+import type { JobLock, JobOptions, JobResult } from "./jobs.js";
+import { Limits, checkSchedule } from "./limits.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { describe, isGiven, ownerOf, quoted } from "./names.js";
@@ -21,7 +22,7 @@ import { checkPrefixVariable, prefixOf } from "./prefix.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { MIN_LEASE } from "./schedule.js";
-import { SERVICE, type Service } from "./service.js";
+import { type Acquisition, SERVICE, type Service } from "./service.js";
 import { checkTimeLimit } from "./time-limit.js";
 import { type Transport, fetchTransport, withoutCache } from "./transport.js";
 import type {
@@ -249,7 +250,52 @@ export class Everlock implements AsyncDisposable {
    */
   async withLock<T>(options: LockOptions, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
     checkRoutine(routine);
-    const lock = await this.lock(options);
+    return await this.#runUnder(await this.lock(options), routine);
+  }
+
+  /**
+   * Runs a scheduled job on one machine, and records its outcome, which `status` shows as `lastRun`.
+   *
+   * The job is skipped if a run began less than half a period ago, or is still going. The call waits through an outage
+   * for an eighth of the period, and ten minutes at most. Otherwise it acts like `withLock`: an error of the routine is
+   * recorded as a failure, and the call rejects with it.
+   *
+   * ```ts
+   * const { ran } = await everlock.runJob({ key: "report", period: 86_400_000 }, (lock) => report(lock.signal));
+   * ```
+   */
+  async runJob<T>(options: JobOptions, routine: (lock: JobLock) => T | PromiseLike<T>): Promise<JobResult<T>> {
+    checkRoutine(routine, "runJob");
+    const { key, period, retries, lease, maxHold, note, signal } = this.#read("runJob", options);
+    const own = { key, period, retries, lease, maxHold, note, signal, wait: 0 };
+    checkSchedule(own);
+    checkHold(own);
+    let hold: Acquisition;
+    try {
+      hold = await this.#service.hold(own, this.#processNote, this.#onReleaseFailure);
+    } catch (error) {
+      // The reason of the signal may be an error of another lock.
+      if (error instanceof ContendedError && error !== signal?.reason) {
+        return { ran: false };
+      }
+      throw error;
+    }
+    const value = await this.#runUnder(new Lock(hold, hold.term), async (lock) => {
+      // Other code may have blocked the event loop since the grant.
+      lock.throwIfLost();
+      try {
+        const result = await routine(lock);
+        hold.setOutcome("succeeded");
+        return result;
+      } catch (error) {
+        hold.setOutcome("failed");
+        throw error;
+      }
+    });
+    return { ran: true, value };
+  }
+
+  async #runUnder<T>(lock: Lock, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T> {
     let result: T;
     try {
       result = await routine(lock);
@@ -324,9 +370,9 @@ function checkClientOptions(options: unknown): void {
 }
 
 /** Throws before the lock is taken, which would stay for its `minHold`. */
-export function checkRoutine(routine: unknown): void {
+export function checkRoutine(routine: unknown, method: string = "withLock"): void {
   if (typeof routine !== "function") {
-    throw new InvalidRequestError("invalid_request", `the second argument of withLock is ${describe(routine)}: it takes a function`);
+    throw new InvalidRequestError("invalid_request", `the second argument of ${method} is ${describe(routine)}: it takes a function`);
   }
 }
 

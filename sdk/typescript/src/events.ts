@@ -166,6 +166,10 @@ class ReportedHold implements Acquisition {
     }
   }
 
+  setOutcome(outcome: "succeeded" | "failed"): void {
+    this.#hold.setOutcome(outcome);
+  }
+
   release(): Promise<void> {
     return (this.#releasing ??= this.#hold.release().finally(() => this.#end()));
   }

@@ -17,6 +17,7 @@ import { Abort } from "./abort.js";
 import { elapsedSince, timer, untilAborted } from "./clock.js";
 import { withinMaxHold } from "./default-lease.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
+import type { RunEnd, StopReason } from "./jobs.js";
 import { type Operations, endsWithin } from "./operations.js";
 import { Renewals, renewWithinOf } from "./renewals.js";
 import { isTransient } from "./retry.js";
@@ -95,6 +96,9 @@ export class Hold {
   /** The error of the last renewal, if it failed. */
   #failure: unknown;
   #isRevoked = false;
+  /** For a job: the outcome of its work, and the name of a loss. */
+  #outcome: RunEnd["outcome"] = "ended";
+  #stopReason: StopReason | undefined;
   #isAbandoned = false;
   #onEnd: () => void = () => {};
 
@@ -203,6 +207,11 @@ export class Hold {
       await this.release().catch(() => {});
       throw reason;
     }
+  }
+
+  /** For a job: sets what its release records, unless the lock is lost. */
+  setOutcome(outcome: RunEnd["outcome"]): void {
+    this.#outcome = outcome;
   }
 
   /** Ends the acquisition, whatever its term. Further calls return the same promise. */
@@ -449,7 +458,7 @@ export class Hold {
   }
 
   /** Returns the error of each release, or `undefined` for one that has succeeded. */
-  async #sendReleases({ lock, step, perhaps }: Term): Promise<unknown[]> {
+  async #sendReleases({ grant, lock, step, perhaps }: Term): Promise<unknown[]> {
     const isWithinMinimum = !this.#isRevoked && performance.now() < this.#staysUntil;
     const mustStay = isWithinMinimum && !(lock.minHold === undefined && (await this.#wasRevoked({ ...lock, step })));
     // A revocation ends the minimum hold, also of the other keys.
@@ -460,9 +469,12 @@ export class Hold {
         ? Promise.resolve(undefined)
         : this.#operations.releaseLatest(held).then(() => undefined, (error: unknown) => error);
     // In this order, a delayed conversion either finds no lock, or precedes the second release.
-    const first = await send({ ...lock, minHold, step });
-    if (isTransient(first) && minHold !== lock.minHold && step !== undefined) {
-      this.#operations.repeatRelease({ ...lock, minHold, step }, this.#staysUntil - performance.now());
+    const { period, retries } = grant.config;
+    const reason = this.#stopReason;
+    const end = period ? { period, retries, outcome: reason ? "stopped" as const : this.#outcome, reason } : undefined;
+    const first = await send({ ...lock, minHold, step, ...end });
+    if (isTransient(first) && (minHold !== lock.minHold || end !== undefined) && step !== undefined) {
+      this.#operations.repeatRelease({ ...lock, minHold, step, ...end }, period ? period / 2 : this.#staysUntil - performance.now());
     }
     return perhaps === undefined ? [first] : [first, await send({ ...perhaps, step: NO_STEP })];
   }
@@ -526,6 +538,7 @@ export class Hold {
 
   #lose(reason: string, cause: unknown): void {
     if (!this.#ended.isAborted) {
+      this.#stopReason = this.#isRevoked ? "revoked" : performance.now() >= this.#renewsUntil ? "held_too_long" : "lost";
       this.#planReleaseAtLimit();
     }
     this.#end();

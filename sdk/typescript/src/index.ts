@@ -21,6 +21,7 @@ export {
   UnexpectedResponseError,
 } from "./errors.js";
 export { FakeEverlock } from "./fake/client.js";
+export type { JobLock, JobOptions, JobResult, LastRun, RunEnd, StopReason } from "./jobs.js";
 export type { ListOptions, ListResponse, ListedHolder, ListedLock, RevokeOptions, RevokeResponse } from "./listing.js";
 export { Lock } from "./lock.js";
 export type { RetryOptions } from "./retry.js";

@@ -11,6 +11,7 @@ import type { Abort } from "./abort.js";
 import { Backlog } from "./backlog.js";
 import { endsInTime, sleep, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
+import { type RunEnd, runEndOf } from "./jobs.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { isGiven } from "./names.js";
 import { Releases } from "./releases.js";
@@ -43,7 +44,7 @@ const LONGEST_DELAY = 10_000;
 /** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
 /** The numbers in a request that are no times. */
-const COUNTS: ReadonlySet<string> = new Set(["permits", "take", "retryAttempts"]);
+const COUNTS: ReadonlySet<string> = new Set(["permits", "take", "retryAttempts", "retries", "exitCode"]);
 
 /** The response to a release. It has a step if a minority of the nodes has kept the lock. */
 type Ended = Released & { readonly step?: string };
@@ -87,8 +88,8 @@ export class Operations {
     this.#spells = new Spells(timeoutMs);
   }
 
-  /** Acquires a lock for this uuid, which is new unless the options have one. */
-  async acquire(options: AcquireOptions, uuid: string): Promise<Reply<Acquired>> {
+  /** Acquires a lock for this uuid, which is new unless the options have one. `waiting` decides which requests it sends. */
+  async acquire(options: AcquireOptions, uuid: string, waiting: typeof waitFor = waitFor): Promise<Reply<Acquired>> {
     const { signal } = options;
     const lock = lockOf(options, uuid);
     const isOwn = !isGiven(options.uuid);
@@ -101,12 +102,12 @@ export class Operations {
     try {
       granted = await this.#request(options, lock, () => stepOf(options), (until) => {
         unclearUntil = Math.max(unclearUntil ?? 0, until);
-      });
+      }, waiting);
       signal?.throwIfAborted();
       return await this.#checked(options, granted, isOwn);
     } catch (error) {
       if (isOwn && (granted !== undefined || unclearUntil !== undefined)) {
-        this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold }, unclearUntil);
+        this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold ?? (options.period && options.period / 2) }, unclearUntil);
       }
       throw error;
     }
@@ -159,7 +160,7 @@ export class Operations {
 
   /** Releases a lock. The signal ends the caller's wait for the response. The release then goes on for one spell. */
   async release(options: ReleaseOptions): Promise<Released> {
-    const lock = heldLock(options);
+    const lock = releasedLock(options);
     const cancelling = options.signal && new AbortController();
     const released = this.releases.track(lock, () => this.#release(lock, { cancelled: cancelling?.signal }));
     try {
@@ -174,8 +175,8 @@ export class Operations {
   }
 
   /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
-  async releaseLatest(lock: HeldLock): Promise<void> {
-    if ((await this.#release(heldLock(lock), { isLatest: true })).minHoldLost) {
+  async releaseLatest(lock: HeldLock & RunEnd): Promise<void> {
+    if ((await this.#release(releasedLock(lock), { isLatest: true })).minHoldLost) {
       const key = JSON.stringify(String(lock.key));
       this.#warnings.report(`the minimum hold is lost with the data of the nodes, so the job ${key} can run again`);
     }
@@ -251,7 +252,7 @@ export class Operations {
   }
 
   /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
-  repeatRelease(lock: HeldLock, withinMs: number): void {
+  repeatRelease(lock: HeldLock & RunEnd, withinMs: number): void {
     const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
     const send = async ({ signal }: Abort): Promise<unknown> => this.#post("release", { ...lock }, await this.#spells.turn(signal));
     this.#backlog.add(async () =>
@@ -272,18 +273,20 @@ export class Operations {
     lock: HeldLock,
     step: () => string | undefined,
     onUnclear: (until: number) => void,
+    waiting: typeof waitFor = waitFor,
   ): Promise<Reply<Acquired>> {
     const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
-    const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
+    const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, period } = options;
     // The literal names all fields, since V8 is slow to add one to a copy.
     const fields = {
       key: lock.key, uuid: lock.uuid, also: lock.also, permits: lock.permits, shared: lock.shared,
       exclusive, take: takeOf(options), upgradable, upgrade, downgrade, lease, leaseUpTo, minHold,
       wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, step: undefined,
+      period, retries: period ? options.retries : undefined, standby: period ? options.standby : undefined,
     };
     const proxies = this.#target.endpoints.count;
     const end = isGiven(wait ?? retryAttempts) ? performance.now() + longestWaitOf(options) : Infinity;
-    const granted = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
+    const granted = await waiting(options, this.#retry, proxies, async (part, waitMs) => {
       signal?.throwIfAborted();
       const until = performance.now() + waitMs;
       // After the wait, the proxies share one timeout.
@@ -401,6 +404,11 @@ export function checkFinite(fields: object): void {
 export function heldLock(lock: HeldLock): HeldLock {
   const { key, uuid, also, permits, shared, minHold } = lock;
   return { key, uuid, also, permits, shared, minHold, step: stepOf(lock) };
+}
+
+/** Like {@link heldLock}, with the end of a job's run. */
+export function releasedLock(lock: HeldLock & RunEnd): HeldLock & RunEnd {
+  return Object.assign(heldLock(lock), runEndOf(lock));
 }
 
 /**

@@ -24,7 +24,7 @@ export type RetryPolicy = Required<RetryOptions>;
 const DEFAULTS: RetryPolicy = { attempts: 3, baseDelayMs: 100, maxDelayMs: 2_000, maxRetryAfterMs: 30_000 };
 
 /** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
-const GRACE = 1_500;
+export const GRACE = 1_500;
 
 /** The end of a wait, which also ends its retries. */
 export interface Deadline {

@@ -26,6 +26,7 @@ export function ignoredOption(options: AcquireOptions, { config }: Acquired): st
     permits: isGiven(options.permits) && config.permits !== options.permits,
     take: (options.take ?? 1) !== (config.take ?? 1),
     ...Object.fromEntries(CONVERSIONS.map((name) => [name, options[name] === true && !isGiven(config.take)])),
+    period: Boolean(options.period) && !isGiven(config.period),
     shared: options.shared === true && !isGiven(config.permits),
     exclusive: options.exclusive === true && config.exclusive !== true,
   };
@@ -36,6 +37,6 @@ export function ignoredOption(options: AcquireOptions, { config }: Acquired): st
 export function unsupported(option: string, isReleased: boolean): UnexpectedResponseError {
   const cause = `the server has ignored the option ${option}, and granted another lock than was asked for`;
   const rest = isReleased ? "That lock is being released" : "That lock stays until it is released or its lease ends";
-  const remedy = `Use an everlock proxy, or don't use ${option}`;
+  const remedy = option === "period" ? "Upgrade the proxy, which does not know periods" : `Use an everlock proxy, or don't use ${option}`;
   return new UnexpectedResponseError("unsupported", `${cause}. ${rest}. ${remedy}`, { status: 200 });
 }

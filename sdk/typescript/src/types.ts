@@ -1,6 +1,7 @@
 /** The options and results of the client's methods. */
 
 import type { ErrorCode, EverlockError } from "./errors.js";
+import type { LastRun, RunEnd } from "./jobs.js";
 import type { RetryOptions } from "./retry.js";
 import type { Fetch } from "./transport.js";
 
@@ -146,8 +147,6 @@ export interface AcquireOptions extends Abortable {
    * Milliseconds for which the lock stays after it was acquired, at least, even if it is released
    * earlier or the process dies. Default 0, at most 31 days. With `permits`, `shared` and `exclusive`,
    * the lease is raised to this time instead.
-   *
-   * Use it for a job that several machines start at about the same time, and that must run once.
    */
   readonly minHold?: number | undefined;
   /** With `fifo` and `softFail`: if the wait ends, keep the place in the queue for three seconds, and return it. */
@@ -158,6 +157,12 @@ export interface AcquireOptions extends Abortable {
   readonly keepPrecedence?: boolean | undefined;
   /** Without `fifo`: continue the wait of the result with this `precedence`. */
   readonly precedence?: string | undefined;
+  /** Begins the run of a job with this period, in milliseconds. `runJob` does all steps of a job. */
+  readonly period?: number | undefined;
+  /** With `period`: how often a run that fails may be repeated in one period. */
+  readonly retries?: number | undefined;
+  /** With `retries`: `standby` of the last result. */
+  readonly standby?: boolean | undefined;
 }
 
 /** A lock and its owner. The `config` of an acquire is one. */
@@ -182,13 +187,13 @@ export interface HeldLock {
 }
 
 /** The options of `release`. */
-export interface ReleaseOptions extends Abortable, HeldLock {
+export interface ReleaseOptions extends Abortable, HeldLock, RunEnd {
   /** Whether a lock that is not held is a result instead of an error. */
   readonly softFail?: boolean | undefined;
 }
 
 /** The options of `extend`: either `lease` or `extendBy` is required. */
-export type ExtendOptions = ReleaseOptions &
+export type ExtendOptions = Omit<ReleaseOptions, keyof RunEnd> &
   {
     /**
      * Milliseconds that are left of the last `validity`. With it, the extension also succeeds on nodes that never got
@@ -221,7 +226,7 @@ export interface StatusOptions extends Abortable {
 }
 
 /** The options of `lock` and `withLock`. */
-export interface LockOptions extends Omit<AcquireOptions, "leaseUpTo"> {
+export interface LockOptions extends Omit<AcquireOptions, "leaseUpTo" | "period" | "retries" | "standby"> {
   /**
    * Milliseconds after which the lock is not renewed any more. It is lost when its lease ends, with the default
    * lease within 10 s. Default no limit.
@@ -245,6 +250,9 @@ export interface AcquireConfig {
   exclusive?: boolean;
   /** Only if the server keeps the minimum hold. Otherwise `lease` covers it. */
   minHold?: number;
+  /** Only for a job. */
+  period?: number;
+  retries?: number;
   /** The owner of the lock, including the note. */
   uuid: string;
   lease: number;
@@ -316,6 +324,10 @@ export interface NotAcquired extends Failure {
   maxLease?: number;
   /** With `keepPrecedence`: for the next acquire. */
   precedence?: string;
+  /** With `retries`: a run is going, and may fail. Ask again after so many milliseconds. */
+  askAgainIn?: number;
+  /** With `askAgainIn`: for the next acquire. */
+  standby?: boolean;
 }
 
 /** The result of `acquire` with `softFail`. */
@@ -400,6 +412,8 @@ export interface StatusResponse {
   readonly pausedFor?: number;
   /** With `pausedFor`: a sentence that explains the pause to people. */
   readonly warning?: string;
+  /** The last run of a job. Missing if none is known. */
+  readonly lastRun?: LastRun;
 }
 
 /** What some nodes have of a lock, although it is no holder's. `everlock release KEY --force` deletes it. */

@@ -5,10 +5,10 @@
  * load balancers and the server accept. Each continues in the place of the last one.
  */
 
-import { elapsedSince, now, sleep } from "./clock.js";
+import { type Moment, elapsedSince, now, sleep } from "./clock.js";
 import { ContendedError, InvalidRequestError, RateLimitedError, UnavailableError } from "./errors.js";
 import { isGiven } from "./names.js";
-import { type Deadline, type RetryPolicy, isTransient, retrying } from "./retry.js";
+import { type Deadline, GRACE, type RetryPolicy, isTransient, retrying } from "./retry.js";
 import { type Reply, isCut } from "./transport.js";
 import type { AcquireOptions, Acquired } from "./types.js";
 
@@ -22,9 +22,11 @@ const SHORTEST_REQUEST = 1_000;
 const SHORTEST_PAUSE = 20;
 /** The pause after all retries of a request have failed. */
 const OUTAGE_PAUSE = 1_000;
+/** The longest time for which the start of a job outlasts an outage. */
+const LONGEST_PATIENCE = 600_000;
 
 /** The fields of a request that differ from the options. */
-export type Part = Pick<AcquireOptions, "wait" | "keepPlace" | "place" | "keepPrecedence" | "precedence">;
+export type Part = Pick<AcquireOptions, "wait" | "standby" | "keepPlace" | "place" | "keepPrecedence" | "precedence">;
 
 /** Sends one request, which waits for up to `waitMs`. */
 export type Send = (part: Part, waitMs: number) => Promise<Reply<Acquired>>;
@@ -50,6 +52,35 @@ export function waitFor(options: AcquireOptions, policy: RetryPolicy, proxies: n
   const first = isEndless ? { wait: undefined } : {};
   const limit = isGiven(options.wait) || isGiven(options.retryAttempts) ? deadline : undefined;
   return retrying(policy, options.signal, isTransient, (retry) => (retry === 0 ? send(first, whole) : repeat()), limit);
+}
+
+/**
+ * Sends requests until the run of a job begins, or is skipped. The client decides how long that outlasts an outage, since
+ * no proxy may answer. The proxy decides how long it stands by for a retry.
+ */
+export function waitForRun({ period = 0, signal }: AcquireOptions, policy: RetryPolicy, proxies: number, send: Send): Promise<Reply<Acquired>> {
+  const patience = policy.attempts > 0 ? Math.min(period / 8, LONGEST_PATIENCE) : 0;
+  async function ask(standby: boolean, since: Moment): Promise<Reply<Acquired>> {
+    const left = (): number => patience - elapsedSince(since);
+    try {
+      // A later start might follow the run of another machine by more than half a period.
+      return await retrying(policy, signal, isTransient, () => send({ standby }, 0), { left: () => left() - GRACE, proxies });
+    } catch (error) {
+      signal?.throwIfAborted();
+      const body = error instanceof ContendedError ? error.body : undefined;
+      if (typeof body?.["askAgainIn"] === "number") {
+        await sleep(Math.max(body["askAgainIn"], SHORTEST_PAUSE), signal);
+        return ask(body["standby"] === true, now());
+      }
+      const isOutage = error instanceof UnavailableError || (error instanceof RateLimitedError && error.code === "too_many_requests");
+      if (!isOutage || left() <= 0) {
+        throw error;
+      }
+      await sleep(Math.min(OUTAGE_PAUSE, left()), signal);
+      return ask(standby, since);
+    }
+  }
+  return ask(false, now());
 }
 
 class Wait {

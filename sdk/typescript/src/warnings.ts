@@ -5,7 +5,9 @@
  */
 
 import { callHook, checkHook } from "./hooks.js";
+import type { JobOptions, RunEnd } from "./jobs.js";
 import type { ListOptions, RevokeOptions } from "./listing.js";
+import { isGiven } from "./names.js";
 import type { RetryOptions } from "./retry.js";
 import type { AcquireOptions, ClientOptions, ExtendOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
 
@@ -16,7 +18,7 @@ type Known = Readonly<Record<string, string>>;
 const STATUS: Synonyms<StatusOptions> = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
 const LIST: Synonyms<ListOptions> = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
 const REVOKE: Synonyms<RevokeOptions> = { ...STATUS, acquisition: "id holder" };
-const RELEASE: Synonyms<ReleaseOptions> = {
+const HELD: Synonyms<Omit<ReleaseOptions, keyof RunEnd>> = {
   ...STATUS,
   uuid: "owner id lockid value token",
   softFail: "",
@@ -26,16 +28,17 @@ const RELEASE: Synonyms<ReleaseOptions> = {
   minHold: "keep holdatleast",
   step: "",
 };
+const RELEASE: Synonyms<ReleaseOptions> = { ...HELD, period: "", retries: "", outcome: "", exitCode: "", reason: "" };
 const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
 const EXTEND: Synonyms<ExtendOptions> = {
-  ...RELEASE,
+  ...HELD,
   lease: LEASE,
   extendBy: "by extend extension",
   validFor: "",
   receipt: "",
 };
 const ACQUIRE_AND_LOCK: Synonyms<AcquireOptions | LockOptions> = {
-  ...RELEASE,
+  ...HELD,
   lease: LEASE,
   wait: "timeout waittime waittimeout maxwait acquiretimeout",
   retryAttempts: "retry retries retrycount attempts maxretries maxattempts",
@@ -53,12 +56,20 @@ const ACQUIRE_AND_LOCK: Synonyms<AcquireOptions | LockOptions> = {
   keepPrecedence: "",
   precedence: "",
 };
-const ACQUIRE: Synonyms<AcquireOptions> = { ...ACQUIRE_AND_LOCK, leaseUpTo: "" };
+const ACQUIRE: Synonyms<AcquireOptions> = { ...ACQUIRE_AND_LOCK, leaseUpTo: "", period: "", retries: "", standby: "" };
 const LOCK: Synonyms<LockOptions> = {
   ...ACQUIRE_AND_LOCK,
   renew: "autorenew autoextend",
   maxHold: "holdatmost maxduration",
   timeLimit: "deadline",
+};
+const JOB: Synonyms<JobOptions> = {
+  ...STATUS,
+  period: "every interval",
+  retries: "retry retrycount retryattempts maxretries",
+  lease: LEASE,
+  maxHold: "holdatmost maxduration timelimit",
+  note: LOCK.note,
 };
 export const CLIENT: Synonyms<ClientOptions> = {
   endpoint: "url baseurl host",
@@ -90,6 +101,7 @@ export const CALLS = {
   list: LIST,
   revoke: REVOKE,
   lock: LOCK,
+  runJob: JOB,
   "the client": CLIENT,
   retry: RETRY,
 } as const;
@@ -125,8 +137,10 @@ export class Warnings {
 
   /** Warns of each option that the call does not take. Another package may have its own `known` options. */
   checkOptions(call: Call, options: object, known: Known = CALLS[call]): void {
+    // Without a period, it is the name that other clients have for `retryAttempts`.
+    const stray = call === "acquire" && !isGiven((options as AcquireOptions).period) ? "retries" : undefined;
     for (const name of Object.keys(options)) {
-      const isTaken = Object.hasOwn(known, name) || (LATER_CALLS.has(call) && PASSED_ON.has(name));
+      const isTaken = (Object.hasOwn(known, name) && name !== stray) || (LATER_CALLS.has(call) && PASSED_ON.has(name));
       if (!isTaken && options[name as keyof object] !== undefined) {
         this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name, known)}`);
       }
@@ -155,8 +169,11 @@ function remedy(call: Call, name: string, known: Known): string {
   if (call === "acquire" && Object.hasOwn(LOCK, name)) {
     return ": use lock or withLock";
   }
+  if (call === "lock" && name === "period") {
+    return ": use runJob";
+  }
   const given = simplified(name);
-  const options = Object.entries(known);
+  const options = Object.entries(known).filter(([option]) => option !== name);
   const same = options.filter(([option, synonyms]) =>
     [option, ...synonyms.split(" ")].some((word) => word !== "" && simplified(word) === given));
   const likely = same.length > 0 ? same : options.filter(([option]) => isTypo(given, simplified(option)));

@@ -2,6 +2,6 @@
 import { type EverlockError } from "./errors.js";
 import { Hold } from "./hold.js";
 import type { Operations } from "./operations.js";
-import type { LockOptions } from "./types.js";
+import type { HoldRequest } from "./service.js";
 /** Acquires a lock for this uuid, which is new unless the options have one. */
-export declare function acquireHold(operations: Operations, given: LockOptions, uuid: string, onReleaseFailure: ((error: EverlockError) => void) | undefined): Promise<Hold>;
+export declare function acquireHold(operations: Operations, given: HoldRequest, uuid: string, onReleaseFailure: ((error: EverlockError) => void) | undefined): Promise<Hold>;

@@ -20,7 +20,7 @@ async function acquireHold(operations, given, uuid, onReleaseFailure) {
     let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
     let first;
     try {
-        first = await operations.acquire(options, uuid);
+        first = await operations.acquire(options, uuid, given.period ? waiting_js_1.waitForRun : waiting_js_1.waitFor);
     }
     catch (error) {
         if (options === uncut || (0, names_js_1.isGiven)(given.lease) || (0, time_limit_js_1.maxLeaseOf)(error) === undefined) {
@@ -30,7 +30,7 @@ async function acquireHold(operations, given, uuid, onReleaseFailure) {
         options = uncut;
         first = await operations.acquire(options, uuid);
     }
-    const { renew = true, minHold = 0 } = options;
+    const { renew = true, minHold = first.body.config.minHold ?? 0 } = options;
     // Renewals need not cover `minHold` again.
     const asked = options === uncut ? Math.min(first.body.config.lease, wanted) : wanted;
     try {

@@ -188,7 +188,52 @@ class Everlock {
      */
     async withLock(options, routine) {
         checkRoutine(routine);
-        const lock = await this.lock(options);
+        return await this.#runUnder(await this.lock(options), routine);
+    }
+    /**
+     * Runs a scheduled job on one machine, and records its outcome, which `status` shows as `lastRun`.
+     *
+     * The job is skipped if a run began less than half a period ago, or is still going. The call waits through an outage
+     * for an eighth of the period, and ten minutes at most. Otherwise it acts like `withLock`: an error of the routine is
+     * recorded as a failure, and the call rejects with it.
+     *
+     * ```ts
+     * const { ran } = await everlock.runJob({ key: "report", period: 86_400_000 }, (lock) => report(lock.signal));
+     * ```
+     */
+    async runJob(options, routine) {
+        checkRoutine(routine, "runJob");
+        const { key, period, retries, lease, maxHold, note, signal } = this.#read("runJob", options);
+        const own = { key, period, retries, lease, maxHold, note, signal, wait: 0 };
+        (0, limits_js_1.checkSchedule)(own);
+        checkHold(own);
+        let hold;
+        try {
+            hold = await this.#service.hold(own, this.#processNote, this.#onReleaseFailure);
+        }
+        catch (error) {
+            // The reason of the signal may be an error of another lock.
+            if (error instanceof errors_js_1.ContendedError && error !== signal?.reason) {
+                return { ran: false };
+            }
+            throw error;
+        }
+        const value = await this.#runUnder(new lock_js_1.Lock(hold, hold.term), async (lock) => {
+            // Other code may have blocked the event loop since the grant.
+            lock.throwIfLost();
+            try {
+                const result = await routine(lock);
+                hold.setOutcome("succeeded");
+                return result;
+            }
+            catch (error) {
+                hold.setOutcome("failed");
+                throw error;
+            }
+        });
+        return { ran: true, value };
+    }
+    async #runUnder(lock, routine) {
         let result;
         try {
             result = await routine(lock);
@@ -260,9 +305,9 @@ function checkClientOptions(options) {
     }
 }
 /** Throws before the lock is taken, which would stay for its `minHold`. */
-function checkRoutine(routine) {
+function checkRoutine(routine, method = "withLock") {
     if (typeof routine !== "function") {
-        throw new errors_js_1.InvalidRequestError("invalid_request", `the second argument of withLock is ${(0, names_js_1.describe)(routine)}: it takes a function`);
+        throw new errors_js_1.InvalidRequestError("invalid_request", `the second argument of ${method} is ${(0, names_js_1.describe)(routine)}: it takes a function`);
     }
 }
 /** The function that reports a failed release. It never throws. */

@@ -137,6 +137,9 @@ class ReportedHold {
             throw error;
         }
     }
+    setOutcome(outcome) {
+        this.#hold.setOutcome(outcome);
+    }
     release() {
         return (this.#releasing ??= this.#hold.release().finally(() => this.#end()));
     }

@@ -58,6 +58,9 @@ class Hold {
     /** The error of the last renewal, if it failed. */
     #failure;
     #isRevoked = false;
+    /** For a job: the outcome of its work, and the name of a loss. */
+    #outcome = "ended";
+    #stopReason;
     #isAbandoned = false;
     #onEnd = () => { };
     constructor(operations, granted, options, limit) {
@@ -162,6 +165,10 @@ class Hold {
             await this.release().catch(() => { });
             throw reason;
         }
+    }
+    /** For a job: sets what its release records, unless the lock is lost. */
+    setOutcome(outcome) {
+        this.#outcome = outcome;
     }
     /** Ends the acquisition, whatever its term. Further calls return the same promise. */
     release() {
@@ -390,7 +397,7 @@ class Hold {
         }
     }
     /** Returns the error of each release, or `undefined` for one that has succeeded. */
-    async #sendReleases({ lock, step, perhaps }) {
+    async #sendReleases({ grant, lock, step, perhaps }) {
         const isWithinMinimum = !this.#isRevoked && performance.now() < this.#staysUntil;
         const mustStay = isWithinMinimum && !(lock.minHold === undefined && (await this.#wasRevoked({ ...lock, step })));
         // A revocation ends the minimum hold, also of the other keys.
@@ -401,9 +408,12 @@ class Hold {
             ? Promise.resolve(undefined)
             : this.#operations.releaseLatest(held).then(() => undefined, (error) => error);
         // In this order, a delayed conversion either finds no lock, or precedes the second release.
-        const first = await send({ ...lock, minHold, step });
-        if ((0, retry_js_1.isTransient)(first) && minHold !== lock.minHold && step !== undefined) {
-            this.#operations.repeatRelease({ ...lock, minHold, step }, this.#staysUntil - performance.now());
+        const { period, retries } = grant.config;
+        const reason = this.#stopReason;
+        const end = period ? { period, retries, outcome: reason ? "stopped" : this.#outcome, reason } : undefined;
+        const first = await send({ ...lock, minHold, step, ...end });
+        if ((0, retry_js_1.isTransient)(first) && (minHold !== lock.minHold || end !== undefined) && step !== undefined) {
+            this.#operations.repeatRelease({ ...lock, minHold, step, ...end }, period ? period / 2 : this.#staysUntil - performance.now());
         }
         return perhaps === undefined ? [first] : [first, await send({ ...perhaps, step: NO_STEP })];
     }
@@ -456,6 +466,7 @@ class Hold {
     }
     #lose(reason, cause) {
         if (!this.#ended.isAborted) {
+            this.#stopReason = this.#isRevoked ? "revoked" : performance.now() >= this.#renewsUntil ? "held_too_long" : "lost";
             this.#planReleaseAtLimit();
         }
         this.#end();

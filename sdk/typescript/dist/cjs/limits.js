@@ -6,6 +6,7 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Limits = void 0;
+exports.checkSchedule = checkSchedule;
 const default_lease_js_1 = require("./default-lease.js");
 const errors_js_1 = require("./errors.js");
 const kinds_js_1 = require("./kinds.js");
@@ -17,6 +18,8 @@ const MIN_LEASE = 10;
 /** No proxy allows a longer wait for one request. */
 const LONGEST_WAIT = 24 * HOUR;
 const MAX_MIN_HOLD = 31 * 24 * HOUR;
+const MIN_PERIOD = 1_000;
+const MAX_JOB_RETRIES = 10;
 const MAX_RETRIES = 100_000;
 const MAX_ALSO = 99;
 const MAX_KEY_BYTES = 512;
@@ -51,6 +54,9 @@ class Limits {
         checkInteger("minHold", minHold, 0, (0, kinds_js_1.hasLeaseAsMinimum)(options) ? this.#maxLease : MAX_MIN_HOLD);
         checkInteger("take", take, 1, upgradable || downgrade ? 1 : (0, kinds_js_1.permitsOf)(options) ?? 1);
         checkWait(options, this.#maxWait);
+        if (options.period) {
+            checkSchedule(options);
+        }
     }
     extend(options) {
         const { lease, extendBy, validFor, permits, shared, minHold } = options;
@@ -92,6 +98,12 @@ class Limits {
     }
 }
 exports.Limits = Limits;
+/** Throws an `InvalidRequestError` unless these are the period and the retries of a job. */
+function checkSchedule({ period, retries }) {
+    demand((0, names_js_1.isGiven)(period), "period is missing: it takes the milliseconds between two starts of the job");
+    checkInteger("period", period, MIN_PERIOD, 2 * MAX_MIN_HOLD);
+    checkInteger("retries", retries, 0, MAX_JOB_RETRIES);
+}
 function checkWait(options, maxWait) {
     const { retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, precedence } = options;
     const wait = options.wait === Infinity ? undefined : options.wait;

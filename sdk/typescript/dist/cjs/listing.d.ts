@@ -1,4 +1,5 @@
 /** The options and results of `list` and `revoke`. */
+import type { LastRun } from "./jobs.js";
 import type { Abortable, Leftover } from "./types.js";
 /** The options of `list`. */
 export interface ListOptions extends Abortable {
@@ -28,6 +29,8 @@ export interface ListedLock {
     readonly holders: readonly ListedHolder[];
     /** Only with the option `leftovers`, and if there are any. */
     readonly leftovers?: readonly Leftover[];
+    /** Only for a job whose last run is known. */
+    readonly lastRun?: LastRun;
 }
 /** A holder of a lock. */
 export interface ListedHolder {

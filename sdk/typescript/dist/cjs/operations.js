@@ -12,10 +12,12 @@ exports.Operations = void 0;
 exports.endsWithin = endsWithin;
 exports.checkFinite = checkFinite;
 exports.heldLock = heldLock;
+exports.releasedLock = releasedLock;
 exports.stepOf = stepOf;
 const backlog_js_1 = require("./backlog.js");
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
+const jobs_js_1 = require("./jobs.js");
 const names_js_1 = require("./names.js");
 const releases_js_1 = require("./releases.js");
 const retry_js_1 = require("./retry.js");
@@ -33,7 +35,7 @@ const LONGEST_DELAY = 10_000;
 /** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
 /** The numbers in a request that are no times. */
-const COUNTS = new Set(["permits", "take", "retryAttempts"]);
+const COUNTS = new Set(["permits", "take", "retryAttempts", "retries", "exitCode"]);
 /** The lock operations of one client. */
 class Operations {
     releases = new releases_js_1.Releases();
@@ -52,8 +54,8 @@ class Operations {
         this.#prefix = prefix;
         this.#spells = new spells_js_1.Spells(timeoutMs);
     }
-    /** Acquires a lock for this uuid, which is new unless the options have one. */
-    async acquire(options, uuid) {
+    /** Acquires a lock for this uuid, which is new unless the options have one. `waiting` decides which requests it sends. */
+    async acquire(options, uuid, waiting = waiting_js_1.waitFor) {
         const { signal } = options;
         const lock = lockOf(options, uuid);
         const isOwn = !(0, names_js_1.isGiven)(options.uuid);
@@ -66,13 +68,13 @@ class Operations {
         try {
             granted = await this.#request(options, lock, () => stepOf(options), (until) => {
                 unclearUntil = Math.max(unclearUntil ?? 0, until);
-            });
+            }, waiting);
             signal?.throwIfAborted();
             return await this.#checked(options, granted, isOwn);
         }
         catch (error) {
             if (isOwn && (granted !== undefined || unclearUntil !== undefined)) {
-                this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold }, unclearUntil);
+                this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold ?? (options.period && options.period / 2) }, unclearUntil);
             }
             throw error;
         }
@@ -119,7 +121,7 @@ class Operations {
     }
     /** Releases a lock. The signal ends the caller's wait for the response. The release then goes on for one spell. */
     async release(options) {
-        const lock = heldLock(options);
+        const lock = releasedLock(options);
         const cancelling = options.signal && new AbortController();
         const released = this.releases.track(lock, () => this.#release(lock, { cancelled: cancelling?.signal }));
         try {
@@ -135,7 +137,7 @@ class Operations {
     }
     /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
     async releaseLatest(lock) {
-        if ((await this.#release(heldLock(lock), { isLatest: true })).minHoldLost) {
+        if ((await this.#release(releasedLock(lock), { isLatest: true })).minHoldLost) {
             const key = JSON.stringify(String(lock.key));
             this.#warnings.report(`the minimum hold is lost with the data of the nodes, so the job ${key} can run again`);
         }
@@ -218,18 +220,19 @@ class Operations {
         this.releases.stopPlanned();
     }
     /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
-    async #request(options, lock, step, onUnclear) {
+    async #request(options, lock, step, onUnclear, waiting = waiting_js_1.waitFor) {
         const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
-        const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
+        const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, period } = options;
         // The literal names all fields, since V8 is slow to add one to a copy.
         const fields = {
             key: lock.key, uuid: lock.uuid, also: lock.also, permits: lock.permits, shared: lock.shared,
             exclusive, take: (0, support_js_1.takeOf)(options), upgradable, upgrade, downgrade, lease, leaseUpTo, minHold,
             wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, step: undefined,
+            period, retries: period ? options.retries : undefined, standby: period ? options.standby : undefined,
         };
         const proxies = this.#target.endpoints.count;
         const end = (0, names_js_1.isGiven)(wait ?? retryAttempts) ? performance.now() + (0, waiting_js_1.longestWaitOf)(options) : Infinity;
-        const granted = await (0, waiting_js_1.waitFor)(options, this.#retry, proxies, async (part, waitMs) => {
+        const granted = await waiting(options, this.#retry, proxies, async (part, waitMs) => {
             signal?.throwIfAborted();
             const until = performance.now() + waitMs;
             // After the wait, the proxies share one timeout.
@@ -338,6 +341,10 @@ function checkFinite(fields) {
 function heldLock(lock) {
     const { key, uuid, also, permits, shared, minHold } = lock;
     return { key, uuid, also, permits, shared, minHold, step: stepOf(lock) };
+}
+/** Like {@link heldLock}, with the end of a job's run. */
+function releasedLock(lock) {
+    return Object.assign(heldLock(lock), (0, jobs_js_1.runEndOf)(lock));
 }
 /**
  * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is

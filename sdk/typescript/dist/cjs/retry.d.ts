@@ -13,6 +13,8 @@ export interface RetryOptions {
 }
 /** {@link RetryOptions} with all defaults. */
 export type RetryPolicy = Required<RetryOptions>;
+/** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
+export declare const GRACE = 1500;
 /** The end of a wait, which also ends its retries. */
 export interface Deadline {
     /** The milliseconds until then; negative after it. */

@@ -1,6 +1,7 @@
 "use strict";
 /** Sends failed requests again. */
 Object.defineProperty(exports, "__esModule", { value: true });
+exports.GRACE = void 0;
 exports.retryPolicy = retryPolicy;
 exports.isTransient = isTransient;
 exports.retrying = retrying;
@@ -11,7 +12,7 @@ const names_js_1 = require("./names.js");
 /** The defaults outlast the restart of a proxy, and report an outage within seconds. */
 const DEFAULTS = { attempts: 3, baseDelayMs: 100, maxDelayMs: 2_000, maxRetryAfterMs: 30_000 };
 /** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
-const GRACE = 1_500;
+exports.GRACE = 1_500;
 /** Adds the defaults. */
 function retryPolicy(options) {
     const given = Object.entries(options === false ? { attempts: 0 } : (options ?? {})).filter(([, value]) => (0, names_js_1.isGiven)(value));
@@ -39,7 +40,7 @@ async function retrying(policy, signal, mayRetry, send, deadline, keepsAlive = t
             }
             const { retryAfterMs = 0 } = error;
             const pause = retryAfterMs + backoff(policy, retry);
-            if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + GRACE) {
+            if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + exports.GRACE) {
                 await (0, clock_js_1.sleep)(pause, signal, keepsAlive);
             }
             else if (error instanceof errors_js_1.RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {

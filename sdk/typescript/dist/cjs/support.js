@@ -26,6 +26,7 @@ function ignoredOption(options, { config }) {
         permits: (0, names_js_1.isGiven)(options.permits) && config.permits !== options.permits,
         take: (options.take ?? 1) !== (config.take ?? 1),
         ...Object.fromEntries(CONVERSIONS.map((name) => [name, options[name] === true && !(0, names_js_1.isGiven)(config.take)])),
+        period: Boolean(options.period) && !(0, names_js_1.isGiven)(config.period),
         shared: options.shared === true && !(0, names_js_1.isGiven)(config.permits),
         exclusive: options.exclusive === true && config.exclusive !== true,
     };
@@ -35,6 +36,6 @@ function ignoredOption(options, { config }) {
 function unsupported(option, isReleased) {
     const cause = `the server has ignored the option ${option}, and granted another lock than was asked for`;
     const rest = isReleased ? "That lock is being released" : "That lock stays until it is released or its lease ends";
-    const remedy = `Use an everlock proxy, or don't use ${option}`;
+    const remedy = option === "period" ? "Upgrade the proxy, which does not know periods" : `Use an everlock proxy, or don't use ${option}`;
     return new errors_js_1.UnexpectedResponseError("unsupported", `${cause}. ${rest}. ${remedy}`, { status: 200 });
 }

@@ -7,6 +7,7 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.waitFor = waitFor;
+exports.waitForRun = waitForRun;
 exports.longestWaitOf = longestWaitOf;
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
@@ -23,6 +24,8 @@ const SHORTEST_REQUEST = 1_000;
 const SHORTEST_PAUSE = 20;
 /** The pause after all retries of a request have failed. */
 const OUTAGE_PAUSE = 1_000;
+/** The longest time for which the start of a job outlasts an outage. */
+const LONGEST_PATIENCE = 600_000;
 /** Sends requests until one is granted, or the wait is over. */
 function waitFor(options, policy, proxies, send) {
     const [whole, started] = [longestWaitOf(options), (0, clock_js_1.now)()];
@@ -43,6 +46,35 @@ function waitFor(options, policy, proxies, send) {
     const first = isEndless ? { wait: undefined } : {};
     const limit = (0, names_js_1.isGiven)(options.wait) || (0, names_js_1.isGiven)(options.retryAttempts) ? deadline : undefined;
     return (0, retry_js_1.retrying)(policy, options.signal, retry_js_1.isTransient, (retry) => (retry === 0 ? send(first, whole) : repeat()), limit);
+}
+/**
+ * Sends requests until the run of a job begins, or is skipped. The client decides how long that outlasts an outage, since
+ * no proxy may answer. The proxy decides how long it stands by for a retry.
+ */
+function waitForRun({ period = 0, signal }, policy, proxies, send) {
+    const patience = policy.attempts > 0 ? Math.min(period / 8, LONGEST_PATIENCE) : 0;
+    async function ask(standby, since) {
+        const left = () => patience - (0, clock_js_1.elapsedSince)(since);
+        try {
+            // A later start might follow the run of another machine by more than half a period.
+            return await (0, retry_js_1.retrying)(policy, signal, retry_js_1.isTransient, () => send({ standby }, 0), { left: () => left() - retry_js_1.GRACE, proxies });
+        }
+        catch (error) {
+            signal?.throwIfAborted();
+            const body = error instanceof errors_js_1.ContendedError ? error.body : undefined;
+            if (typeof body?.["askAgainIn"] === "number") {
+                await (0, clock_js_1.sleep)(Math.max(body["askAgainIn"], SHORTEST_PAUSE), signal);
+                return ask(body["standby"] === true, (0, clock_js_1.now)());
+            }
+            const isOutage = error instanceof errors_js_1.UnavailableError || (error instanceof errors_js_1.RateLimitedError && error.code === "too_many_requests");
+            if (!isOutage || left() <= 0) {
+                throw error;
+            }
+            await (0, clock_js_1.sleep)(Math.min(OUTAGE_PAUSE, left()), signal);
+            return ask(standby, since);
+        }
+    }
+    return ask(false, (0, clock_js_1.now)());
 }
 class Wait {
     #options;

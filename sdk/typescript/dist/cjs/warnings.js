@@ -7,10 +7,11 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Warnings = exports.CALLS = exports.CLIENT = void 0;
 const hooks_js_1 = require("./hooks.js");
+const names_js_1 = require("./names.js");
 const STATUS = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
 const LIST = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
 const REVOKE = { ...STATUS, acquisition: "id holder" };
-const RELEASE = {
+const HELD = {
     ...STATUS,
     uuid: "owner id lockid value token",
     softFail: "",
@@ -20,16 +21,17 @@ const RELEASE = {
     minHold: "keep holdatleast",
     step: "",
 };
+const RELEASE = { ...HELD, period: "", retries: "", outcome: "", exitCode: "", reason: "" };
 const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
 const EXTEND = {
-    ...RELEASE,
+    ...HELD,
     lease: LEASE,
     extendBy: "by extend extension",
     validFor: "",
     receipt: "",
 };
 const ACQUIRE_AND_LOCK = {
-    ...RELEASE,
+    ...HELD,
     lease: LEASE,
     wait: "timeout waittime waittimeout maxwait acquiretimeout",
     retryAttempts: "retry retries retrycount attempts maxretries maxattempts",
@@ -47,12 +49,20 @@ const ACQUIRE_AND_LOCK = {
     keepPrecedence: "",
     precedence: "",
 };
-const ACQUIRE = { ...ACQUIRE_AND_LOCK, leaseUpTo: "" };
+const ACQUIRE = { ...ACQUIRE_AND_LOCK, leaseUpTo: "", period: "", retries: "", standby: "" };
 const LOCK = {
     ...ACQUIRE_AND_LOCK,
     renew: "autorenew autoextend",
     maxHold: "holdatmost maxduration",
     timeLimit: "deadline",
+};
+const JOB = {
+    ...STATUS,
+    period: "every interval",
+    retries: "retry retrycount retryattempts maxretries",
+    lease: LEASE,
+    maxHold: "holdatmost maxduration timelimit",
+    note: LOCK.note,
 };
 exports.CLIENT = {
     endpoint: "url baseurl host",
@@ -83,6 +93,7 @@ exports.CALLS = {
     list: LIST,
     revoke: REVOKE,
     lock: LOCK,
+    runJob: JOB,
     "the client": exports.CLIENT,
     retry: RETRY,
 };
@@ -110,8 +121,10 @@ class Warnings {
     }
     /** Warns of each option that the call does not take. Another package may have its own `known` options. */
     checkOptions(call, options, known = exports.CALLS[call]) {
+        // Without a period, it is the name that other clients have for `retryAttempts`.
+        const stray = call === "acquire" && !(0, names_js_1.isGiven)(options.period) ? "retries" : undefined;
         for (const name of Object.keys(options)) {
-            const isTaken = Object.hasOwn(known, name) || (LATER_CALLS.has(call) && PASSED_ON.has(name));
+            const isTaken = (Object.hasOwn(known, name) && name !== stray) || (LATER_CALLS.has(call) && PASSED_ON.has(name));
             if (!isTaken && options[name] !== undefined) {
                 this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name, known)}`);
             }
@@ -137,8 +150,11 @@ function remedy(call, name, known) {
     if (call === "acquire" && Object.hasOwn(LOCK, name)) {
         return ": use lock or withLock";
     }
+    if (call === "lock" && name === "period") {
+        return ": use runJob";
+    }
     const given = simplified(name);
-    const options = Object.entries(known);
+    const options = Object.entries(known).filter(([option]) => option !== name);
     const same = options.filter(([option, synonyms]) => [option, ...synonyms.split(" ")].some((word) => word !== "" && simplified(word) === given));
     const likely = same.length > 0 ? same : options.filter(([option]) => isTypo(given, simplified(option)));
     return likely.length > 0 ? `: did you mean ${likely.map(([option]) => option).join(" or ")}?` : "";

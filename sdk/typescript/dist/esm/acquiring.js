@@ -6,7 +6,7 @@ import { Hold } from "./hold.js";
 import { isGiven } from "./names.js";
 import { TimeLimit, maxLeaseOf } from "./time-limit.js";
 import { answeredAt, remaining, validityOf } from "./validity.js";
-import { longestWaitOf } from "./waiting.js";
+import { longestWaitOf, waitFor, waitForRun } from "./waiting.js";
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 export async function acquireHold(operations, given, uuid, onReleaseFailure) {
     const started = now();
@@ -17,7 +17,7 @@ export async function acquireHold(operations, given, uuid, onReleaseFailure) {
     let options = timeLimit < wanted ? { ...uncut, lease: timeLimit } : uncut;
     let first;
     try {
-        first = await operations.acquire(options, uuid);
+        first = await operations.acquire(options, uuid, given.period ? waitForRun : waitFor);
     }
     catch (error) {
         if (options === uncut || isGiven(given.lease) || maxLeaseOf(error) === undefined) {
@@ -27,7 +27,7 @@ export async function acquireHold(operations, given, uuid, onReleaseFailure) {
         options = uncut;
         first = await operations.acquire(options, uuid);
     }
-    const { renew = true, minHold = 0 } = options;
+    const { renew = true, minHold = first.body.config.minHold ?? 0 } = options;
     // Renewals need not cover `minHold` again.
     const asked = options === uncut ? Math.min(first.body.config.lease, wanted) : wanted;
     try {

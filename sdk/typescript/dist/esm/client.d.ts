@@ -1,4 +1,5 @@
 /// <reference lib="esnext.disposable" preserve="true" />
+import type { JobLock, JobOptions, JobResult } from "./jobs.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock } from "./lock.js";
 import type { AcquireOptions, AcquireResponse, Acquired, ClientOptions, ExtendOptions, ExtendResponse, Extended, LockOptions, ReleaseOptions, ReleaseResponse, Released, StatusOptions, StatusResponse } from "./types.js";
@@ -128,6 +129,18 @@ export declare class Everlock implements AsyncDisposable {
      */
     withLock<T>(options: LockOptions, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
     /**
+     * Runs a scheduled job on one machine, and records its outcome, which `status` shows as `lastRun`.
+     *
+     * The job is skipped if a run began less than half a period ago, or is still going. The call waits through an outage
+     * for an eighth of the period, and ten minutes at most. Otherwise it acts like `withLock`: an error of the routine is
+     * recorded as a failure, and the call rejects with it.
+     *
+     * ```ts
+     * const { ran } = await everlock.runJob({ key: "report", period: 86_400_000 }, (lock) => report(lock.signal));
+     * ```
+     */
+    runJob<T>(options: JobOptions, routine: (lock: JobLock) => T | PromiseLike<T>): Promise<JobResult<T>>;
+    /**
      * Waits until all releases have ended. It waits for those in the background for two request timeouts at most.
      *
      * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
@@ -148,6 +161,6 @@ export declare class Everlock implements AsyncDisposable {
 export declare class Evermind extends Everlock {
 }
 /** Throws before the lock is taken, which would stay for its `minHold`. */
-export declare function checkRoutine(routine: unknown): void;
+export declare function checkRoutine(routine: unknown, method?: string): void;
 /** The first of these variables that is not blank. */
 export declare function variableOf(environment: Environment, ...names: string[]): string | undefined;

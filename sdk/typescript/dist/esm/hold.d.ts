@@ -14,6 +14,7 @@
  */
 import { Abort } from "./abort.js";
 import { EverlockError } from "./errors.js";
+import type { RunEnd } from "./jobs.js";
 import { type Operations } from "./operations.js";
 import { Renewals } from "./renewals.js";
 import { TimeLimit } from "./time-limit.js";
@@ -71,6 +72,8 @@ export declare class Hold {
     upgrade(term: Term, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Term>;
     /** Makes the writer a reader. If this fails, the lock is released. */
     downgrade(term: Term): Promise<Term>;
+    /** For a job: sets what its release records, unless the lock is lost. */
+    setOutcome(outcome: RunEnd["outcome"]): void;
     /** Ends the acquisition, whatever its term. Further calls return the same promise. */
     release(): Promise<void>;
     /** Like `release`, but reports an error instead of rejecting. */

@@ -6,6 +6,7 @@
 export { type Environment, Everlock, Evermind } from "./client.js";
 export { AuthenticationError, ConfigurationError, ContendedError, type ErrorCode, type ErrorDetails, EverlockError, InvalidRequestError, LockLostError, NotHeldError, RateLimitedError, TimeoutError, UnavailableError, UnexpectedResponseError, } from "./errors.js";
 export { FakeEverlock } from "./fake/client.js";
+export type { JobLock, JobOptions, JobResult, LastRun, RunEnd, StopReason } from "./jobs.js";
 export type { ListOptions, ListResponse, ListedHolder, ListedLock, RevokeOptions, RevokeResponse } from "./listing.js";
 export { Lock } from "./lock.js";
 export type { RetryOptions } from "./retry.js";

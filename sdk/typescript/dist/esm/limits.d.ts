@@ -16,3 +16,5 @@ export declare class Limits {
     revoke({ key, acquisition }: RevokeOptions): void;
     key(key: string, name?: string): void;
 }
+/** Throws an `InvalidRequestError` unless these are the period and the retries of a job. */
+export declare function checkSchedule({ period, retries }: Pick<AcquireOptions, "period" | "retries">): void;

@@ -14,6 +14,8 @@ const MIN_LEASE = 10;
 /** No proxy allows a longer wait for one request. */
 const LONGEST_WAIT = 24 * HOUR;
 const MAX_MIN_HOLD = 31 * 24 * HOUR;
+const MIN_PERIOD = 1_000;
+const MAX_JOB_RETRIES = 10;
 const MAX_RETRIES = 100_000;
 const MAX_ALSO = 99;
 const MAX_KEY_BYTES = 512;
@@ -48,6 +50,9 @@ export class Limits {
         checkInteger("minHold", minHold, 0, hasLeaseAsMinimum(options) ? this.#maxLease : MAX_MIN_HOLD);
         checkInteger("take", take, 1, upgradable || downgrade ? 1 : permitsOf(options) ?? 1);
         checkWait(options, this.#maxWait);
+        if (options.period) {
+            checkSchedule(options);
+        }
     }
     extend(options) {
         const { lease, extendBy, validFor, permits, shared, minHold } = options;
@@ -87,6 +92,12 @@ export class Limits {
         checkInteger("permits", lock.permits, 1, READERS);
         demand(/^\d+(\.\d+)*$/.test(stepOf(lock) ?? "0"), "step is not valid: it takes the step of an earlier response");
     }
+}
+/** Throws an `InvalidRequestError` unless these are the period and the retries of a job. */
+export function checkSchedule({ period, retries }) {
+    demand(isGiven(period), "period is missing: it takes the milliseconds between two starts of the job");
+    checkInteger("period", period, MIN_PERIOD, 2 * MAX_MIN_HOLD);
+    checkInteger("retries", retries, 0, MAX_JOB_RETRIES);
 }
 function checkWait(options, maxWait) {
     const { retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, precedence } = options;

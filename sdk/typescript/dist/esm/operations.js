@@ -9,6 +9,7 @@
 import { Backlog } from "./backlog.js";
 import { endsInTime, sleep, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
+import { runEndOf } from "./jobs.js";
 import { isGiven } from "./names.js";
 import { Releases } from "./releases.js";
 import { isTransient, retrying } from "./retry.js";
@@ -26,7 +27,7 @@ const LONGEST_DELAY = 10_000;
 /** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
 /** The numbers in a request that are no times. */
-const COUNTS = new Set(["permits", "take", "retryAttempts"]);
+const COUNTS = new Set(["permits", "take", "retryAttempts", "retries", "exitCode"]);
 /** The lock operations of one client. */
 export class Operations {
     releases = new Releases();
@@ -45,8 +46,8 @@ export class Operations {
         this.#prefix = prefix;
         this.#spells = new Spells(timeoutMs);
     }
-    /** Acquires a lock for this uuid, which is new unless the options have one. */
-    async acquire(options, uuid) {
+    /** Acquires a lock for this uuid, which is new unless the options have one. `waiting` decides which requests it sends. */
+    async acquire(options, uuid, waiting = waitFor) {
         const { signal } = options;
         const lock = lockOf(options, uuid);
         const isOwn = !isGiven(options.uuid);
@@ -59,13 +60,13 @@ export class Operations {
         try {
             granted = await this.#request(options, lock, () => stepOf(options), (until) => {
                 unclearUntil = Math.max(unclearUntil ?? 0, until);
-            });
+            }, waiting);
             signal?.throwIfAborted();
             return await this.#checked(options, granted, isOwn);
         }
         catch (error) {
             if (isOwn && (granted !== undefined || unclearUntil !== undefined)) {
-                this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold }, unclearUntil);
+                this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold ?? (options.period && options.period / 2) }, unclearUntil);
             }
             throw error;
         }
@@ -112,7 +113,7 @@ export class Operations {
     }
     /** Releases a lock. The signal ends the caller's wait for the response. The release then goes on for one spell. */
     async release(options) {
-        const lock = heldLock(options);
+        const lock = releasedLock(options);
         const cancelling = options.signal && new AbortController();
         const released = this.releases.track(lock, () => this.#release(lock, { cancelled: cancelling?.signal }));
         try {
@@ -128,7 +129,7 @@ export class Operations {
     }
     /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
     async releaseLatest(lock) {
-        if ((await this.#release(heldLock(lock), { isLatest: true })).minHoldLost) {
+        if ((await this.#release(releasedLock(lock), { isLatest: true })).minHoldLost) {
             const key = JSON.stringify(String(lock.key));
             this.#warnings.report(`the minimum hold is lost with the data of the nodes, so the job ${key} can run again`);
         }
@@ -211,18 +212,19 @@ export class Operations {
         this.releases.stopPlanned();
     }
     /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
-    async #request(options, lock, step, onUnclear) {
+    async #request(options, lock, step, onUnclear, waiting = waitFor) {
         const { key, also, exclusive, upgradable, upgrade, downgrade, lease, leaseUpTo, minHold, signal } = options;
-        const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
+        const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, period } = options;
         // The literal names all fields, since V8 is slow to add one to a copy.
         const fields = {
             key: lock.key, uuid: lock.uuid, also: lock.also, permits: lock.permits, shared: lock.shared,
             exclusive, take: takeOf(options), upgradable, upgrade, downgrade, lease, leaseUpTo, minHold,
             wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence, step: undefined,
+            period, retries: period ? options.retries : undefined, standby: period ? options.standby : undefined,
         };
         const proxies = this.#target.endpoints.count;
         const end = isGiven(wait ?? retryAttempts) ? performance.now() + longestWaitOf(options) : Infinity;
-        const granted = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
+        const granted = await waiting(options, this.#retry, proxies, async (part, waitMs) => {
             signal?.throwIfAborted();
             const until = performance.now() + waitMs;
             // After the wait, the proxies share one timeout.
@@ -330,6 +332,10 @@ export function checkFinite(fields) {
 export function heldLock(lock) {
     const { key, uuid, also, permits, shared, minHold } = lock;
     return { key, uuid, also, permits, shared, minHold, step: stepOf(lock) };
+}
+/** Like {@link heldLock}, with the end of a job's run. */
+export function releasedLock(lock) {
+    return Object.assign(heldLock(lock), runEndOf(lock));
 }
 /**
  * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is

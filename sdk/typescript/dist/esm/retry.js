@@ -6,7 +6,7 @@ import { isGiven } from "./names.js";
 /** The defaults outlast the restart of a proxy, and report an outage within seconds. */
 const DEFAULTS = { attempts: 3, baseDelayMs: 100, maxDelayMs: 2_000, maxRetryAfterMs: 30_000 };
 /** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
-const GRACE = 1_500;
+export const GRACE = 1_500;
 /** Adds the defaults. */
 export function retryPolicy(options) {
     const given = Object.entries(options === false ? { attempts: 0 } : (options ?? {})).filter(([, value]) => isGiven(value));

@@ -1,18 +1,21 @@
 /** What `Everlock` and `Lock` need from a source of locks: a proxy, the addon of `@everlock/node`, or the test double. */
 import type { EverlockError } from "./errors.js";
+import type { JobOptions } from "./jobs.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import type { Abortable, AcquireConfig, AcquireOptions, Acquired, ExtendOptions, Extended, LockOptions, ReleaseOptions, Released, StatusOptions, StatusResponse } from "./types.js";
 /** The private option of a client that replaces its proxy. */
 export declare const SERVICE: unique symbol;
 /** Gets the error of a release that nobody waits for. */
 export type OnReleaseFailure = ((error: EverlockError) => void) | undefined;
+/** The options of a lock. Those of a job have a `period`, and `wait: 0`. */
+export type HoldRequest = LockOptions & Partial<Pick<JobOptions, "period" | "retries">>;
 /** The operations of a client, after it has checked their options. All failures are errors, also with `softFail`. */
 export interface Service {
     /** Throws an `InvalidRequestError` if it is known without a request that this acquire would be refused as invalid. */
     check(options: AcquireOptions, uuid: string): void;
     acquire(options: AcquireOptions): Promise<Acquired>;
-    /** `defaultNote` is for a lock whose options have neither a `note` nor a `uuid`. */
-    hold(options: LockOptions, defaultNote: string | undefined, onReleaseFailure: OnReleaseFailure): Promise<Acquisition>;
+    /** `defaultNote` is for a lock whose options have neither a `note` nor a `uuid`. A job outlasts outages, and stands by for a retry. */
+    hold(options: HoldRequest, defaultNote: string | undefined, onReleaseFailure: OnReleaseFailure): Promise<Acquisition>;
     extend(options: ExtendOptions): Promise<Extended>;
     release(options: ReleaseOptions): Promise<Released>;
     status(options: StatusOptions): Promise<StatusResponse>;
@@ -37,6 +40,8 @@ export interface Acquisition {
     setTimeLimit(term: Granted, time: number, options: Abortable): Promise<void>;
     upgrade(term: Granted, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted>;
     downgrade(term: Granted): Promise<Granted>;
+    /** For a job: sets what its release records, unless the lock is lost. */
+    setOutcome(outcome: "succeeded" | "failed"): void;
     release(): Promise<void>;
     dispose(): Promise<void>;
     /** Marks the lock as lost, unless it has ended. */

@@ -3,6 +3,7 @@
  *
  * Unknown options are not errors, since programs may pass objects that have other properties, too.
  */
+import type { JobOptions } from "./jobs.js";
 import type { ListOptions, RevokeOptions } from "./listing.js";
 import type { RetryOptions } from "./retry.js";
 import type { AcquireOptions, ClientOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
@@ -13,12 +14,13 @@ export declare const CLIENT: Synonyms<ClientOptions>;
 /** The options of each call. `lock` also stands for `withLock`. */
 export declare const CALLS: {
     readonly acquire: Readonly<Record<keyof AcquireOptions, string>>;
-    readonly extend: Readonly<Record<"extendBy" | "lease" | "receipt" | "validFor" | keyof ReleaseOptions, string>>;
+    readonly extend: Readonly<Record<"also" | "extendBy" | "key" | "lease" | "minHold" | "permits" | "receipt" | "shared" | "signal" | "softFail" | "step" | "uuid" | "validFor", string>>;
     readonly release: Readonly<Record<keyof ReleaseOptions, string>>;
     readonly status: Readonly<Record<keyof StatusOptions, string>>;
     readonly list: Readonly<Record<keyof ListOptions, string>>;
     readonly revoke: Readonly<Record<keyof RevokeOptions, string>>;
     readonly lock: Readonly<Record<keyof LockOptions, string>>;
+    readonly runJob: Readonly<Record<keyof JobOptions, string>>;
     readonly "the client": Readonly<Record<keyof ClientOptions, string>>;
     readonly retry: Readonly<Record<keyof RetryOptions, string>>;
 };

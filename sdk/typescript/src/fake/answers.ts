@@ -34,10 +34,15 @@ export function leaseOf(options: AcquireOptions): number {
   return Math.max(options.lease ?? DEFAULT_LEASE, raised);
 }
 
+/** The minimum hold with which a lock begins. */
+export function minHoldOf({ minHold, period = 0, retries }: AcquireOptions): number {
+  return minHold ?? (retries ? 0 : Math.floor(period / 2));
+}
+
 /** The options with their defaults. */
 export function configOf(options: AcquireOptions, uuid: string): AcquireConfig {
-  const { key, also, take, exclusive, wait } = options;
-  const [permits, minHold] = [permitsOf(options), options.minHold ?? 0];
+  const { key, also, take, exclusive, wait, period, retries } = options;
+  const [permits, minHold] = [permitsOf(options), minHoldOf(options)];
   const retryAttempts = options.retryAttempts ?? (isGiven(wait) ? undefined : 10);
   return {
     key,
@@ -46,8 +51,9 @@ export function configOf(options: AcquireOptions, uuid: string): AcquireConfig {
     retryDelay: options.retryDelay ?? 500,
     retryJitter: options.retryJitter ?? 0,
     fifo: options.fifo ?? false,
-    ...Object.fromEntries(Object.entries({ also, permits, take, wait, retryAttempts }).filter(([, value]) => isGiven(value))),
+    ...Object.fromEntries(Object.entries({ also, permits, take, wait, retryAttempts, period }).filter(([, value]) => isGiven(value))),
     ...(exclusive && { exclusive }),
+    ...(period && retries && { retries }),
     ...(minHold > 0 && !hasLeaseAsMinimum(options) && { minHold }),
   };
 }

@@ -4,6 +4,7 @@
  */
 
 import { type EverlockError, NotHeldError } from "../errors.js";
+import type { RunEnd } from "../jobs.js";
 import type { Limits } from "../limits.js";
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import { checkTimeLimit, unconfirmed } from "../time-limit.js";
@@ -23,6 +24,7 @@ export class FakeHold implements Acquisition {
   readonly #onReleaseFailure: OnReleaseFailure;
   #onEnd: () => void = () => {};
   #extendedUntil = 0;
+  #outcome: RunEnd["outcome"] = "ended";
   #releasing: Promise<void> | undefined;
 
   constructor(table: Table, limits: Limits, holders: Holders, lost: AbortController, options: LockOptions, onReleaseFailure: OnReleaseFailure) {
@@ -90,6 +92,10 @@ export class FakeHold implements Acquisition {
     }
   }
 
+  setOutcome(outcome: RunEnd["outcome"]): void {
+    this.#outcome = outcome;
+  }
+
   release(): Promise<void> {
     this.#releasing ??= this.#release();
     return this.#releasing;
@@ -155,8 +161,11 @@ export class FakeHold implements Acquisition {
     const leaseEnd = this.#table.isUnavailable ? Date.now() + this.remainingMs(this.term) : 0;
     const [{ signal }, isRevoked] = [this, this.#holders.some((holder) => holder.isRevoked)];
     this.#onEnd();
+    const isLate = Date.now() >= this.#holder.since + (this.#options.maxHold ?? Infinity);
+    const reason = isRevoked ? "revoked" : isLate ? "held_too_long" : "lost";
+    const keptUntil = this.#table.runs.end(this.#holder, signal.aborted ? { outcome: "stopped", reason } : { outcome: this.#outcome });
     for (const holder of this.#own()) {
-      this.#table.finish(holder, Math.max(leaseEnd, isRevoked ? 0 : holder.staysUntil));
+      this.#table.finish(holder, Math.max(leaseEnd, keptUntil, isRevoked ? 0 : holder.staysUntil));
     }
     signal.throwIfAborted();
     this.#table.admit(this.term.grant.config);

@@ -8,7 +8,7 @@ import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
 import type { Service } from "../service.js";
 import type { ExtendOptions, Extended, ReleaseOptions, StatusResponse } from "../types.js";
-import { grantOf, leaseOf, refusal } from "./answers.js";
+import { grantOf, leaseOf, minHoldOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
 import { type Holder, type Table, checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
 
@@ -26,7 +26,8 @@ export function serviceOf(table: Table, prefix: string): Service {
       const uuid = ownerOf(options);
       limits.acquire(options, uuid);
       const lease = leaseOf(options);
-      return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
+      const request = options.period ? { ...options, wait: 0 } : options;
+      return grantOf(await table.take(request, uuid, Math.max(lease, minHoldOf(options)), undefined, Infinity), request);
     },
     async hold(options, defaultNote, onReleaseFailure) {
       const uuid = ownerOf(options, defaultNote);
@@ -34,7 +35,8 @@ export function serviceOf(table: Table, prefix: string): Service {
       const lease = leaseOf(options);
       const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
       const lost = new AbortController();
-      const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
+      const request = options.period ? { ...options, wait: table.runs.standbyOf(options) } : options;
+      const holders = await table.take(request, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
       return new FakeHold(table, limits, holders, lost, options, onReleaseFailure);
     },
     async extend(options) {
@@ -105,6 +107,7 @@ function extend(table: Table, options: ExtendOptions): Extended {
 /** Releases the keys that the owner has, also if it lacks others. */
 function release(table: Table, options: ReleaseOptions): void {
   let failure: EverlockError | undefined;
+  const keptUntil = options.outcome === undefined ? 0 : table.runs.end(options, options);
   for (const key of keysOf(options)) {
     const holder = table.owned(key, options);
     if (holder === undefined) {
@@ -113,7 +116,7 @@ function release(table: Table, options: ReleaseOptions): void {
       failure ??= refusal(EverlockError, "step_outdated", "the lock has a later step", key, { step: String(holder.step) });
     } else {
       const staysUntil = Math.min(Date.now() + remainingOf(holder), holder.since + (options.minHold ?? 0));
-      table.lose(holder, "it was released with its uuid", holder.isRevoked ? 0 : staysUntil);
+      table.lose(holder, "it was released with its uuid", holder.isRevoked ? 0 : Math.max(staysUntil, keptUntil));
     }
   }
   if (failure !== undefined) {
@@ -148,13 +151,14 @@ function statusOf(table: Table, key: string): StatusResponse {
     ...(holders.length > 0 && table.waiters(key).some((waiter) => permitsOf(waiter) === undefined) && { writersWaiting: 1 }),
     ...(writer?.isRevoked && { revoked: true }),
     ...(writer?.isFinished && { finished: true }),
+    ...table.runs.fieldOf(key),
   };
 }
 
 function listed(table: Table, key: string): ListedLock {
   const holders = table.holders(key);
   const waiters = table.waiters(key).length;
-  return { key, kind: kindOf(holders[0]), waiters, holders: holders.length > 0 ? holders.map(describe) : [STRANGER] };
+  return { key, kind: kindOf(holders[0]), waiters, holders: holders.length > 0 ? holders.map(describe) : [STRANGER], ...table.runs.fieldOf(key) };
 }
 
 function kindOf(holder: Holder | undefined): ListedLock["kind"] {

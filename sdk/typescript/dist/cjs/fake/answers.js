@@ -3,6 +3,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.refusal = refusal;
 exports.leaseOf = leaseOf;
+exports.minHoldOf = minHoldOf;
 exports.configOf = configOf;
 exports.grantOf = grantOf;
 const default_lease_js_1 = require("../default-lease.js");
@@ -25,10 +26,14 @@ function leaseOf(options) {
     const raised = mayRaiseLease(options) ? Math.min(options.leaseUpTo ?? 0, default_lease_js_1.DEFAULT_LEASE) : 0;
     return Math.max(options.lease ?? default_lease_js_1.DEFAULT_LEASE, raised);
 }
+/** The minimum hold with which a lock begins. */
+function minHoldOf({ minHold, period = 0, retries }) {
+    return minHold ?? (retries ? 0 : Math.floor(period / 2));
+}
 /** The options with their defaults. */
 function configOf(options, uuid) {
-    const { key, also, take, exclusive, wait } = options;
-    const [permits, minHold] = [(0, kinds_js_1.permitsOf)(options), options.minHold ?? 0];
+    const { key, also, take, exclusive, wait, period, retries } = options;
+    const [permits, minHold] = [(0, kinds_js_1.permitsOf)(options), minHoldOf(options)];
     const retryAttempts = options.retryAttempts ?? ((0, names_js_1.isGiven)(wait) ? undefined : 10);
     return {
         key,
@@ -37,8 +42,9 @@ function configOf(options, uuid) {
         retryDelay: options.retryDelay ?? 500,
         retryJitter: options.retryJitter ?? 0,
         fifo: options.fifo ?? false,
-        ...Object.fromEntries(Object.entries({ also, permits, take, wait, retryAttempts }).filter(([, value]) => (0, names_js_1.isGiven)(value))),
+        ...Object.fromEntries(Object.entries({ also, permits, take, wait, retryAttempts, period }).filter(([, value]) => (0, names_js_1.isGiven)(value))),
         ...(exclusive && { exclusive }),
+        ...(period && retries && { retries }),
         ...(minHold > 0 && !(0, kinds_js_1.hasLeaseAsMinimum)(options) && { minHold }),
     };
 }

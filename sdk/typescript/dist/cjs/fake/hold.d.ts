@@ -2,6 +2,7 @@
  * An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`
  * or at the time limit.
  */
+import type { RunEnd } from "../jobs.js";
 import type { Limits } from "../limits.js";
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import type { Abortable, AcquireOptions, LockOptions } from "../types.js";
@@ -17,6 +18,7 @@ export declare class FakeHold implements Acquisition {
     setTimeLimit(term: Granted, time: number, { signal }: Abortable): Promise<void>;
     upgrade(term: Granted, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted>;
     downgrade(term: Granted): Promise<Granted>;
+    setOutcome(outcome: RunEnd["outcome"]): void;
     release(): Promise<void>;
     dispose(): Promise<void>;
     lose(reason: string): void;

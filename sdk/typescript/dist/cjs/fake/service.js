@@ -23,7 +23,8 @@ function serviceOf(table, prefix) {
             const uuid = (0, names_js_1.ownerOf)(options);
             limits.acquire(options, uuid);
             const lease = (0, answers_js_1.leaseOf)(options);
-            return (0, answers_js_1.grantOf)(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
+            const request = options.period ? { ...options, wait: 0 } : options;
+            return (0, answers_js_1.grantOf)(await table.take(request, uuid, Math.max(lease, (0, answers_js_1.minHoldOf)(options)), undefined, Infinity), request);
         },
         async hold(options, defaultNote, onReleaseFailure) {
             const uuid = (0, names_js_1.ownerOf)(options, defaultNote);
@@ -31,7 +32,8 @@ function serviceOf(table, prefix) {
             const lease = (0, answers_js_1.leaseOf)(options);
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
             const lost = new AbortController();
-            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
+            const request = options.period ? { ...options, wait: table.runs.standbyOf(options) } : options;
+            const holders = await table.take(request, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
             return new hold_js_1.FakeHold(table, limits, holders, lost, options, onReleaseFailure);
         },
         async extend(options) {
@@ -100,6 +102,7 @@ function extend(table, options) {
 /** Releases the keys that the owner has, also if it lacks others. */
 function release(table, options) {
     let failure;
+    const keptUntil = options.outcome === undefined ? 0 : table.runs.end(options, options);
     for (const key of (0, table_js_1.keysOf)(options)) {
         const holder = table.owned(key, options);
         if (holder === undefined) {
@@ -110,7 +113,7 @@ function release(table, options) {
         }
         else {
             const staysUntil = Math.min(Date.now() + (0, table_js_1.remainingOf)(holder), holder.since + (options.minHold ?? 0));
-            table.lose(holder, "it was released with its uuid", holder.isRevoked ? 0 : staysUntil);
+            table.lose(holder, "it was released with its uuid", holder.isRevoked ? 0 : Math.max(staysUntil, keptUntil));
         }
     }
     if (failure !== undefined) {
@@ -142,12 +145,13 @@ function statusOf(table, key) {
         ...(holders.length > 0 && table.waiters(key).some((waiter) => (0, kinds_js_1.permitsOf)(waiter) === undefined) && { writersWaiting: 1 }),
         ...(writer?.isRevoked && { revoked: true }),
         ...(writer?.isFinished && { finished: true }),
+        ...table.runs.fieldOf(key),
     };
 }
 function listed(table, key) {
     const holders = table.holders(key);
     const waiters = table.waiters(key).length;
-    return { key, kind: kindOf(holders[0]), waiters, holders: holders.length > 0 ? holders.map(describe) : [STRANGER] };
+    return { key, kind: kindOf(holders[0]), waiters, holders: holders.length > 0 ? holders.map(describe) : [STRANGER], ...table.runs.fieldOf(key) };
 }
 function kindOf(holder) {
     if (holder?.permits === undefined) {

@@ -5,6 +5,7 @@
  */
 import { type EverlockError } from "../errors.js";
 import type { AcquireOptions, HeldLock } from "../types.js";
+import { Runs } from "./runs.js";
 /** An owner that has one key. Times are those of `Date.now()`. */
 export interface Holder {
     readonly key: string;
@@ -42,6 +43,7 @@ export declare class Table {
     /** After a change of these two, call `wake`. */
     readonly busy: Set<string>;
     isUnavailable: boolean;
+    readonly runs: Runs;
     /** Throws if a request would not be served. */
     admit({ key, signal }: Partial<Pick<AcquireOptions, "key" | "signal">>): void;
     /** The holders of a key, or all. A test may have moved the clock without running timers, so it ends leases first. */

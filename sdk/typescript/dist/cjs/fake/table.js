@@ -18,6 +18,7 @@ const operations_js_1 = require("../operations.js");
 const time_limit_js_1 = require("../time-limit.js");
 const waiting_js_1 = require("../waiting.js");
 const answers_js_1 = require("./answers.js");
+const runs_js_1 = require("./runs.js");
 /** Real tokens and steps are about the microseconds since 1970, and have gaps. */
 const FIRST_NUMBER = 1_800_000_000_000_000;
 const GAP = 64;
@@ -34,6 +35,7 @@ class Table {
     /** After a change of these two, call `wake`. */
     busy = new Set();
     isUnavailable = false;
+    runs = new runs_js_1.Runs();
     #holders = new Set();
     /** The next attempt of each waiter, the earliest waiter first. */
     #waiters = new Map();
@@ -89,7 +91,7 @@ class Table {
                         }
                         resolve(holders);
                     }
-                    else if (isLast) {
+                    else if (isLast || (options.period !== undefined && this.runs.standbyOf(options) === 0)) {
                         reject(this.#contended(options, uuid));
                     }
                     else {
@@ -135,6 +137,7 @@ class Table {
             return;
         }
         holder.isFinished = true;
+        this.runs.end(holder, {});
         if (staysUntil > Date.now()) {
             this.endAt(holder, staysUntil);
         }
@@ -192,7 +195,7 @@ class Table {
         const others = present.filter((holder) => !own.includes(holder));
         const isRepeated = own.length === keys.length && own.every((holder) => holder.permits === permits);
         const permitNumbers = isRepeated ? own[0]?.permitNumbers : freePermits(others, permits, options.take ?? 1);
-        const isBusy = !isRepeated && !options.downgrade && keys.some((key) => this.busy.has(key));
+        const isBusy = !isRepeated && !options.downgrade && (keys.some((key) => this.busy.has(key)) || this.runs.isUsedUp(options));
         const isSecondUpgradable = options.upgradable && others.some(({ isUpgradable }) => isUpgradable);
         if (permitNumbers === undefined || isBusy || isSecondUpgradable || (own.length === 0 && !this.#hasTurn(waiter, options, present.length > 0))) {
             return undefined;
@@ -212,11 +215,15 @@ class Table {
         }
         const store = (key) => {
             const holder = Object.assign(own.find((one) => one.key === key) ?? { ...start, key }, state, { token: this.nextNumber() });
-            holder.staysUntil = Math.max(holder.staysUntil, since + (options.minHold ?? 0));
+            holder.staysUntil = Math.max(holder.staysUntil, since + (0, answers_js_1.minHoldOf)(options));
             this.#holders.add(holder);
             return holder;
         };
-        return [store(String(options.key)), ...keys.slice(1).map(store)];
+        const holders = [store(String(options.key)), ...keys.slice(1).map(store)];
+        if (options.period !== undefined && !isRepeated) {
+            this.runs.begin(options, uuid, noteOf(holders[0]));
+        }
+        return holders;
     }
     /** A queue keeps its order. A writer, or a request for several permits, keeps later readers and permits out. */
     #hasTurn(waiter, options, isHeld) {

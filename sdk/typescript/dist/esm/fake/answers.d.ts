@@ -9,6 +9,8 @@ export declare function refusal(kind: typeof EverlockError, code: ErrorCode, rea
 }): EverlockError;
 /** The lease of a request, without its minimum hold. The default for renewed locks is that of a proxy with `--dev`. */
 export declare function leaseOf(options: AcquireOptions): number;
+/** The minimum hold with which a lock begins. */
+export declare function minHoldOf({ minHold, period, retries }: AcquireOptions): number;
 /** The options with their defaults. */
 export declare function configOf(options: AcquireOptions, uuid: string): AcquireConfig;
 /** The result of the acquire that has made these holders. */

@@ -18,6 +18,7 @@ export class FakeHold {
     #onReleaseFailure;
     #onEnd = () => { };
     #extendedUntil = 0;
+    #outcome = "ended";
     #releasing;
     constructor(table, limits, holders, lost, options, onReleaseFailure) {
         this.term = { grant: grantOf(holders, options) };
@@ -79,6 +80,9 @@ export class FakeHold {
             throw error;
         }
     }
+    setOutcome(outcome) {
+        this.#outcome = outcome;
+    }
     release() {
         this.#releasing ??= this.#release();
         return this.#releasing;
@@ -135,8 +139,11 @@ export class FakeHold {
         const leaseEnd = this.#table.isUnavailable ? Date.now() + this.remainingMs(this.term) : 0;
         const [{ signal }, isRevoked] = [this, this.#holders.some((holder) => holder.isRevoked)];
         this.#onEnd();
+        const isLate = Date.now() >= this.#holder.since + (this.#options.maxHold ?? Infinity);
+        const reason = isRevoked ? "revoked" : isLate ? "held_too_long" : "lost";
+        const keptUntil = this.#table.runs.end(this.#holder, signal.aborted ? { outcome: "stopped", reason } : { outcome: this.#outcome });
         for (const holder of this.#own()) {
-            this.#table.finish(holder, Math.max(leaseEnd, isRevoked ? 0 : holder.staysUntil));
+            this.#table.finish(holder, Math.max(leaseEnd, keptUntil, isRevoked ? 0 : holder.staysUntil));
         }
         signal.throwIfAborted();
         this.#table.admit(this.term.grant.config);

@@ -4,7 +4,7 @@ import { READERS, permitsOf } from "../kinds.js";
 import { Limits } from "../limits.js";
 import { ownerOf } from "../names.js";
 import { stepOf } from "../operations.js";
-import { grantOf, leaseOf, refusal } from "./answers.js";
+import { grantOf, leaseOf, minHoldOf, refusal } from "./answers.js";
 import { FakeHold } from "./hold.js";
 import { checkUnrevoked, keysOf, noteOf, remainingOf } from "./table.js";
 /** The highest maximum lease that new servers can get, 12 hours. */
@@ -20,7 +20,8 @@ export function serviceOf(table, prefix) {
             const uuid = ownerOf(options);
             limits.acquire(options, uuid);
             const lease = leaseOf(options);
-            return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0), undefined, Infinity), options);
+            const request = options.period ? { ...options, wait: 0 } : options;
+            return grantOf(await table.take(request, uuid, Math.max(lease, minHoldOf(options)), undefined, Infinity), request);
         },
         async hold(options, defaultNote, onReleaseFailure) {
             const uuid = ownerOf(options, defaultNote);
@@ -28,7 +29,8 @@ export function serviceOf(table, prefix) {
             const lease = leaseOf(options);
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
             const lost = new AbortController();
-            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
+            const request = options.period ? { ...options, wait: table.runs.standbyOf(options) } : options;
+            const holders = await table.take(request, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost, options.timeLimit ?? Infinity);
             return new FakeHold(table, limits, holders, lost, options, onReleaseFailure);
         },
         async extend(options) {
@@ -97,6 +99,7 @@ function extend(table, options) {
 /** Releases the keys that the owner has, also if it lacks others. */
 function release(table, options) {
     let failure;
+    const keptUntil = options.outcome === undefined ? 0 : table.runs.end(options, options);
     for (const key of keysOf(options)) {
         const holder = table.owned(key, options);
         if (holder === undefined) {
@@ -107,7 +110,7 @@ function release(table, options) {
         }
         else {
             const staysUntil = Math.min(Date.now() + remainingOf(holder), holder.since + (options.minHold ?? 0));
-            table.lose(holder, "it was released with its uuid", holder.isRevoked ? 0 : staysUntil);
+            table.lose(holder, "it was released with its uuid", holder.isRevoked ? 0 : Math.max(staysUntil, keptUntil));
         }
     }
     if (failure !== undefined) {
@@ -139,12 +142,13 @@ function statusOf(table, key) {
         ...(holders.length > 0 && table.waiters(key).some((waiter) => permitsOf(waiter) === undefined) && { writersWaiting: 1 }),
         ...(writer?.isRevoked && { revoked: true }),
         ...(writer?.isFinished && { finished: true }),
+        ...table.runs.fieldOf(key),
     };
 }
 function listed(table, key) {
     const holders = table.holders(key);
     const waiters = table.waiters(key).length;
-    return { key, kind: kindOf(holders[0]), waiters, holders: holders.length > 0 ? holders.map(describe) : [STRANGER] };
+    return { key, kind: kindOf(holders[0]), waiters, holders: holders.length > 0 ? holders.map(describe) : [STRANGER], ...table.runs.fieldOf(key) };
 }
 function kindOf(holder) {
     if (holder?.permits === undefined) {

@@ -1,0 +1,57 @@
+"use strict";
+/** The last run of each job of the test double. Times are those of `Date.now()`. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Runs = void 0;
+/** The runs of one test double. */
+class Runs {
+    #last = new Map();
+    /** Whether all runs that this request allows in a period have begun. */
+    isUsedUp(options) {
+        const last = this.#repeatedBy(options);
+        return last !== undefined && last.record.retry >= (options.retries ?? 0);
+    }
+    /** For how long this request may wait for the end of a run that is going. */
+    standbyOf(options) {
+        const last = this.#repeatedBy(options);
+        return last?.record.outcome === "running" && !this.isUsedUp(options) ? last.repeatsUntil - Date.now() : 0;
+    }
+    /** Records a grant. */
+    begin(options, uuid, note) {
+        const { key, period = 0 } = options;
+        const [last, startedAt] = [this.#repeatedBy(options), Date.now()];
+        const [retry, repeatsUntil] = last ? [last.record.retry + 1, last.repeatsUntil] : [0, startedAt + period / 2];
+        const { succeededAt } = this.#last.get(String(key))?.record ?? {};
+        const record = { outcome: "running", period, retry, startedAt, ...(note && { note }), ...(succeededAt !== undefined && { succeededAt }) };
+        this.#last.set(String(key), { uuid, repeatsUntil, record });
+    }
+    /** Records the first outcome of this owner's run. Without one, it is abandoned. Returns until when its lock stays for it. */
+    end({ key, uuid }, { outcome, exitCode, reason }) {
+        const run = this.#last.get(String(key));
+        if (run?.uuid !== uuid || run.record.endedAt !== undefined) {
+            return 0;
+        }
+        run.record = {
+            ...run.record,
+            ...(outcome === undefined ? { outcome: "abandoned" } : { outcome, endedAt: Date.now() }),
+            ...(exitCode !== undefined && { exitCode }),
+            ...(outcome === "stopped" && { reason: reason ?? "cancelled" }),
+            ...(outcome === "succeeded" && { succeededAt: Date.now() }),
+        };
+        return outcome === "succeeded" ? run.record.startedAt + run.record.period / 2 : 0;
+    }
+    /** The field of a status or a listed lock. */
+    fieldOf(key) {
+        const record = this.#last.get(key)?.record;
+        if (record === undefined) {
+            return {};
+        }
+        const { outcome, period, startedAt, succeededAt } = record;
+        const overdue = outcome !== "running" && period > 0 && Date.now() - startedAt > 1.5 * period;
+        return { lastRun: { ...record, overdue, ...(succeededAt !== undefined && { sinceSuccess: Date.now() - succeededAt }) } };
+    }
+    #repeatedBy({ key, retries }) {
+        const last = this.#last.get(String(key));
+        return retries && last && Date.now() < last.repeatsUntil ? last : undefined;
+    }
+}
+exports.Runs = Runs;
