@@ -76,6 +76,7 @@ impl ListResponse {
 /// A held lock.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
 #[allow(missing_docs, reason = "comments on fields are part of the OpenAPI document")]
 pub struct ListedLock {
     pub key: String,

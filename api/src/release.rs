@@ -45,11 +45,13 @@ pub struct ReleaseRequest {
     min_hold: Option<Number>,
     /// How the run of a job has ended: `succeeded`, `failed`, `stopped`, or `ended` if that is not known. It needs `period`.
     /// It is also recorded if the lock is lost. Unless `minHold` is 0, the lock stays for as long as the job needs.
+    #[cfg_attr(feature = "openapi", schema(pattern = "^(succeeded|failed|stopped|ended)$"))]
     outcome: Option<String>,
     /// With the outcome `failed`: the exit code of a command.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 255))]
     exit_code: Option<Number>,
     /// With the outcome `stopped`: `lost`, `revoked`, `held_too_long`, or by default `cancelled`.
+    #[cfg_attr(feature = "openapi", schema(pattern = "^(lost|revoked|held_too_long|cancelled)$"))]
     reason: Option<String>,
     /// With `outcome`: `period` of the acquire.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 0, maximum = 5_356_800_000_u64))]

@@ -118,6 +118,11 @@ impl RetryArgs {
     pub(crate) fn follow(&mut self, job: Schedule) {
         self.patience.get_or_insert_with(|| job.patience());
     }
+
+    /// Counts the time that it took to connect as a part of the patience.
+    pub(crate) fn use_patience(&mut self, used: Duration) {
+        self.patience = self.patience.map(|patience| patience.saturating_sub(used));
+    }
 }
 
 impl Options {

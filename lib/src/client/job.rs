@@ -39,6 +39,8 @@ pub(crate) struct End<'a> {
     pub(crate) owner: &'a OwnerId,
     pub(crate) job: Schedule,
     pub(crate) outcome: RunOutcome,
+    /// The grant, if the release will name that.
+    pub(crate) grant: Option<&'a Grant>,
 }
 
 impl Jobs {
@@ -60,7 +62,12 @@ impl Jobs {
         let first = self.groups.first();
         // What an attempt has left in an outage must not look like the run of another machine.
         spec.owner = Some(spec.owner_id(first));
-        let (mut is_standby, mut patient_until) = (false, first.now() + job.patience());
+        if job != Schedule::UNKNOWN {
+            // With the client's patience, too, a start could outlast the minimum hold of another machine.
+            spec.caller = Caller::Repeater;
+        }
+        let patience = job.patience().saturating_sub(spec.used_patience);
+        let (mut is_standby, mut patient_until) = (false, first.now() + patience);
         loop {
             let begun = async {
                 let lock =
@@ -120,14 +127,14 @@ impl Jobs {
         let Start { lock, owner, job, at, .. } = start;
         let (group, first) = (self.groups.of(lock), try_key(lock, 0)?);
         let whole = job.half().saturating_sub(group.age(at));
-        if !is_standby && self.hold(first.clone(), owner, whole).await? {
+        if !is_standby && self.hold(first.clone(), owner, whole).await?.is_some() {
             return Ok(0);
         }
         let [first] = records::read(group, [first]).await?;
         let rest = owner_of(group, &first).and_then(|owner| owner.remaining());
         if let Some(rest) = rest.filter(|rest| !is_standby || job.admits_standby(*rest)) {
             for retry in 1..=job.retries {
-                if self.hold(try_key(lock, retry)?, owner, rest).await? {
+                if self.hold(try_key(lock, retry)?, owner, rest).await?.is_some() {
                     return Ok(retry);
                 }
             }
@@ -135,9 +142,13 @@ impl Jobs {
         Err(Error::Contended { attempts: 1, retry_after: rest, report: Report::default() })
     }
 
-    /// Acquires a key for this time, or gives that minimum hold to a key that the owner has. Returns `false` if it is
-    /// refused.
-    async fn hold(&self, key: Resource, owner: &OwnerId, time: Duration) -> Result<bool, Error> {
+    /// Acquires a key for this time, or gives that minimum hold to a key that the owner has. `None` if it is refused.
+    async fn hold(
+        &self,
+        key: Resource,
+        owner: &OwnerId,
+        time: Duration,
+    ) -> Result<Option<Grant>, Error> {
         let (time, max_lease) = (time.max(MIN_LEASE), self.groups.first().max_lease());
         let spec = Spec {
             owner: Some(owner.clone()),
@@ -147,11 +158,8 @@ impl Jobs {
             ..Spec::new(Want::Whole).with_lease(Some(time.min(DEFAULT_LEASE).min(max_lease)))
         };
         match self.acquirer.enter_for_job(key, spec.checked(max_lease)?).await {
-            Ok(lock) => {
-                drop(lock.take());
-                Ok(true)
-            }
-            Err(Error::Contended { .. } | Error::Revoked { .. }) => Ok(false),
+            Ok(lock) => Ok(Some(lock.take())),
+            Err(Error::Contended { .. } | Error::Revoked { .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -205,7 +213,7 @@ impl Jobs {
 
     /// Records an end, unless the owner has neither the last run nor the lock. Returns what the nodes have of that lock.
     pub(crate) async fn record_end(&self, end: End<'_>) -> Result<Vec<Seen>, Error> {
-        let End { lock, owner, job, outcome } = end;
+        let End { lock, owner, job, outcome, .. } = end;
         let (group, key) = (self.groups.of(lock), run::key(lock)?);
         let [last, seen] = records::read(group, [key.clone(), lock.clone()]).await?;
         let own = match Record::latest(&Vec::from_iter(&last)) {
@@ -231,9 +239,17 @@ impl Jobs {
             return Ok(owner_of(group, seen).is_some_and(|it| StoredOwner::of(it.id) == finished));
         };
         let rest = end.job.half().saturating_sub(group.age(since));
+        if rest.is_zero() {
+            return Ok(true);
+        }
         // A very short lease would be over before the nodes have granted it. The release cuts it to the rest.
         let time = rest.max(end.job.half().min(DEFAULT_LEASE));
-        Ok(rest.is_zero() || self.hold(end.lock.clone(), end.owner, time).await?)
+        let Some(kept) = self.hold(end.lock.clone(), end.owner, time).await? else {
+            return Ok(false);
+        };
+        // The release of a grant goes only up to the sequence numbers that it knows.
+        end.grant.inspect(|grant| grant.validity.raise(kept.number));
+        Ok(true)
     }
 }
 

@@ -47,6 +47,8 @@ pub struct Spec {
     pub minimum: Minimum,
     /// Makes the request of a guard that of a scheduled job, which has its own minimum hold and its own way to wait.
     pub job: Option<Schedule>,
+    /// The part of a job's patience that its caller has used to connect.
+    pub used_patience: Duration,
     /// How long a guard renews the lock.
     pub max_hold: Option<Duration>,
     /// The time after which the lock of a guard ends. It is checked when the request becomes that of a guard.
@@ -115,6 +117,7 @@ impl Spec {
             min_validity: Duration::ZERO,
             minimum: Minimum::None,
             job: None,
+            used_patience: Duration::ZERO,
             max_hold: None,
             time_limit: None,
             is_renewed: true,

@@ -176,7 +176,11 @@ impl LockArgs {
         };
         let opening =
             self.client.open_to_acquire(matches, &self.keys, Owner::own(uuid), &mut options);
+        let began = SystemClock.now();
         let client = opening.await.inspect_err(refused)?;
+        if job.is_some() {
+            options.retry.use_patience(SystemClock.now().saturating_since(began));
+        }
         let mut signals = Signals::listen()?;
         signals.add(&OF_USERS)?;
         let waited = wait_for(&client, &options, &mut signals).await;

@@ -414,6 +414,17 @@ describe('controls and texts', { concurrency: 3 }, () => {
     await close();
   });
 
+  test('a job shows the outcome of its run', { timeout: 3 * SOON }, async (t) => {
+    const { proxies: [own] } = await quiet(t);
+    const job = { key: 'report', uuid: 'id#web-1', period: 86_400_000 };
+    await ask(own, '/lock/acquire', job);
+    await ask(own, '/lock/release', { ...job, outcome: 'failed', exitCode: 3 });
+    const { page, close } = await open({ url: own.admin });
+    t.after(close);
+    await page.waitForSelector('#held button');
+    assert.deepEqual(await cells(page, '#held', 'Kind'), ['job, failed, exit code 3']);
+  });
+
   test('the dialog for a job that has ended says that it can run again', { timeout: 3 * SOON }, async (t) => {
     const { proxies: [own] } = await quiet(t);
     const job = { key: 'report', uuid: 'id#web-1', minHold: 3_600_000 };

@@ -93,7 +93,7 @@ impl Redlock {
         within: Duration,
     ) -> Result<bool, Error> {
         let lock = &self.client.group().namespace.key(name)?;
-        Box::pin(self.client.jobs.end(End { lock, owner, job, outcome }, within)).await
+        Box::pin(self.client.jobs.end(End { lock, owner, job, outcome, grant: None }, within)).await
     }
 
     /// Releases a lock whose grant the caller will never see. It does not stay for its minimum hold.

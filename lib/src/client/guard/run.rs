@@ -55,7 +55,7 @@ impl Guard {
         let (job, outcome) = (run.job, self.outcome(run.outcome.unwrap_or(RunOutcome::Ended)));
         self.set_outcome(outcome);
         let (renewer, grant) = (&self.hold.renewer, &self.held.grant);
-        let end = End { lock: &grant.key, owner: &grant.owner, job, outcome };
+        let end = End { lock: &grant.key, owner: &grant.owner, job, outcome, grant: Some(grant) };
         if !matches!(renewer.jobs.end(end, KEEP_WITHIN.min(grant.remaining())).await, Ok(true)) {
             renewer.group.event(&Event::MinHoldLost);
         }
@@ -74,7 +74,9 @@ impl Guard {
             let (jobs, lock, owner) = (jobs.clone(), lock.clone(), owner.clone());
             async move {
                 // If this fails, the run counts as abandoned.
-                let _ = jobs.record_end(End { lock: &lock, owner: &owner, job, outcome }).await;
+                let _ = jobs
+                    .record_end(End { lock: &lock, owner: &owner, job, outcome, grant: None })
+                    .await;
             }
         });
     }

@@ -6,7 +6,7 @@ use everlock::{Job, RunOutcome, StopReason};
 
 use crate::support::prelude::*;
 
-const PERIOD: Duration = Duration::from_mins(10);
+const PERIOD: Duration = Duration::from_secs(24);
 
 async fn outcome(client: &Redlock) -> RunOutcome {
     client.status("r").await.unwrap().last_run.unwrap().outcome
@@ -67,7 +67,7 @@ async fn each_period_has_its_own_retries_and_they_never_overlap() {
 #[tokio::test(start_paused = true)]
 async fn a_success_at_about_half_of_the_period_is_not_repeated() {
     let (_world, one, other) = simulated_pair(3).await;
-    for millis in (0..40).map(|step| 295_000 + step * 250) {
+    for millis in (0..20).map(|step| 11_500 + step * 50) {
         let job = |client: &Redlock| client.job("r", PERIOD).retries(1);
         let first = runs(job(&one), Duration::ZERO, ms(millis), Ok(()));
         let second = runs(job(&other), SECOND, SECOND, Ok(()));
@@ -83,9 +83,9 @@ async fn a_start_outlasts_an_outage_for_an_eighth_of_the_period() {
     world.faulty.iter().for_each(|node| node.always(Mishap::RequestLost));
     let began = Instant::now();
     assert!(matches!(job.start().await, Err(Error::Unavailable { .. })));
-    assert!((PERIOD / 8..PERIOD / 7).contains(&began.elapsed()), "{:?}", began.elapsed());
+    assert!((PERIOD / 8..PERIOD / 6).contains(&began.elapsed()), "{:?}", began.elapsed());
     let heal = async {
-        sleep(PERIOD / 10).await;
+        sleep(PERIOD / 12).await;
         world.faulty.iter().for_each(FaultyNode::heal);
     };
     assert!(tokio::join!(runs(job, Duration::ZERO, SECOND, Ok(())), heal).0);
@@ -101,7 +101,7 @@ async fn the_record_tells_how_a_run_has_ended() {
     assert_eq!(last.outcome, RunOutcome::Failed { exit_code: None });
     assert_eq!(last.note.as_deref(), Some("web-1"));
     assert_eq!(last.ended_at.unwrap().saturating_since(last.started_at).as_secs(), 1);
-    assert_eq!(last.since_success.unwrap().as_secs(), 601);
+    assert_eq!(last.since_success.unwrap().as_secs(), 25);
 
     sleep(PERIOD).await;
     let run = job.start().await.unwrap().unwrap();

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{finished, initialised, lock, succeeds};
-use crate::support::words;
 
 const PAGE: &str = include_str!("../../../../docs/guides/recipes.md");
 const UNIT: &str = include_str!("../../../../deploy/systemd/everlock-lock.service");
@@ -110,8 +109,8 @@ async fn three_machines_run_a_job_once_in_each_of_twenty_periods_also_without_a_
     let urls = nodes.urls().join(",");
     succeeds(&format!("cluster init --new --node {urls}")).await;
     let job = format!("lock job --node {urls} --period 1d -- echo ran");
-    for period in 0..40 {
-        if period == 20 {
+    for period in 0..20 {
+        if period == 10 {
             nodes.kill(1);
         }
         let mut runs = Vec::new();

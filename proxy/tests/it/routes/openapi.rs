@@ -176,6 +176,12 @@ async fn the_documented_bounds_are_enforced() {
                 if field == "take" {
                     body["permits"] = json!(10_000);
                 }
+                // The fields of a job have an effect only together.
+                if ["period", "retries", "outcome", "exitCode", "reason"].contains(&field.as_str())
+                {
+                    body["period"] = json!(1_000);
+                    body["outcome"] = json!(if field == "reason" { "stopped" } else { "failed" });
+                }
                 body["fifo"] = json!(["keepPlace", "place"].contains(&field.as_str()));
                 body[field] = value;
                 let path = format!("/lock/{route}");
@@ -222,6 +228,10 @@ fn probes(field: &str, schema: &Value, required: bool) -> Vec<(Value, bool)> {
             [("0", true), ("7.8", true), ("", false), ("7.", false)]
                 .map(|(text, fits)| (json!(text), fits)),
         );
+    } else if field == "outcome" || field == "reason" {
+        let words = schema["pattern"].as_str().unwrap().trim_matches(['^', '(', ')', '$']);
+        probes.extend(words.split('|').map(|word| (json!(word), true)));
+        probes.extend([(json!("running"), false), (json!(""), false)]);
     } else if of_type("string") {
         let bound = |name: &str| usize::try_from(schema[name].as_u64().unwrap()).unwrap();
         assert_eq!(bound("minLength"), 1);

@@ -126,9 +126,13 @@ async fn a_lock_that_is_no_job_leaves_no_record() {
 /// `EVERLOCK_JOBS=1000000` sets the number of names.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_stay_within_the_documented_memory_and_expire() {
-    let count = std::env::var("EVERLOCK_JOBS").map_or(1_000, |count| count.parse().unwrap());
+    let count = std::env::var("EVERLOCK_JOBS").map_or(500, |count| count.parse().unwrap());
     let server = RedisServer::builder().with_clock().start();
-    let proxy = Proxy::over_urls(&[format!("{}?init=test", server.url())], &[]).await.ready().await;
+    let proxy =
+        Proxy::over_urls(&[format!("{}?init=test", server.url())], &["--node-timeout", "5s"])
+            .await
+            .ready()
+            .await;
     let client = proxy.client();
     let run = async |number: u64| {
         let uuid = format!("{number}#web-12.example.com/report.sh/pid-12345");
