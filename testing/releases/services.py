@@ -239,4 +239,4 @@ class World(ExitStack):
         return not self.has_format_1() and int(self.nodes[0].command("GET", "everlock~marker").split()[0]) >= 3
 
     def has_reclaims(self) -> bool:
-        return self.has_rebuilds() and bool(self.nodes[0].command("GET", "everlock~marker").startswith(b"4 "))
+        return self.has_rebuilds() and bool(self.nodes[0].command("GET", "everlock~marker").startswith((b"4 ", b"5 ")))

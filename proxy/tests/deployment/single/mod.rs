@@ -1,4 +1,4 @@
-//! The incidents of a single node in format 4.
+//! The incidents of a single node in format 5.
 
 mod crowds;
 mod interrupted;

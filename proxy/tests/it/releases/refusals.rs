@@ -74,5 +74,5 @@ async fn no_node_is_upgraded_without_a_quorum_or_beside_a_newer_format() {
     urls.extend_from_slice(&nodes.urls()[..2]);
     refused(&urls, "a quorum is needed").await;
     nodes[0].command(&["SET", MARKER, "6 with other fields"]);
-    refused(&nodes.urls(), "has format 5").await;
+    refused(&nodes.urls(), "has format 6").await;
 }
