@@ -244,6 +244,10 @@ impl Succession {
             let promotion = run.promotion.clone().or_else(|| marked.recovery()?.promotion.clone());
             self.predecessor = Some(Predecessor { run_id: Arc::clone(&run.id), promotion });
             (self.moves, self.doubt) = (Moves::default(), None);
+            // Otherwise each later restart would end the holders, since no replica could give evidence.
+            if marked.recovery().is_some_and(|it| it.settings.takes_evidence()) {
+                self.has_replicated = way.replicates;
+            }
             return self.trail.begin(marked);
         }
         self.trail.meet(marked);

@@ -22,6 +22,8 @@ use crate::processes::{START, start_bound};
 
 // The names of the variants of incidents in counts.
 pub(super) const EMPTY: &str = "node: restart without data";
+/// The proxies notice a new replica within this time.
+const UNTIL_SEEN: Duration = Duration::from_secs(2);
 pub(super) const FROM_SNAPSHOT: &str = "node: restart with a snapshot";
 pub(super) const FENCED: &str = "node: promotion with a fence";
 pub(super) const TWO_PRIMARIES: &str = "node: promotion with two primaries";
@@ -169,6 +171,11 @@ impl Run {
         saves: bool,
         dice: &Dice,
     ) {
+        // After a sign of a replica, holders keep their locks only if one follows the server again.
+        if self.deployment.has_replicated.load(Ordering::Relaxed) {
+            self.start_replica().await;
+            sleep(UNTIL_SEEN).await;
+        }
         delete_snapshot(self.primary());
         self.recorder.fault(if saves { FROM_SNAPSHOT } else { EMPTY }, "node 0");
         if saves {
@@ -179,16 +186,12 @@ impl Run {
         self.deployment.kill_server(self.position()).await;
         sleep(length).await;
         self.deployment.start_server(self.position()).await;
-        // Redis 7 looks promoted after it has loaded the snapshot of a primary that had a replica.
-        let looks_promoted = self.primary().info("second_repl_offset").is_some_and(|it| it != "-1");
-        self.lost(from, now(), self.is_fenced() || !looks_promoted);
+        self.lost(from, now(), true);
     }
 
-    /// A replica takes over. Without a fence, the old primary takes writes until the last address has moved, or until
-    /// the next incident if all move at once.
-    async fn promote(&self, length: Duration, at_once: bool, dice: &Dice) {
-        self.deployment.has_replicated.store(true, Ordering::Relaxed);
-        let (old, replica) = (self.position(), self.spare().await);
+    /// Starts the other server as a replica, and waits until it has the data.
+    async fn start_replica(&self) -> Console {
+        let replica = self.spare().await;
         let mut console = Console::open(replica).await;
         console.send(&[&format!("REPLICAOF 127.0.0.1 {}", self.primary().port())]).await;
         let synced = async {
@@ -197,6 +200,14 @@ impl Run {
             }
         };
         timeout(START, synced).await.expect("a replica gets the data");
+        console
+    }
+
+    /// A replica takes over. Without a fence, the old primary takes writes until the last address has moved, or until
+    /// the next incident if all move at once.
+    async fn promote(&self, length: Duration, at_once: bool, dice: &Dice) {
+        self.deployment.has_replicated.store(true, Ordering::Relaxed);
+        let (old, mut console) = (self.position(), self.start_replica().await);
         console.send(&["REPLICAOF NO ONE"]).await;
         sleep(dice.mostly_short(1, 500)).await;
         let (from, mut delays) = (now(), [Duration::ZERO, length / (1 << dice.below(8)), length]);

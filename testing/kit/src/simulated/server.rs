@@ -212,6 +212,7 @@ impl Server {
         match words {
             ["HELLO", "3"] => Answer::All(vec![Answer::text("proto"), Answer::Int(3)]),
             ["CLIENT", "ID"] => Answer::count(id),
+            ["CLIENT", "LIST"] => Answer::text(""),
             ["CLIENT", "KILL", "ID", other] => {
                 let obeys = self.setup.flaw != Some(Flaw::IgnoresKill);
                 Answer::Int((obeys && state.close(other.parse().unwrap())).into())
@@ -276,8 +277,10 @@ impl Server {
             ),
             "replication" => {
                 let (former, offset) = if setup.is_promoted { (1, 1) } else { (0, -1) };
+                let replica = "slave0:ip=10.0.0.2,port=6379,state=online,offset=0,lag=0\r\n";
+                let replica = if setup.has_replica { replica } else { "" };
                 format!(
-                    "role:master\r\nconnected_slaves:{}\r\nmaster_replid:{run_id}\r\n\
+                    "role:master\r\nconnected_slaves:{}\r\n{replica}master_replid:{run_id}\r\n\
                      master_replid2:{former}\r\nsecond_repl_offset:{offset}\r\n",
                     u8::from(setup.has_replica)
                 )
