@@ -20,10 +20,11 @@ use super::deployment::PROXIES;
 use crate::now;
 use crate::processes::{START, start_bound};
 
-// The names of the variants of incidents in counts.
-pub(super) const EMPTY: &str = "node: restart without data";
 /// The proxies notice a new replica within this time.
 const UNTIL_SEEN: Duration = Duration::from_secs(2);
+
+// The names of the variants of incidents in counts.
+pub(super) const EMPTY: &str = "node: restart without data";
 pub(super) const FROM_SNAPSHOT: &str = "node: restart with a snapshot";
 pub(super) const FENCED: &str = "node: promotion with a fence";
 pub(super) const TWO_PRIMARIES: &str = "node: promotion with two primaries";
