@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::binding::{ClientSettings, Connection, File, Warnings};
 use everlock::{ConfigError, Error, Redlock};
 use pyo3::exceptions::PyValueError;
@@ -88,10 +89,11 @@ struct Running {
 pub(crate) struct Client(Local<Running>);
 
 impl Client {
-    /// A request that may `wait` for its lock also has a part of the patience to connect.
+    /// A request that may `wait` for its lock also has a part of the patience to connect, and a job has its own.
     fn call_within<T, F>(
         &self,
         wait: Option<Duration>,
+        patience: Option<Duration>,
         work: impl FnOnce(Redlock) -> F + Send + 'static,
     ) -> PyResult<Call>
     where
@@ -99,7 +101,7 @@ impl Client {
         F: Future<Output = Result<T, Error>> + Send,
     {
         let Running { runtime, connection, .. } = self.0.require()?;
-        let within = wait.map_or(Duration::ZERO, |wait| connection.patience_for(wait));
+        let within = patience.or_else(|| Some(connection.patience_for(wait?))).unwrap_or_default();
         let connection = Arc::clone(connection);
         Ok(Call::spawn_request(runtime, wait.is_some(), async move {
             work(connection.redlock(within).await?.clone()).await
@@ -111,7 +113,7 @@ impl Client {
         T: for<'py> IntoPyObject<'py> + Send + 'static,
         F: Future<Output = Result<T, Error>> + Send,
     {
-        self.call_within(None, work)
+        self.call_within(None, None, work)
     }
 }
 
@@ -140,11 +142,11 @@ impl Client {
     fn acquire(&self, request: &Request, wait: f64, own: Option<&Hold>) -> PyResult<Call> {
         let log = &self.0.require()?.log;
         let (request, enclosing) = (request.clone(), own.and_then(|own| own.enclosing(log)));
-        let wait = duration(wait);
-        self.call_within(Some(wait), move |redlock| async move {
+        let (wait, began) = (duration(wait), SystemClock.now());
+        self.call_within(Some(wait), request.patience(), move |redlock| async move {
             tokio::select! {
                 biased;
-                acquired = request.acquire(redlock, wait) => acquired,
+                acquired = request.acquire(redlock, wait, began) => acquired,
                 never = Enclosing::watch(enclosing) => never,
             }
         })
@@ -154,7 +156,7 @@ impl Client {
         let (request, wait) = (request.clone(), duration(wait));
         let Running { log, has_warned_of_pause, .. } = self.0.require()?;
         let (log, has_warned) = (Arc::clone(log), Arc::clone(has_warned_of_pause));
-        self.call_within(Some(wait), move |redlock| async move {
+        self.call_within(Some(wait), None, move |redlock| async move {
             let grant = request.grant(&redlock, wait).await?;
             Ok(Uncollected::new(redlock, grant, &log, &has_warned))
         })

@@ -4,13 +4,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{
-    CallState, Caller, Locks, LossCause, MIN_LEASE, Minimum, Spec, Tentative, Wait, Want,
+    CallState, Caller, Locks, LossCause, MIN_LEASE, Minimum, Schedule, Spec, Tentative, Wait, Want,
+    schedule,
 };
-use everlock::{Error, Grant, Guard, Held, Redlock, Resource};
-use pyo3::exceptions::PyValueError;
+use everlock::{Error, Grant, Guard, Held, Redlock, Resource, RunOutcome, StopReason};
+use pyo3::exceptions::{PyException, PyValueError};
 use pyo3::prelude::*;
+use pyo3::types::PyType;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +36,8 @@ pub(crate) struct Fields {
     time_limit: Option<f64>,
     fifo: bool,
     note: Option<String>,
+    /// The period and the retries.
+    job: Option<(f64, u32)>,
 }
 
 #[derive(FromPyObject)]
@@ -76,11 +81,19 @@ impl Enclosing {
 }
 
 impl Request {
+    /// `None` unless it is that of a job.
+    pub(crate) fn patience(&self) -> Option<Duration> {
+        self.spec.job.map(Schedule::patience)
+    }
+
+    /// The time since it `began` to connect counts towards the patience of a job.
     pub(crate) async fn acquire(
         mut self,
         redlock: Redlock,
         wait: Duration,
+        began: Moment,
     ) -> Result<UncollectedHold, Error> {
+        self.spec.used_patience = SystemClock.now().saturating_since(began);
         self.spec.wait = Wait::up_to(wait);
         let guard = redlock.acquire_guard(self.locks, self.spec).await?;
         let lasts = guard.lease().as_secs_f64().max(self.min_hold);
@@ -123,7 +136,11 @@ impl Request {
         spec.max_hold = fields.max_hold.map(duration);
         spec.time_limit = fields.time_limit.map(duration);
         (spec.fifo, spec.caller) = (fields.fifo, Caller::Handle);
-        spec.check_note().map_err(|error| PyValueError::new_err(Error::from(error).to_string()))?;
+        let invalid = |error: Error| PyValueError::new_err(error.to_string());
+        let job = fields.job.map(|(period, retries)| schedule(duration(period), retries));
+        spec.job = job.transpose().map_err(|error| invalid(error.into()))?;
+        spec.check_note().map_err(|error| invalid(error.into()))?;
+        let min_hold = spec.job.map_or(min_hold, |job| job.min_hold().as_secs_f64());
         let lease = fields.lease.map_or_default(duration);
         Ok(Self { locks: names.into(), spec, lease, min_hold })
     }
@@ -155,6 +172,8 @@ struct Guarded {
     runtime: Handle,
     held: Held,
     guard: Mutex<Option<Guard>>,
+    /// What the release records, if the lock is that of a job.
+    outcome: Mutex<RunOutcome>,
     /// Cancelled by a loss and by the release.
     ended: CancellationToken,
     has_warned: Arc<AtomicBool>,
@@ -207,6 +226,7 @@ impl Hold {
                 held: guard.held(),
                 ended: guard.lost_token(),
                 guard: Mutex::new(Some(guard)),
+                outcome: Mutex::new(RunOutcome::Ended),
             }),
         }
     }
@@ -284,6 +304,21 @@ impl Hold {
         }))
     }
 
+    /// Notes the class of the exception with which the work has ended. A cancellation or an exit is no failure.
+    fn note_exit(&self, kind: &Bound<'_, PyAny>) -> PyResult<()> {
+        let outcome = match kind.cast::<PyType>() {
+            Err(_) => RunOutcome::Succeeded,
+            Ok(kind) if kind.is_subclass_of::<PyException>()? => {
+                RunOutcome::Failed { exit_code: None }
+            }
+            Ok(_) => RunOutcome::Stopped(StopReason::Cancelled),
+        };
+        if let Some(guarded) = self.guarded.get() {
+            *locked(&guarded.outcome) = outcome;
+        }
+        Ok(())
+    }
+
     /// Releases the lock in the background.
     fn abandon(&self) {
         if let Some(guarded) = self.guarded.get() {
@@ -293,12 +328,13 @@ impl Hold {
 
     /// Only the first call has an effect.
     fn release(&self) -> PyResult<Call> {
-        let Guarded { runtime, held, guard, ended, .. } = self.guarded()?;
+        let Guarded { runtime, held, guard, outcome, ended, .. } = self.guarded()?;
+        let outcome = *locked(outcome);
         let (guard, was_valid) = (locked(guard).take(), held.is_valid());
         ended.cancel();
         Ok(Call::spawn(runtime, async move {
             let Some(guard) = guard else { return Ok(()) };
-            let released = guard.release().await;
+            let released = guard.finish(outcome).await;
             if was_valid { released } else { Err(Error::Lost) }
         }))
     }

@@ -23,6 +23,7 @@ pub(crate) fn make(py: Python<'_>) -> PyResult<()> {
     fields.extract::<hold::Fields>()?;
 
     reports::Holder::default().into_pyobject(py)?;
+    reports::LastRun::default().into_pyobject(py)?;
     reports::Status::default().into_pyobject(py)?;
     reports::Lock::default().into_pyobject(py)?;
     Ok(())

@@ -1,114 +1,216 @@
-"""The README's recipe for scheduled jobs, with each row of the guide's table, on real servers in scaled time."""
+"""Scheduled jobs: one run in each period, its outcome, and its repetition."""
 
-import json
-import re
+import asyncio
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 
-# Celery imports this class at its first use, which fails if several threads do that at once.
-from celery import Celery  # noqa: F401
-
 import everlock
 import readme
-from servers import ROOT, Server, until
+from everlock import Client
+from servers import PATIENCE, Server, program, until
 
-PERIODS = {"a day": 86_400, "an hour": 3_600, "5 minutes": 300}
-GUIDE = (ROOT / "docs/guides/recipes.md").read_text().split("\n## Scheduled jobs\n")[1].split("\n## ")[0]
-ROWS = re.findall(r"\| (.+) \| `--min-hold (\w+) .*--patience (\w+)`", GUIDE)
-UNITS = {"m": 60, "h": 3_600}
-TIMES = {PERIODS[period]: tuple(int(it[:-1]) * UNITS[it[-1]] for it in times) for period, *times in ROWS}
-(RECIPE,) = readme.examples("Scheduled jobs")
-# Each row is scaled so that its minimum hold lasts this many seconds.
-HOLD = 3
+HOUR = 3600
+Work = Callable[[], object]
 
 
-def worker(server, runs, min_hold):
-    """The names that the recipe defines. It has a client of its own, and appends to `runs`."""
-    code = re.sub(r"min_hold=\d+", f"min_hold={min_hold}", RECIPE).replace("redis://127.0.0.1:6379", server.url)
-    # Celery would give all workers of this process the task of the first one.
-    code = code.replace("@app.task\n", "").replace("patience=", "node_timeout=10, patience=")
-    exec(code, names := {"everlock": everlock, "print": runs.append})
-    jobs = names["jobs"]
-    server.callback(jobs.close)
-    # The first tokens of a new server are some seconds ahead of its clock, which prolongs a minimum hold by as much.
-    with jobs.lock("start"):
-        until(lambda: jobs.status("start").holders[0].held_for)
-    return names
+@pytest.fixture(params=["redis", "memory"])
+def client(request: pytest.FixtureRequest) -> Client:
+    return request.getfixturevalue("locks") if request.param == "redis" else Client("memory://", node_timeout=10)
 
 
-def test_the_example_has_the_times_of_an_hourly_job():
-    assert tuple(int(re.search(rf"{name}=(\d+)", RECIPE)[1]) for name in ["min_hold", "patience"]) == TIMES[3_600]
+def fail() -> None:
+    raise OSError
 
 
-@pytest.mark.parametrize("period", PERIODS.values())
-def test_the_minimum_hold_covers_the_patience_and_a_minute_between_starts(period):
-    min_hold, patience = TIMES[period]
-    assert patience + 60 <= min_hold <= period / 2
+def by_once(client: Client, name: str, work: Work) -> None:
+    client.once(name, period=HOUR)(work)()
 
 
-def play(period):
-    min_hold, patience = TIMES[period]
-    scale, runs = HOLD / min_hold, []
+def by_once_async(client: Client, name: str, work: Work) -> None:
+    @client.once(name, period=HOUR)
+    async def job() -> None:
+        work()
+
+    asyncio.run(job())
+
+
+def by_hold(client: Client, name: str, work: Work) -> None:
+    with client.lock(name, period=HOUR).hold():
+        work()
+
+
+def by_hold_async(client: Client, name: str, work: Work) -> None:
+    async def job() -> None:
+        async with await client.lock(name, period=HOUR).hold_async():
+            work()
+
+    asyncio.run(job())
+
+
+@pytest.mark.parametrize("run", [by_once, by_once_async, by_hold, by_hold_async])
+@pytest.mark.parametrize(
+    ("error", "outcome", "reason"),
+    [(None, "succeeded", None), (OSError, "failed", None), (SystemExit, "stopped", "cancelled")],
+)
+def test_a_run_records_its_outcome_and_blocks_its_period(
+    client: Client, name: str, run: Callable[..., None], error: type[BaseException] | None, outcome: str, reason: str
+) -> None:
+    def work() -> None:
+        assert client.status(name).last_run.outcome == "running"
+        if error:
+            raise error
+
+    assert client.status(name).last_run is None
+    with pytest.raises(error) if error else nullcontext():
+        run(client, name, work)
+    last = client.status(name).last_run
+    assert (last.outcome, last.reason, last.exit_code) == (outcome, reason, None)
+    assert (last.succeeded_at is None) == (last.since_success is None) == bool(error)
+    assert client.once(name, period=HOUR)(fail)() is None
+    with pytest.raises(everlock.Contended):
+        client.lock(name, period=HOUR).hold()
+
+
+def test_the_record_has_the_holder_and_the_times(locks: Client, name: str) -> None:
+    assert locks.once(name, period=timedelta(days=62), note="web-1")(lambda: 42)() == 42
+    last = asyncio.run(locks.status_async(name)).last_run
+    assert (last.note, last.period, last.retry, last.overdue) == ("web-1", 62 * 86_400, 0, False)
+    assert abs(last.started_at - datetime.now(UTC)).total_seconds() < PATIENCE
+    assert last.started_at <= last.ended_at == last.succeeded_at and 0 <= last.since_success < PATIENCE
+    [listed] = locks.list(name)
+    assert (listed.last_run.outcome, listed.last_run.started_at) == ("succeeded", last.started_at)
+
+
+def test_the_next_period_has_a_run_and_keeps_the_last_success(locks: Client, rival: Client, name: str) -> None:
+    locks.once(name, period=1)(list)()
+    success = until(lambda: (last := rival.status(name).last_run).overdue and last).succeeded_at
+    with pytest.raises(OSError):
+        until(rival.once(name, period=1)(fail))
+    last = locks.status(name).last_run
+    assert (last.outcome, last.succeeded_at) == ("failed", success) and success
+
+
+def test_a_release_and_a_coroutine_that_never_ran_are_no_success(locks: Client, name: str) -> None:
+    locks.lock(name, period=HOUR).hold().release()
+    assert locks.status(name).last_run.outcome == "ended"
+    with pytest.raises(TypeError, match="returns a coroutine"):
+        locks.once(f"{name}-2", period=HOUR)(lambda: asyncio.sleep(0))()
+    assert locks.status(f"{name}-2").last_run.outcome == "failed"
+
+
+def test_a_cancelled_task_is_stopped(locks: Client, name: str) -> None:
+    @locks.once(name, period=HOUR)
+    async def job() -> None:
+        asyncio.current_task().cancel()
+        await asyncio.sleep(PATIENCE)
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(job())
+    last = locks.status(name).last_run
+    assert (last.outcome, last.reason) == ("stopped", "cancelled")
+
+
+@pytest.mark.parametrize("reason", ["revoked", "held_too_long"])
+def test_a_run_that_has_lost_its_lock_is_stopped(locks: Client, name: str, reason: str) -> None:
+    lock = locks.lock(name, period=4, lease=3, max_hold=None if reason == "revoked" else 2)
+    with pytest.raises(everlock.LockLost), lock as held:
+        if reason == "revoked":
+            locks.revoke(name)
+        assert held.wait_lost(PATIENCE)
+    last = locks.status(name).last_run
+    assert (last.outcome, last.reason, last.succeeded_at) == ("stopped", reason, None)
+
+
+@pytest.mark.parametrize(("failures", "runs", "outcome"), [(0, 1, "succeeded"), (1, 2, "succeeded"), (4, 2, "failed")])
+def test_other_workers_repeat_a_failed_run_as_often_as_allowed(
+    locks: Client, name: str, failures: int, runs: int, outcome: str
+) -> None:
+    steps = []
+
+    @locks.once(name, period=40, retries=1)
+    def job() -> None:
+        steps.append("begins")
+        time.sleep(0.5)
+        steps.append("ends")
+        if len(steps) <= 2 * failures:
+            fail()
+
+    with ThreadPoolExecutor(4) as pool:
+        errors = [call.exception() for call in [pool.submit(job) for _ in range(4)]]
+    assert steps == ["begins", "ends"] * runs and sum(map(bool, errors)) == min(failures, runs)
+    last = locks.status(name).last_run
+    assert (last.outcome, last.retry) == (outcome, runs - 1)
+
+
+def test_a_killed_worker_has_abandoned_its_run_which_another_one_repeats(
+    nodes: list[Server], locks: Client, name: str
+) -> None:
+    code = f"locks.once({name!r}, period={HOUR}, retries=1, lease=3)(lambda: (print('began'), input()))()"
+    with program(nodes, code) as worker:
+        assert worker.stdout.readline() == "began\n"
+        worker.kill()
+    until(lambda: locks.status(name).last_run.outcome == "abandoned")
+    assert locks.once(name, period=HOUR, retries=1)(lambda: "repeated")() == "repeated"
+
+
+def test_a_job_outlasts_an_outage_without_a_patience(name: str) -> None:
     with Server() as server, ThreadPoolExecutor() as pool:
-        late, *punctual = [worker(server, runs, HOLD) for _ in range(4)]
-
-        def runs_of_a_period():
-            runs.clear()
-            list(pool.map(lambda names: names["report"](), punctual))
-            return len(runs)
-
-        def wait(seconds):
-            # A longer wait would only make it easier for the next run.
-            time.sleep(min(seconds * scale, 1.2 * HOLD))
-
-        assert runs_of_a_period() == 1
-        wait(period * 23 / 24)
-        assert runs_of_a_period() == 1, "after a short day"
-        wait(period / 2)
-        assert runs_of_a_period() == 1, "after a start that was half a period late"
-        late["report_again"]()
-        assert len(runs) == 2, "on request"
-        began = time.monotonic()
-        assert runs_of_a_period() == 1, "just after a repeated run"
-        time.sleep(max(0, began + patience * scale - time.monotonic()))
-        late["report"]()
-        assert len(runs) == 1, "with a worker that has needed all of its patience"
+        server.close()
+        locks = Client(f"{server.url}?init=test")
+        with pytest.raises(everlock.Unavailable, match="A job retries for an eighth of its period"):
+            locks.once(name, period=8)(fail)()
+        call = pool.submit(locks.once(name, period=8 * PATIENCE)(lambda: "ran"))
+        time.sleep(4)
+        server.start()
+        assert call.result() == "ran"
+        locks.close()
 
 
-def test_each_period_has_one_run():
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(play, PERIODS.values()))
+@pytest.mark.parametrize(
+    ("arguments", "error", "message"),
+    [
+        ({"period": "1d"}, TypeError, "period must be a number of seconds or a timedelta"),
+        ({"period": 0}, ValueError, "period must be from 1 second to 62 days"),
+        ({"period": float("nan")}, ValueError, "period must be from"),
+        ({"period": timedelta(days=63)}, ValueError, "period must be from"),
+        ({"retries": 1}, ValueError, "needs a period"),
+        ({"period": 60, "retries": True}, TypeError, "retries must be an int"),
+        ({"period": 60, "retries": -1}, ValueError, "retries must be from 0 to 10"),
+        ({"period": 60, "retries": 11}, ValueError, "retries must be from 0 to 10"),
+        ({"period": 60, "min_hold": 10}, ValueError, "remove min_hold"),
+        ({"period": 60, "time_limit": 50}, ValueError, "use max_hold"),
+        ({"period": 60, "also": ["other"]}, ValueError, "remove also"),
+        ({"period": 60, "wait": 5}, ValueError, "remove wait"),
+        ({"period": 60, "fifo": True}, ValueError, "remove fifo"),
+    ],
+)
+def test_bad_arguments_are_refused_at_once(arguments: dict[str, Any], error: type[Exception], message: str) -> None:
+    locks = Client.memory()
+    for make in [locks.lock] if arguments.keys() & {"also", "wait", "fifo"} else [locks.lock, locks.once]:
+        with pytest.raises(error, match=message):
+            make("job", **arguments)
 
 
-@pytest.mark.parametrize("cause", ["request", "loss"])
-def test_a_second_run_within_the_minimum_hold_needs_a_cause(cause):
-    runs = []
-    with Server() as server:
-        first, second = (worker(server, runs, TIMES[3_600][0]) for _ in range(2))
-        first["report"]()
-        second["report"]()
-        assert len(runs) == 1
-        if cause == "request":
-            second["jobs"].revoke("report")
-            second["report_again"]()
-        else:
-            server.redis.flushall()
-            second["report"]()
-        assert len(runs) == 2
+def test_a_job_has_no_timeout() -> None:
+    with pytest.raises(ValueError, match="remove timeout"):
+        Client.memory().lock("job", period=60).acquire(timeout=5)
 
 
-def test_a_failed_run_is_reported_and_sends_its_repetition() -> None:
-    def fail() -> None:
-        raise OSError
-
-    with Server() as server:
-        code = RECIPE.replace("redis://127.0.0.1:6379", server.url).replace("patience=", "node_timeout=10, patience=")
-        exec(code, names := {"everlock": everlock, "__name__": "reports"})
-        server.callback(names["jobs"].close)
-        names["write_report"] = fail
-        with names["app"], pytest.raises(OSError):
-            names["report"]()
-        (message,) = server.redis.lrange("celery", 0, -1)
-        assert json.loads(message)["headers"]["task"] == "reports.report_again"
+def test_the_recipe_runs_once_among_three_workers() -> None:
+    runs, [recipe] = list[str](), readme.examples("Scheduled jobs")
+    with Server() as server, ThreadPoolExecutor() as pool:
+        # Celery would give all workers of this process the task of the first one.
+        code = recipe.replace("redis://127.0.0.1:6379", server.url).replace("@app.task\n", "")
+        workers = [{"everlock": everlock, "print": runs.append} for _ in range(3)]
+        for names in workers:
+            exec(code.replace('test:"', 'test:", node_timeout=10'), names)
+            server.callback(names["jobs"].close)
+        assert not workers[0]["is_healthy"]()
+        list(pool.map(lambda names: names["report"](), workers))
+        assert runs == ["reporting"] and workers[0]["is_healthy"]()

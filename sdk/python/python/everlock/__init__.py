@@ -7,7 +7,7 @@ from ._held import Held
 from ._imports import finish_imports as _finish_imports
 from ._lock import Lock, RwLock
 from ._manual import ManualGrant, ManualLocks
-from ._reports import Holder, ListedLock, Status
+from ._reports import Holder, LastRun, ListedLock, Status
 
 __all__ = [
     "Client",
@@ -16,6 +16,7 @@ __all__ = [
     "EverlockError",
     "Held",
     "Holder",
+    "LastRun",
     "ListedLock",
     "Lock",
     "LockEvent",

@@ -14,6 +14,13 @@ def end_of(wait: float) -> float:
     return time.monotonic() + wait if wait > 0 else math.inf
 
 
+def name_period(error: BaseException) -> None:
+    """For a job, whose patience follows from its period."""
+    if isinstance(error, Unavailable) and str(error).endswith(_PATIENCE):
+        advice = "A job retries for an eighth of its period, and ten minutes at most"
+        error.args = (str(error).removesuffix(_PATIENCE) + advice,)
+
+
 def name_ended_wait(error: BaseException, setting: str, end: float) -> None:
     """Advises to raise this setting if its wait has run out, since no patience prolongs a wait."""
     if isinstance(error, Unavailable) and str(error).endswith(_PATIENCE) and time.monotonic() >= end:

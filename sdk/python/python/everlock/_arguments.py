@@ -10,6 +10,8 @@ Seconds = float | timedelta
 File = str | os.PathLike[str]
 
 _MOST_PERMITS = 10_000
+_LONGEST_PERIOD = timedelta(days=62)
+_MOST_RETRIES = 10
 # As in the library, which reads the files again.
 _MOST_FILE_MIB = 16
 SHORTEST_TIME = 0.01
@@ -123,4 +125,23 @@ def options(
         "time_limit": time_limit,
         "fifo": flag("fifo", fifo),
         "note": optional_text("note", note),
+        "job": None,
     }
+
+
+def job(period: object, retries: object, **excluded: object) -> dict[str, object]:
+    """The further field of a request with a period. The `excluded` arguments must not be set then."""
+    if isinstance(retries, bool) or not isinstance(retries, int):
+        raise _wrong_type("retries", "an int", retries)
+    if period is None:
+        if retries:
+            raise ValueError("retries repeats the failed run of a scheduled job, so it needs a period")
+        return {}
+    if not 1 <= (checked := signed_seconds("period", period)) <= _LONGEST_PERIOD.total_seconds():
+        raise ValueError(f"period must be from 1 second to {_LONGEST_PERIOD.days} days, not {checked} seconds")
+    if not 0 <= retries <= _MOST_RETRIES:
+        raise ValueError(f"retries must be from 0 to {_MOST_RETRIES}, not {retries}")
+    if other := next((argument for argument, value in excluded.items() if value), None):
+        remedy = "use max_hold" if other == "time_limit" else f"remove {other}"
+        raise ValueError(f"period can't be combined with {other}: {remedy}")
+    return {"job": (checked, retries)}

@@ -10,6 +10,7 @@ from ._arguments import (
     check_callback,
     count,
     flag,
+    job,
     limit,
     optional_text,
     options,
@@ -152,6 +153,8 @@ class Client:
         time_limit: Seconds | None = None,
         fifo: bool = False,
         note: str | None = None,
+        period: Seconds | None = None,
+        retries: int = 0,
     ) -> Lock:
         """A lock with one holder. This only checks the arguments; `with` acquires it.
 
@@ -165,9 +168,14 @@ class Client:
             time_limit: The lock ends after this time, unless its holder calls `Held.set_time_limit`.
             fifo: Whether waiters get the lock in the order of their arrival.
             note: A text that `status` shows to others.
+            period: Makes it the lock of a scheduled job, as in `once`. `with` raises `Contended` if the job is skipped,
+                and records how its block has ended. `release` records only `ended`, which counts as no success.
+            retries: As in `once`.
         """
         others = texts("also", also) if also != () else []
-        return self._lock(name, others, None, wait, options(lease, min_hold, max_hold, time_limit, fifo, note))
+        fields = options(lease, min_hold, max_hold, time_limit, fifo, note)
+        fields |= job(period, retries, also=others, wait=wait, min_hold=min_hold, time_limit=time_limit, fifo=fifo)
+        return self._lock(name, others, None, wait if period is None else 0, fields)
 
     def semaphore(
         self,
@@ -207,6 +215,8 @@ class Client:
         self,
         name: str | Callable[..., str],
         *,
+        period: Seconds | None = None,
+        retries: int = 0,
         lease: Seconds | None = None,
         min_hold: Seconds | None = None,
         max_hold: Seconds | None = None,
@@ -215,9 +225,16 @@ class Client:
     ) -> Once:
         """A decorator: the function runs under the lock, or returns `None` at once if another worker has it.
 
-        `name` may be a function, which gets the arguments of each call and returns the name.
+        `name` may be a function, which gets the arguments of each call and returns the name. `lock` explains the
+        arguments that are missing here.
+
+        Args:
+            period: How often the scheduler starts the job, from a second to 62 days. A call is then also skipped if a
+                run began less than half a period ago. `status` shows the last run.
+            retries: How often other workers may repeat a run that fails or dies, up to 10. They wait for that run.
         """
         fields = options(lease, min_hold, max_hold, time_limit, False, note)
+        fields |= job(period, retries, min_hold=min_hold, time_limit=time_limit)
         if callable(name):
             return Once(lambda *args, **kwargs: self._lock(name(*args, **kwargs), [], None, 0, fields))
         lock = self._lock(name, [], None, 0, fields)
@@ -252,14 +269,15 @@ class Client:
     ) -> Lock:
         keys = [self._key(name), *map(self._key, also)]
         request = _native.Request(keys, sharing, fields)
-        return Lock(self._connection, keys, request, limit("wait", wait), self._on_event, self._name_prefix)
+        is_job = fields["job"] is not None
+        return Lock(self._connection, keys, request, limit("wait", wait), self._on_event, self._name_prefix, is_job)
 
     def _key(self, name: str) -> str:
         """An empty name stays empty, so that it is refused."""
         return text("name", name) and self._name_prefix + name
 
     def status(self, name: str) -> Status:
-        """Who holds this name. It is for people and dashboards, not to decide whether to acquire a lock."""
+        """Who holds this name, and its last run. It is for people and monitors, not to decide whether to acquire."""
         return _reports.status(block(self._connection.client().status(self._key(name))))
 
     async def status_async(self, name: str) -> Status:

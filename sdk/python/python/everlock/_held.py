@@ -127,6 +127,7 @@ class Held(_native.HeldBase):
     @ending
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
+            self._hold.note_exit(kind)
             await self.release_async()
         except LockLost:
             if kind is None:
@@ -134,6 +135,7 @@ class Held(_native.HeldBase):
 
     def _exit(self, kind: type[BaseException] | None) -> None:
         try:
+            self._hold.note_exit(kind)
             self.release()
         except LockLost:
             # A loss does not hide the exception of the work.

@@ -8,7 +8,7 @@ from types import FrameType
 from typing import Any, NoReturn
 
 from . import _arguments, _native, _process
-from ._advice import end_of, name_ended_wait
+from ._advice import end_of, name_ended_wait, name_period
 from ._arguments import Seconds
 from ._callers import Caller, caller
 from ._ending import ending
@@ -34,6 +34,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         wait: float,
         on_event: OnEvent | None = None,
         prefix: str = "",
+        is_job: bool = False,
     ) -> None:
         self._connection = connection
         self._name = names[0]
@@ -42,6 +43,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         self._wait = wait
         self._on_event = on_event
         self._prefix = prefix
+        self._is_job = is_job
         self._open = Acquisitions()
 
     def hold(self) -> Held:
@@ -128,6 +130,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         try:
             own = self._open.of_frame(sys._getframe(1))
             held = self._open.end_with(sys._getframe(1))
+            held._hold.note_exit(kind)
             held._release_early()
             return held.__aexit__(kind)
         except BaseException:
@@ -165,6 +168,8 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
             return self._wait if blocking else 0.0
         if not blocking:
             raise ValueError("timeout needs blocking=True")
+        if self._is_job and timeout:
+            raise ValueError("period can't be combined with timeout: remove timeout")
         wait = _arguments.limit("timeout", timeout)
         if wait > threading.TIMEOUT_MAX:
             raise OverflowError("timeout is too large: use -1 for no limit")
@@ -238,6 +243,8 @@ class _Attempt:
                 self._lock._open.end(self._held)
             self._held._forget()
         if isinstance(error, EverlockError):
+            if self._lock._is_job:
+                name_period(error)
             name_ended_wait(error, self._setting, self._end)
             error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}",)
             if self._stopwatch and self._is_only_try:

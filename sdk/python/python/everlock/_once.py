@@ -32,15 +32,14 @@ class Once:
             try:
                 with self._lock_for(*args, **kwargs):
                     has_begun = True
-                    result = job(*args, **kwargs)
+                    if inspect.iscoroutine(result := job(*args, **kwargs)):
+                        result.close()
+                        raise TypeError("job returns a coroutine, which would run after the release: use `async def`")
             except Contended as error:
                 if has_begun:
                     raise
                 log.info("a job is skipped: %s", error)
                 return None
-            if inspect.iscoroutine(result):
-                result.close()
-                raise TypeError("job returns a coroutine, which would run after the release: use `async def`")
             return result
 
         async def run_async(*args: object, **kwargs: object) -> object:
