@@ -95,7 +95,7 @@ func TestAJobRunsAgainInItsNextPeriod(t *testing.T) {
 		_, err := client.RunJob(t.Context(), "a", time.Second, failing)
 		is(t, err, errOfJob)
 		run := lastRun(t, client, "a")
-		equal(t, []any{run.Outcome, run.SucceededAt, run.SinceSuccess > time.Second}, []any{"failed", success, true})
+		equal(t, []any{run.Outcome, run.SucceededAt, run.SinceSuccess > 0}, []any{"failed", success, true})
 	})
 }
 

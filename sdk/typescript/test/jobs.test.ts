@@ -52,14 +52,17 @@ describe("a job", { concurrency: true }, () => {
 
   onBoth("runs again in its next period", async (everlock, key) => {
     assert.ok(await runs(everlock, { key, period: 1_000 }));
+    const success = (await everlock.status({ key })).lastRun?.endedAt ?? NaN;
     await eventually("it is overdue", async () => (await everlock.status({ key })).lastRun?.overdue === true);
     await assert.rejects(everlock.runJob({ key, period: 1_000 }, fail), failure);
     const { lastRun } = await everlock.status({ key });
-    assert.deepEqual([lastRun?.outcome, Number(lastRun?.sinceSuccess) > 1_000], ["failed", true]);
+    assert.deepEqual([lastRun?.outcome, lastRun?.succeededAt], ["failed", success]);
   });
 
   onBoth("is stopped after maxHold", async (everlock, key) => {
     await assert.rejects(everlock.runJob({ key, period, lease: 2_000, maxHold: 1 }, untilLost), LockLostError);
+    // The addon records a loss in the background.
+    await eventually("the run has ended", async () => (await everlock.status({ key })).lastRun?.endedAt !== undefined);
     assert.deepEqual([await endOf(everlock, key), await runs(everlock, { key, period })], [["stopped", "held_too_long"], false]);
   });
 
