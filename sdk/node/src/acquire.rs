@@ -1,8 +1,9 @@
 //! The calls that wait for a lock: `acquire`, and `lock`, which gets a guard.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::binding::{Connection, is_misconfigured};
 use everlock::internal::prelude::*;
 use everlock::internal::{
@@ -60,14 +61,14 @@ impl<'a> Request<'a> {
             extras.patient_for.map_or_else(|| connection.patience_for(Duration::ZERO), duration);
         let job = request.job()?.filter(|job| *job != Schedule::UNKNOWN);
         let within = job.map_or(within, Schedule::patience);
-        let began = Instant::now();
+        let began = SystemClock.now();
         let redlock = connection.redlock(within).await?;
         let (config, mut spec) = request.check_without_new_owner(
             MAX_WAIT,
             max_lease(redlock),
             redlock.default_lease(),
         )?;
-        spec.used_patience = began.elapsed();
+        spec.used_patience = SystemClock.now().saturating_since(began);
         spec.note = extras.note.take().filter(|_| spec.owner.is_none()).map(Into::into);
         spec.want = config.step.iter().fold(spec.want, Want::after);
         (spec.caller, spec.is_patient) = (Caller::Handle, extras.patient_for.is_some());

@@ -130,7 +130,9 @@ async fn a_late_end_does_not_replace_the_next_run() {
     let (world, other) = simulated(3).await;
     let (client, links) = world.client_with_links(2).await;
     let run = client.job("r", PERIOD).start().await.unwrap().unwrap();
-    links.iter().for_each(|link| link.always(Mishap::RequestLost));
+    for link in &links {
+        link.always(Mishap::RequestLost);
+    }
     sleep(PERIOD).await;
     assert_eq!(outcome(&other).await, RunOutcome::Abandoned);
     let _next = other.job("r", PERIOD).start().await.unwrap().unwrap();
