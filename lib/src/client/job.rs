@@ -105,7 +105,7 @@ impl Jobs {
     ) -> Result<(), Error> {
         let (lock, owner) = (&grant.key, &grant.owner);
         let (group, key) = (self.groups.of(lock), run::key(lock)?);
-        let found = records::read(group, [key.clone(), lock.clone()]).await.ok();
+        let found = records::read_patiently(group, [key.clone(), lock.clone()]).await.ok();
         // The request may be the repetition of one that was granted.
         let since = found.as_ref().and_then(|[_, seen]| held_since(group, seen, owner));
         let mut start =
@@ -215,7 +215,7 @@ impl Jobs {
     pub(crate) async fn record_end(&self, end: End<'_>) -> Result<Vec<Seen>, Error> {
         let End { lock, owner, job, outcome, .. } = end;
         let (group, key) = (self.groups.of(lock), run::key(lock)?);
-        let [last, seen] = records::read(group, [key.clone(), lock.clone()]).await?;
+        let [last, seen] = records::read_patiently(group, [key.clone(), lock.clone()]).await?;
         let own = match Record::latest(&Vec::from_iter(&last)) {
             Some(last) if last.is_of(lock, owner.as_str()) => Some(last),
             // The nodes have missed its start, or have lost it.

@@ -77,7 +77,7 @@ impl Inspector {
         let inspect = Op::Inspect { lock: resource.clone() };
         let (nodes, keys): (Vec<_>, _) =
             ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
-        let (replies, queue_length, (answers, _), paused_for, last_run) = tokio::join!(
+        let (replies, queue_length, (answers, _), paused_for, run) = tokio::join!(
             group.ask(&inspect),
             self.count_tickets(&name),
             group.survey(&nodes, &keys, group.settings.node_timeout),
@@ -122,6 +122,11 @@ impl Inspector {
         let is_held = !possible.is_empty() || !holders.is_empty();
         // A client listens for a moment after its last waiter has left, and would count as waiting for a free lock.
         let waiters = seen.iter().map(|node| node.waiters).max().filter(|_| is_held);
+        let last_run = match run {
+            Ok(run) => run,
+            // A quorum answers, so a monitor must not take one slow read for a missing record.
+            Err(_) => Box::pin(last_run(group, &resource)).await.unwrap_or_default(),
+        };
         Ok(LockStatus {
             is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
             leftovers,

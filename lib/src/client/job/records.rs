@@ -27,6 +27,17 @@ pub(super) async fn read<const N: usize>(
     Ok(std::array::from_fn(|index| answers.iter().map(|node| node[index].clone()).collect()))
 }
 
+/// Like [`read`], with a second attempt. The first one on a connection also loads a script, and may be too slow.
+pub(super) async fn read_patiently<const N: usize>(
+    group: &Group,
+    keys: [Resource; N],
+) -> Result<[Vec<Seen>; N], Error> {
+    match read(group, keys.clone()).await {
+        Err(_) => read(group, keys).await,
+        found => found,
+    }
+}
+
 /// Sends a record to all nodes, and waits for a quorum. A failure is ignored.
 pub(super) async fn write(group: &Group, key: Resource, record: &Record, job: Schedule) {
     let is_stored = |replies: &Replies| {
@@ -36,11 +47,12 @@ pub(super) async fn write(group: &Group, key: Resource, record: &Record, job: Sc
     group.ask_for(&record.store(key, job.record_life()), is_stored).await;
 }
 
-/// The last run of a lock. `None` if it has no record, or if too few nodes answer.
-pub(crate) async fn last_run(group: &Group, lock: &Resource) -> Option<LastRun> {
-    let [record, seen] = read(group, [run::key(lock).ok()?, lock.clone()]).await.ok()?;
-    let record = Record::latest(&Vec::from_iter(&record))?;
-    Some(record.shown(lock, &Vec::from_iter(&seen), group.number()))
+/// The last run of a lock, if it has a record. Fails if too few nodes answer.
+pub(crate) async fn last_run(group: &Group, lock: &Resource) -> Result<Option<LastRun>, Error> {
+    let Ok(key) = run::key(lock) else { return Ok(None) };
+    let [record, seen] = read(group, [key, lock.clone()]).await?;
+    let record = Record::latest(&Vec::from_iter(&record));
+    Ok(record.map(|record| record.shown(lock, &Vec::from_iter(&seen), group.number())))
 }
 
 /// The last runs of those of these locks that have one on these nodes.

@@ -184,6 +184,7 @@ async fn a_record_has_no_owner_id_and_its_note_stays_text() {
     assert!(job.wait_exit(SOON).await.success(), "{}", job.output());
     let (uuid, stored) = (job.stdout(), bench.nodes.get(RECORD));
     let secret = uuid.split_once('#').unwrap().0;
+    assert!(stored.iter().flatten().count() >= 2, "{stored:?}");
     assert!(stored.iter().flatten().all(|it| !it.contains(secret) && it.ends_with(note)));
     assert_eq!(last_run(&bench, "").await["note"], note);
     let (_, said) = monitor(&bench, "1h").await;

@@ -177,7 +177,9 @@ async fn the_documented_bounds_are_enforced() {
                     body["permits"] = json!(10_000);
                 }
                 // The fields of a job have an effect only together.
-                if ["period", "retries", "outcome", "exitCode", "reason"].contains(&field.as_str())
+                if !value.is_null()
+                    && ["period", "retries", "outcome", "exitCode", "reason"]
+                        .contains(&field.as_str())
                 {
                     body["period"] = json!(1_000);
                     body["outcome"] = json!(if field == "reason" { "stopped" } else { "failed" });

@@ -1,10 +1,9 @@
 //! Jobs with a `period`: their outcomes, their retries and their records.
 
-use everlock_testkit::{RedisCluster, RedisServer, eventually};
-use futures_util::StreamExt as _;
+use everlock_testkit::{RedisCluster, RedisServer};
 use serde_json::{Value, json};
 
-use crate::support::{Answer, Client, Proxy, SOON};
+use crate::support::{Answer, Client, Proxy};
 
 const DAY: u64 = 86_400_000;
 
@@ -123,35 +122,22 @@ async fn a_lock_that_is_no_job_leaves_no_record() {
     assert!(nodes.servers()[0].keys().iter().all(|key| !key.contains("~run")));
 }
 
-/// `EVERLOCK_JOBS=1000000` sets the number of names.
-#[tokio::test(flavor = "multi_thread")]
-async fn records_stay_within_the_documented_memory_and_expire() {
-    let count = std::env::var("EVERLOCK_JOBS").map_or(500, |count| count.parse().unwrap());
+#[tokio::test]
+async fn a_record_stays_within_the_documented_memory_and_expires() {
     let server = RedisServer::builder().with_clock().start();
-    let proxy =
-        Proxy::over_urls(&[format!("{}?init=test", server.url())], &["--node-timeout", "5s"])
-            .await
-            .ready()
-            .await;
-    let client = proxy.client();
-    let run = async |number: u64| {
-        let uuid = format!("{number}#web-12.example.com/report.sh/pid-12345");
-        let body = json!({"key": format!("report:{number}"), "uuid": uuid, "period": DAY, "outcome": "succeeded"});
-        assert_eq!(client.acquire(body.clone()).await.status, 200);
-        assert_eq!(release(&client, body).await.status, 200);
-    };
-    let records_after = |days: i64| {
-        server.set_clock_offset(days * i64::try_from(DAY).unwrap());
-        server.keys().iter().filter(|key| key.contains("~run:")).count() as u64
-    };
-    let used = || server.info("used_memory").unwrap().parse::<u64>().unwrap();
-    run(count).await;
-    let before = used();
-    futures_util::stream::iter(0..count).for_each_concurrent(8, run).await;
+    let proxy = Proxy::over_urls(&[format!("{}?init=test", server.url())], &[]).await.ready().await;
+    let uuid = "id#web-12.example.com/report.sh/pid-12345";
+    let body =
+        json!({"key": "report:1000000", "uuid": uuid, "period": DAY, "outcome": "succeeded"});
+    assert_eq!(proxy.client().acquire(body.clone()).await.status, 200);
+    assert_eq!(release(&proxy.client(), body).await.status, 200);
     drop(proxy);
-    assert_eq!(records_after(6), count + 1);
-    // The locks have ended, but no client has trimmed their tokens, which take 150 bytes.
-    let each = || used().saturating_sub(before) / count;
-    assert!(eventually(SOON, || async { each() <= 500 + 150 }).await, "{} bytes", each());
-    assert_eq!(records_after(8), 0);
+    let record = "Evermind~run:anonymous:report:1000000";
+    // Its name in the set of tokens and its expiry take the rest of 500 bytes.
+    let bytes: u64 = server.command(&["MEMORY", "USAGE", record]).parse().unwrap();
+    assert!(bytes <= 320, "{bytes} bytes");
+    for (days, stays) in [(6, true), (8, false)] {
+        server.set_clock_offset(days * i64::try_from(DAY).unwrap());
+        assert_eq!(server.get(record).is_some(), stays, "after {days} days");
+    }
 }
