@@ -32,7 +32,10 @@ async fn one_command_explains_each_end_after_the_lock_has_ended() {
     join_all(MODES.map(async |mode| {
         let bench = Bench::start(mode).await;
         let job = |flags: &str, script| {
-            bench.lock(&words(&format!("--period 1s --lease 3s --note web-1 {flags}")), script)
+            bench.lock(
+                &words(&format!("--period 1s --patience 9s --lease 3s --note web-1 {flags}")),
+                script,
+            )
         };
         let explains = async |within, code, parts: &[&str]| {
             assert!(bench.until_free(SOON).await, "{mode:?}");
@@ -149,7 +152,7 @@ async fn a_job_that_always_fails_is_repeated_no_more_often_than_allowed() {
 #[tokio::test]
 async fn the_record_outlives_a_fault_a_rebuild_and_a_move() {
     let bench = Bench::start(Mode::Nodes).await;
-    let (flags, nodes) = (words("--period 1s --lease 3s"), &bench.nodes);
+    let (flags, nodes) = (words("--period 1s --patience 9s --lease 3s"), &bench.nodes);
     assert_eq!(exit_code(bench.lock(&flags, "true")).await, Some(0));
     for node in 0..3 {
         nodes.kill(node);
