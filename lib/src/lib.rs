@@ -74,7 +74,7 @@ pub mod operator {
     pub use crate::client::inspect::survey::{Leftover, ListedHolder};
     pub use crate::protocol::inspect::survey::{Acquisition, ListedKind};
     pub use crate::protocol::members::marker::Cause;
-    pub use crate::protocol::stored::run::LastRun;
+    pub use crate::protocol::run::LastRun;
 }
 
 /// Compiles the example of the repository's README.

@@ -23,6 +23,7 @@ pub(crate) mod node_state;
 pub(crate) mod op;
 pub(crate) mod quorum;
 pub(crate) mod rebuild;
+pub(crate) mod run;
 pub(crate) mod shared;
 pub(crate) mod step;
 pub(crate) mod stored;

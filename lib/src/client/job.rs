@@ -17,8 +17,8 @@ use crate::error::{ConfigError, Error};
 use crate::names::{OwnerId, Resource};
 use crate::protocol::inspect::survey::{ListedKind, Owner, Seen, owners};
 use crate::protocol::job::{AskAgain, Occupancy, RunOutcome, Schedule, try_key};
+use crate::protocol::run::{self, Record, Start};
 use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::run::{self, Record, Start};
 use crate::protocol::vote::Report;
 use crate::protocol::want::Want;
 

@@ -4,7 +4,7 @@
 //! after a success, and each run also takes a *try*: one of `1 + retries` further locks, which nobody releases. They all end
 //! half a period after the first run began.
 //!
-//! Invariant: only locks decide whether a run begins. The [record](super::stored::run) of the last run never does.
+//! Invariant: only locks decide whether a run begins. The [record](super::run) of the last run never does.
 
 use std::time::Duration;
 

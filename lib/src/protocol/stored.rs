@@ -5,6 +5,5 @@ pub(crate) mod entry;
 pub(crate) mod heir;
 pub(crate) mod minimum;
 pub(crate) mod revocation;
-pub(crate) mod run;
 pub(crate) mod stale;
 pub(crate) mod unconverted;

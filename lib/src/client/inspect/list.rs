@@ -24,7 +24,7 @@ use crate::protocol::inspect::survey::{
     ListedKind, is_blocked, is_unanimous, limit, owners, permits_taken, placeholders,
 };
 use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::stored::run::LastRun;
+use crate::protocol::run::LastRun;
 use crate::protocol::vote::Vote;
 
 /// A page ends when it has this many locks, or after this many steps of about 500 names each.

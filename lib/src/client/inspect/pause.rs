@@ -15,6 +15,7 @@ use crate::names::Resource;
 use crate::node::{Node, RecoveryClient};
 use crate::protocol::inspect::survey::{Seen, limit, owners, permits_taken};
 use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::pause_record::Outcome;
 use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::marker::{Cause, NotVoting};
 use crate::protocol::vote::{Fault, majority};
@@ -62,11 +63,14 @@ impl Pause {
         waits.sort_by_key(|((left, _), _)| *left);
         let ((left, marked), node) = waits.get(majority(nodes.len()) - 1)?;
         let stored = marked.stored.as_ref().filter(|_| !left.is_zero())?;
+        // A new client makes no reclaims itself, but the clients that have seen a harmless loss do.
+        let is_harmless = marked.pause().is_some_and(|it| it.outcome == Outcome::NoDoubt);
         Some(Self {
             left: *left,
             cause: stored.marker.cause,
             has_reclaims: stored.has_reclaims(),
-            forbids_reclaims: node.forbids_reclaims() || stored.has_closed_reclaims(marked.time),
+            forbids_reclaims: node.forbids_reclaims() && !is_harmless
+                || stored.has_closed_reclaims(marked.time),
             all_groups: 1,
             groups: vec![waits.iter().map(|(_, node)| Arc::clone(node)).collect()],
         })

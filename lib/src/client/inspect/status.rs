@@ -16,8 +16,8 @@ use crate::protocol::inspect::share_state::ShareHolder;
 use crate::protocol::inspect::survey::{ListedKind, Seen, is_blocked, owners, placeholders};
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::op::Op;
+use crate::protocol::run::LastRun;
 use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::run::LastRun;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Reply, Vote};
 

@@ -1,4 +1,4 @@
-//! Reads and writes the records of last runs. `protocol/stored/run.rs` has their form.
+//! Reads and writes the records of last runs. `protocol/run.rs` has their form.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::names::Resource;
 use crate::protocol::inspect::survey::Seen;
 use crate::protocol::job::Schedule;
 use crate::protocol::quorum::replies::Replies;
-use crate::protocol::stored::run::{self, LastRun, Record};
+use crate::protocol::run::{self, LastRun, Record};
 use crate::protocol::vote::Vote;
 
 /// What each node that answers has under these keys. It reads them in one step. Fails unless these nodes are a quorum.

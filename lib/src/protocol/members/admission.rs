@@ -82,7 +82,7 @@ impl ServerFacts {
         };
         let replicas = (self.replicas > 0).then(|| {
             let replicas = self.replicas;
-            format!("{replicas} replica(s) follow this node: a failover or a restart counts as a loss of data")
+            format!("{replicas} replica(s) follow this node: a failover or a restart may lose its latest locks")
         });
         eviction.into_iter().chain(replicas).collect()
     }

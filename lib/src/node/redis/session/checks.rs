@@ -111,7 +111,9 @@ impl Session<'_> {
         }
         let mut is_due = self.marker.has_news;
         if let Some(state @ Marked { stored: Some(stored), .. }) = &state {
-            if let Some(NotVoting::Guarded(left)) = state.not_voting() {
+            if let Some(NotVoting::Guarded(left)) = state.not_voting()
+                && !state.is_handed_over()
+            {
                 let (remaining, cause) = (Some(left), stored.marker.cause);
                 environment.event(&Event::NodeGuarded { node, remaining, cause });
                 is_due = true;
@@ -159,13 +161,14 @@ impl Session<'_> {
     fn warnings(&self, facts: &ServerFacts, state: Option<&Marked>) -> Vec<String> {
         let (environment, lineage) = (&self.task.context.environment, &self.task.lineage);
         let stored = state.and_then(|state| state.stored.as_ref());
-        let has_reclaims = stored.is_some_and(StoredMarker::has_reclaims);
+        let needs_reclaims = stored.is_some_and(StoredMarker::has_reclaims)
+            && !state.is_some_and(Marked::is_handed_over);
         let settings = stored.and_then(StoredMarker::settings);
         let texts = [
             facts.aof_warning().filter(|_| lineage.statements.trusts_aof),
             self.task.previous_answer.warning(),
             state.and_then(Marked::eviction_problem),
-            lineage.reclaim_refusal(environment).filter(|_| has_reclaims),
+            lineage.reclaim_refusal(environment).filter(|_| needs_reclaims),
         ];
         let others = [
             self.look_ups.warning(),

@@ -72,17 +72,17 @@ const OUTCOMES: [(Outcome, &str, &str); 13] = [
     (
         Outcome::Missing(Gap::NoClient),
         "no-client",
-        "no running client had used an earlier server, so none could ask it whether it has stopped",
+        "no client that had used an earlier server has asked it whether it has stopped",
     ),
     (
         Outcome::Missing(Gap::NoAnswer),
         "no-answer",
-        "the old primary did not answer, so it may still grant locks to other clients",
+        "the old primary did not answer, or had restarted, so it may still grant locks to other clients",
     ),
     (
         Outcome::Missing(Gap::NotDemoted),
         "not-demoted",
-        "the old primary had not become a replica of this server",
+        "the old primary had not become a replica of this server, as REPLICAOF would make it",
     ),
     (
         Outcome::Missing(Gap::UnknownReplicas),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::evictions::{EVICTED, EvictionRecord, RESET, Statistics};
-use super::pause_record::{PauseRecord, ServerId};
+use super::pause_record::{PauseRecord, Proof, ServerId};
 use super::{Marker, MarkerState, NotVoting, not_voting};
 use crate::protocol::members::generation::{Generations, time_of};
 use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD, discovery_time};
@@ -379,6 +379,14 @@ impl Marked {
         let own = self.stored.as_ref().filter(|it| *it.marker.run_id == *self.run.id);
         let recorded = || own?.recovery.as_ref()?.promotion.as_deref();
         ServerId::new(&self.run.id, self.run.promotion.as_deref().or_else(recorded))
+    }
+
+    /// Whether the server has got all locks from the old primary, and has lost none since.
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.pause().is_some_and(|it| it.proof() == Some(Proof::Handover))
+            && self.recovery().is_some_and(|it| {
+                matches!(it.phase, Phase::VotesFrom { .. }) && it.reclaims_from.is_none()
+            })
     }
 
     pub(crate) fn pause(&self) -> Option<&PauseRecord> {

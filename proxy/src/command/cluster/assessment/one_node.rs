@@ -120,9 +120,8 @@ impl Deployment {
         let ends = if self.counts_on_evidence(server) {
             if server.replicates {
                 survives("a flush, or a short restart after which all replicas follow it again");
-                survives("a failover in which the old primary becomes a replica");
-                said.survives
-                    .push("the command FAILOVER to a new replica, without a pause".to_owned());
+                survives("a failover in which the old primary runs on as a replica");
+                said.survives.push("the command FAILOVER, without a pause".to_owned());
                 "holders, in a failover after a crash, and in a restart after which a replica stays away"
             } else {
                 survives("a short restart or a flush");

@@ -12,10 +12,10 @@
 
 use std::time::Duration;
 
-use super::codes::StoredOwner;
-use super::entry::Entry;
-use super::heir::Heir;
-use super::revocation;
+use super::stored::codes::StoredOwner;
+use super::stored::entry::Entry;
+use super::stored::heir::Heir;
+use super::stored::revocation;
 use crate::names::{InvalidName, OwnerId, Resource, note};
 use crate::protocol::inspect::survey::{ListedKind, Seen, SeenHolder};
 use crate::protocol::job::{RunOutcome, Schedule};
