@@ -197,6 +197,14 @@ mod tests {
     }
 
     #[test]
+    fn a_later_pause_of_the_same_server_has_a_record_of_its_own() {
+        let mut node = Node::failed_over();
+        node.conclude(evidence(Proof::Handover, "a"), 1);
+        node.apply(Change::Renew { generation: node.recovery().generations.own }, 10);
+        assert_eq!(node.state().0, "no-doubt");
+    }
+
+    #[test]
     fn what_remains_of_an_earlier_wait_stays_unless_an_operator_has_ended_it() {
         for (resumed_until, votes, reclaims) in [(0, 182, None), (180, 52, Some(22))] {
             let mut node = Node::failed_over();

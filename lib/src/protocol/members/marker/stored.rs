@@ -109,11 +109,17 @@ impl Recovery {
     /// Records a loss of data.
     pub(crate) fn lose(&mut self, run: &ServerRun, now: WallTime) {
         // A restart must not hide the promotion that the node still waits for.
-        let awaited = self.promotion.take().filter(|_| !self.wait_left(now).is_zero());
+        let is_waiting = !self.wait_left(now).is_zero();
+        let awaited = self.promotion.take().filter(|_| is_waiting);
         (self.phase, self.reclaims_from) = (Phase::Lost, None);
         self.promotion = run.promotion.clone().or(awaited);
         self.evictions.begin(run.statistics);
-        self.pause.iter_mut().for_each(|it| it.inherited = None);
+        match &mut self.pause {
+            Some(record) if is_waiting => record.inherited = None,
+            // The evidence of an earlier pause says nothing about this one.
+            Some(record) => *record = PauseRecord::new(self.settings.protected_until, None, None),
+            None => {}
+        }
     }
 
     /// Begins the record of a pause, on a server that had this marker of another one, or none.

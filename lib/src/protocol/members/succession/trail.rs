@@ -190,3 +190,73 @@ impl Trail {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
+    use crate::protocol::members::succession::visit::Place;
+    use crate::time::WallTime;
+
+    const STALE_TIME: Duration = Duration::from_secs(150);
+
+    fn at(seconds: u64) -> Moment {
+        Moment::from_origin(Duration::from_secs(1_000 + seconds))
+    }
+
+    /// The answer of a run that has the marker of the run `old`, with a recovery wait of 30 s.
+    fn answer(run: &str) -> Marked {
+        let text = "5 5 2000 4 0 - old 0 id 1 - - lost 30000 - 0 1 1 1 - 1 30000 30000 0 1 0 0 0 -";
+        let stored = Some(StoredMarker::parse(text).unwrap());
+        Marked { time: WallTime::from_micros(9), run: ServerRun::new(run), stored }
+    }
+
+    /// The run `old` has the replicas 1 and 2 at 0 s, and only the first at `last`. The client notices its end at `end`.
+    fn after_loss(last: u64, end: u64) -> Trail {
+        let (mut trail, run_id) = (Trail::default(), Arc::from("old"));
+        for (time, addresses) in [(0, &[1, 2][..]), (last, &[1])] {
+            let replica = |address: &u32| Replica { address: *address, heard_at: at(time) };
+            let replicas = addresses.iter().map(replica).collect();
+            trail.watch(
+                &run_id,
+                &Replication { asked_at: at(time), replicas, ..Replication::default() },
+            );
+        }
+        trail.begin(&answer("old"));
+        let (place, found_at, read_at) = (Place::default(), at(last), at(last));
+        trail.leave(&Visit { run_id, place, found_at, read_at }, at(end));
+        trail.meet(&answer("new"));
+        trail
+    }
+
+    #[test]
+    fn a_replica_that_has_left_is_known_for_the_stale_time_and_the_recovery_wait() {
+        for (last, replicas) in [(180, &[1, 2][..]), (181, &[1])] {
+            assert_eq!(after_loss(last, last).suspects(true, STALE_TIME).replicas, replicas);
+        }
+    }
+
+    #[test]
+    fn a_client_gives_evidence_only_within_the_stale_time() {
+        let may_ask = |now| after_loss(10, 10).old_primary(true, STALE_TIME, at(now)).is_some();
+        assert_eq!([159, 160].map(may_ask), [true, false]);
+    }
+
+    #[test]
+    fn a_suspended_client_may_have_missed_a_replica() {
+        for (end, is_missed) in [(25, false), (26, true)] {
+            let trail = after_loss(10, end);
+            let old = trail.old_primary(false, STALE_TIME, at(end)).unwrap();
+            assert_eq!((trail.may_lack_replica(), old.has_watched), (is_missed, !is_missed));
+        }
+    }
+
+    #[test]
+    fn a_demotion_rules_out_a_restart_in_place() {
+        let mut trail = after_loss(10, 10);
+        assert!(!trail.suspects(false, STALE_TIME).has_moved);
+        let demoted = Replication { asked_at: at(11), is_replica: true, ..Replication::default() };
+        trail.watch(&"old".into(), &demoted);
+        assert!(trail.suspects(false, STALE_TIME).has_moved);
+    }
+}
