@@ -11,12 +11,13 @@ use crate::protocol::members::settings::TOKEN_LEAD;
 use crate::protocol::node_state::contents::{Contents, Record, StoredValue};
 use crate::protocol::op::{ANY_TIME, AcquireMode, NewLease, Op, OpDiscriminants, Turn};
 use crate::protocol::rebuild::tombstone::HolderId;
+use crate::protocol::run;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::protocol::stored::entry::{Call, Entry};
 use crate::protocol::stored::heir::Heir;
+use crate::protocol::stored::revocation;
 use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::protocol::stored::unconverted;
-use crate::protocol::stored::{revocation, run};
 use crate::protocol::token::FencingToken;
 use crate::time::{micros, millis_ceil};
 
