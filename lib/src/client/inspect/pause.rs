@@ -64,7 +64,8 @@ impl Pause {
         let ((left, marked), node) = waits.get(majority(nodes.len()) - 1)?;
         let stored = marked.stored.as_ref().filter(|_| !left.is_zero())?;
         // A new client makes no reclaims itself, but the clients that have seen a harmless loss do.
-        let is_harmless = marked.pause().is_some_and(|it| it.outcome == Outcome::NoDoubt);
+        let is_harmless = marked.pause().is_some_and(|it| it.outcome == Outcome::NoDoubt)
+            && marked.recovery().is_some_and(|it| it.promotion.is_none());
         Some(Self {
             left: *left,
             cause: stored.marker.cause,

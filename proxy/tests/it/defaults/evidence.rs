@@ -310,6 +310,8 @@ async fn a_server_that_its_url_has_initialised_and_an_operator_has_resumed_takes
     let first = site.proxy().await;
     assert!(pause_at(&first).await > LONG_PAUSE);
     site.operate("resume").await;
+    // For some seconds after such an initialisation, each pause also allows for clients that know format 3.
+    sleep(6 * SECOND).await;
     let it = Managed::with(primary, replica, site).await;
     it.split();
     follow(&it.replica, &it.primary).await;
