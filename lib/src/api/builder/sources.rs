@@ -348,7 +348,7 @@ impl RedlockBuilder {
         let locate = |target: Target| target.locate(tls, self.credentials.as_ref(), asker);
         let mut located = target.clone().and_then(locate);
         if let (Ok(Located::Node(endpoint)), Some(network)) = (&mut located, &self.network) {
-            endpoint.connect = network(endpoint.id.clone());
+            (endpoint.connect, endpoint.connect_at) = (network(endpoint.id.clone()), None);
         }
         if let (Ok(Located::Node(endpoint)), Some(pool)) = (&mut located, self.pools.get(&index)) {
             let pooled = Endpoint::of_pool(endpoint.id.clone(), pool.clone());
