@@ -234,7 +234,7 @@ class Stage:
         self.environment["JDK_JAVA_OPTIONS"] = f"{trust}={store} {trust}Password=public"
         return f"ssl crt {pem} alpn h2,http/1.1"
 
-    async def host_name(self, server: Server) -> "HostName":
+    async def host_name(self, server: Server) -> HostName:
         """A name for this server. The programs that start from now on can resolve it."""
         source, library = Path(__file__).resolve().parents[1] / "kit/src/shim/dns.c", self.folder / "dns.so"
         await run("cc", "-shared", "-fPIC", "-o", library, source)
