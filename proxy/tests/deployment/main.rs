@@ -155,6 +155,11 @@ fn a_seed_always_has_the_same_history() {
             for draw in [Plan::draw, Plan::draw_single] {
                 let plan = Plan { is_traced: true, ..faults.apply(draw(seed)) };
                 let (first, second) = (run(&plan), run(&plan));
+                if let Some(folder) = std::env::var_os("EVERLOCK_RECORD") {
+                    let name = format!("{seed}-{faults}-{}.txt", plan.nodes.len());
+                    let lines = format!("{:#?}", first.lines);
+                    std::fs::write(std::path::Path::new(&folder).join(name), lines).unwrap();
+                }
                 let difference = first.lines.iter().zip(&second.lines).find(|(a, b)| a != b);
                 assert!(first == second, "{faults}, seed {seed}: {difference:#?}");
             }
