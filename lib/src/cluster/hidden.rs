@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::status::extension_problem;
-use super::{Cluster, STEP_TIMEOUT, within};
+use super::status::{extension_problem, status_group, status_within_group, unknown_nodes};
+use super::{Cluster, NodeStatus, Placement, STEP_TIMEOUT, within};
 use crate::config::mistakes::evicted;
 use crate::error::ConfigError;
 use crate::node::redis::DataNode;
@@ -15,6 +16,32 @@ use crate::node::redis::server::clients::Connected;
 use crate::protocol::members::marker::change::Change;
 
 impl Cluster {
+    /// The present status of each node. Like each client, this guards nodes that may have lost data.
+    pub(crate) async fn status(&self) -> Vec<NodeStatus> {
+        match self.own_groups().await {
+            Ok(groups) => join_all(groups.iter().map(status_group)).await.concat(),
+            Err(error) => unknown_nodes(self, &error),
+        }
+    }
+
+    /// Like [`Cluster::status`], with this timeout for each response, but it does not compare the nodes'
+    /// generations. Without a quorum, it also waits a few seconds for connections.
+    pub(crate) async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
+        match self.own_groups().await {
+            Ok(groups) => {
+                join_all(groups.iter().map(|group| status_within_group(group, time))).await.concat()
+            }
+            Err(error) => unknown_nodes(self, &error),
+        }
+    }
+
+    /// Where the nodes are in a Redis Cluster; `None` for other deployments. It changes nothing, and also works
+    /// before the nodes are initialised.
+    pub(crate) async fn placement(&self) -> Result<Option<Placement>, ConfigError> {
+        let Some(groups) = &self.slot_groups else { return Ok(None) };
+        Placement::read(groups).await.map(Some)
+    }
+
     /// The nodes that the proxy keeps its own data on.
     pub(crate) async fn data_nodes(&self) -> Result<Vec<DataNode>, ConfigError> {
         Ok(self.own_groups().await?[0].nodes().iter().filter_map(|node| node.data()).collect())

@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use super::joining::{guard, record_addresses, require_known_addresses};
 use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT};
 use crate::entropy::uuid_v7;
 use crate::error::ConfigError;
@@ -42,220 +43,192 @@ pub struct Initialised {
     pub away: Vec<(NodeId, Fault)>,
 }
 
-impl Cluster {
-    /// Initialises new nodes, or finds them initialised. Several processes may call it at once, and again after a
-    /// crash. If the future is dropped, the next call continues.
-    ///
-    /// New nodes look like ones that have all lost their data, so they begin with the pause. An operator who knows that
-    /// they are new skips it with [`InitOptions::new_servers`].
-    ///
-    /// New nodes are initialised only if all of them can be used. Otherwise, a minority may be missing:
-    /// see [`Initialised::away`]. A node without a marker does not vote until it is rebuilt, or has waited.
-    /// `max_lease` must be the present or the first one of an existing cluster. `None` accepts any, or uses the
-    /// default.
-    pub async fn init(&self, max_lease: Option<Duration>) -> Result<Initialised, ConfigError> {
-        self.init_with(InitOptions::with_max_lease(max_lease)).await
+/// Initialises the nodes of one group, or finds them initialised.
+pub(crate) async fn init_group(
+    group: &Cluster,
+    options: InitOptions,
+) -> Result<Initialised, ConfigError> {
+    if group.nodes().is_empty() {
+        return Err(ConfigError::NoNodes);
     }
-
-    /// Like [`Cluster::init`], with more options.
-    pub async fn init_with(&self, options: InitOptions) -> Result<Initialised, ConfigError> {
-        match &self.slot_groups {
-            Some(groups) => Box::pin(groups.init(options)).await,
-            None => self.init_group(options).await,
-        }
+    let options = options.with_url(group.url_init)?;
+    options.check_shape()?;
+    if let Some(format) = options.format {
+        group.check_format(format)?;
     }
-
-    pub(crate) async fn init_group(
-        &self,
-        options: InitOptions,
-    ) -> Result<Initialised, ConfigError> {
-        if self.nodes().is_empty() {
-            return Err(ConfigError::NoNodes);
-        }
-        let options = options.with_url(self.url_init)?;
-        options.check_shape()?;
-        if let Some(format) = options.format {
-            self.check_format(format)?;
-        }
-        let (max_lease, _) = options.limits.resolve((DEFAULT_MAX_LEASE, DEFAULT_MAX_LEASE))?;
-        let (started, quorum) = (self.clock().now(), majority(self.nodes().len()));
-        let id = uuid_v7(&*self.maintenance.entropy, self.clock().wall()).to_string();
-        let proposal = ClusterInfo { id, nodes: self.nodes().len(), max_lease };
-        // When an active node was seen first. Slow clients have the whole time after that to activate the others.
-        let mut begun = None;
-        // The changes with which this client has activated the nodes.
-        let (mut activations, mut is_new) = (Vec::new(), false);
-        loop {
-            // This also guards active nodes that may have lost data.
-            let seen = self.check(STEP_TIMEOUT).await;
-            let mut markers = self.sample(&seen).await;
-            let now = self.clock().now();
-            begun = begun.or(seen.largest.as_ref().map(|_| now));
-            let waited = now.saturating_since(begun.unwrap_or(started));
-            if let Some(cluster) = seen.largest.clone() {
-                let stored = markers.iter().flatten().find_map(|marked| marked.stored.as_ref());
-                if let Some(problem) =
-                    self.url_init.zip(stored).and_then(|(it, of)| it.mismatch(of))
-                {
-                    return Err(ConfigError::BadUrl { index: 1, problem });
-                }
-                // Deployment files keep the first maximum lease after `cluster set`.
-                if options.max_lease() != Some(cluster.max_lease) {
-                    let present = Markers(&markers).settings().map(|settings| settings.max_lease);
-                    let max_lease = present.unwrap_or(cluster.max_lease);
-                    agree_on_lease(
-                        &ClusterInfo { max_lease, ..cluster.clone() },
-                        options.max_lease(),
-                    )?;
-                }
-                // New nodes complete a quorum only if no other node belongs elsewhere.
-                let joining = if seen.unfit.is_empty() { seen.new.len() } else { 0 };
-                if seen.members.len() + joining < quorum {
-                    seen.require_all("a quorum of the nodes is needed")?;
-                }
-                let has_quorum = seen.members.len() >= quorum;
-                if seen.new.is_empty() || (has_quorum && waited >= 2 * TIMEOUT) {
-                    return Ok(self.initialised(cluster, seen, is_new).await);
-                }
-                if !has_quorum {
-                    self.require_known_addresses(&cluster, &markers)?;
-                }
-                if waited >= TIMEOUT {
-                    self.guard(&cluster, None, &mut markers).await;
-                } else {
-                    // This client has seen these nonces twice, so it is still safe to activate them.
-                    self.maintenance
-                        .change(&mut markers, |_, node| activations.get(node).cloned())
-                        .await;
-                }
-                tokio::time::sleep(INTERVAL).await;
+    let (max_lease, _) = options.limits.resolve((DEFAULT_MAX_LEASE, DEFAULT_MAX_LEASE))?;
+    let (started, quorum) = (group.clock().now(), majority(group.nodes().len()));
+    let id = uuid_v7(&*group.maintenance.entropy, group.clock().wall()).to_string();
+    let proposal = ClusterInfo { id, nodes: group.nodes().len(), max_lease };
+    // When an active node was seen first. Slow clients have the whole time after that to activate the others.
+    let mut begun = None;
+    // The changes with which this client has activated the nodes.
+    let (mut activations, mut is_new) = (Vec::new(), false);
+    loop {
+        // This also guards active nodes that may have lost data.
+        let seen = group.check(STEP_TIMEOUT).await;
+        let mut markers = group.sample(&seen).await;
+        let now = group.clock().now();
+        begun = begun.or(seen.largest.as_ref().map(|_| now));
+        let waited = now.saturating_since(begun.unwrap_or(started));
+        if let Some(cluster) = seen.largest.clone() {
+            let stored = markers.iter().flatten().find_map(|marked| marked.stored.as_ref());
+            if let Some(problem) = group.url_init.zip(stored).and_then(|(it, of)| it.mismatch(of)) {
+                return Err(ConfigError::BadUrl { index: 1, problem });
+            }
+            // Deployment files keep the first maximum lease after `cluster set`.
+            if options.max_lease() != Some(cluster.max_lease) {
+                let present = Markers(&markers).settings().map(|settings| settings.max_lease);
+                let max_lease = present.unwrap_or(cluster.max_lease);
+                agree_on_lease(&ClusterInfo { max_lease, ..cluster.clone() }, options.max_lease())?;
+            }
+            // New nodes complete a quorum only if no other node belongs elsewhere.
+            let joining = if seen.unfit.is_empty() { seen.new.len() } else { 0 };
+            if seen.members.len() + joining < quorum {
+                seen.require_all("a quorum of the nodes is needed")?;
+            }
+            let has_quorum = seen.members.len() >= quorum;
+            if seen.new.is_empty() || (has_quorum && waited >= 2 * TIMEOUT) {
+                return Ok(initialised(group, cluster, seen, is_new).await);
+            }
+            if !has_quorum {
+                require_known_addresses(group, &cluster, &markers)?;
+            }
+            if waited >= TIMEOUT {
+                guard(group, &cluster, None, &mut markers).await;
             } else {
-                seen.require_all("new nodes are initialised only if all of them can be used")?;
-                if let Some((cluster, nonces)) = common_nonces(&markers) {
-                    let again = common_nonces(&self.sample(&seen).await);
-                    if again.is_some_and(|(_, again)| again == nonces) {
-                        activations =
-                            self.activate(&cluster, nonces, options, &mut markers).await?;
-                        is_new = true;
-                    }
-                } else {
-                    let clusters =
-                        markers.iter().flatten().filter_map(Marked::marker).map(|it| &it.cluster);
-                    let lowest =
-                        clusters.min_by_key(|cluster| &cluster.id).unwrap_or(&proposal).clone();
-                    agree_on_lease(&lowest, options.max_lease())?;
-                    self.prepare(&lowest, &mut markers).await?;
+                // This client has seen these nonces twice, so it is still safe to activate them.
+                group
+                    .maintenance
+                    .change(&mut markers, |_, node| activations.get(node).cloned())
+                    .await;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        } else {
+            seen.require_all("new nodes are initialised only if all of them can be used")?;
+            if let Some((cluster, nonces)) = common_nonces(&markers) {
+                let again = common_nonces(&group.sample(&seen).await);
+                if again.is_some_and(|(_, again)| again == nonces) {
+                    activations = activate(group, &cluster, nonces, options, &mut markers).await?;
+                    is_new = true;
                 }
+            } else {
+                let clusters =
+                    markers.iter().flatten().filter_map(Marked::marker).map(|it| &it.cluster);
+                let lowest =
+                    clusters.min_by_key(|cluster| &cluster.id).unwrap_or(&proposal).clone();
+                agree_on_lease(&lowest, options.max_lease())?;
+                prepare(group, &lowest, &mut markers).await?;
             }
-            if waited >= (2 * TIMEOUT).max(3 * self.connect_time) {
-                let problem = "the nodes' markers keep changing: is another init running with \
-                               other nodes?";
-                return Err(ConfigError::CannotInitialise { problem: problem.to_owned() });
-            }
+        }
+        if waited >= (2 * TIMEOUT).max(3 * group.connect_time) {
+            let problem = "the nodes' markers keep changing: is another init running with \
+                           other nodes?";
+            return Err(ConfigError::CannotInitialise { problem: problem.to_owned() });
         }
     }
+}
 
-    /// Gives the clocks their first baselines, and begins the waits of guarded nodes.
-    async fn initialised(
-        &self,
-        mut cluster: ClusterInfo,
-        seen: Admissions,
-        is_new: bool,
-    ) -> Initialised {
-        let mut markers = self.maintenance.round().await;
-        if seen.cluster().is_some() {
-            self.record_addresses(&mut markers).await;
+/// Gives the clocks their first baselines, and begins the waits of guarded nodes.
+async fn initialised(
+    group: &Cluster,
+    mut cluster: ClusterInfo,
+    seen: Admissions,
+    is_new: bool,
+) -> Initialised {
+    let mut markers = group.maintenance.round().await;
+    if seen.cluster().is_some() {
+        record_addresses(group, &mut markers).await;
+    }
+    if let Some(settings) = Markers(&markers).settings() {
+        cluster.max_lease = settings.max_lease;
+    }
+    let guarded = group.nodes().iter().zip(&markers).filter_map(|(node, marked)| {
+        match marked.as_ref()?.not_voting()? {
+            NotVoting::Guarded(left) => Some((node.id().clone(), left)),
+            _ => None,
         }
-        if let Some(settings) = Markers(&markers).settings() {
-            cluster.max_lease = settings.max_lease;
+    });
+    Initialised { cluster, is_new, guarded: guarded.collect(), away: seen.away() }
+}
+
+/// Writes prepared markers.
+async fn prepare(
+    group: &Cluster,
+    cluster: &ClusterInfo,
+    markers: &mut [Option<Marked>],
+) -> Result<(), ConfigError> {
+    if let Some(problem) = group.prefix_mistake.and_then(PrefixMistake::refusal) {
+        return Err(ConfigError::BadUrl { index: 1, problem });
+    }
+    let prepare = |all: Markers<'_>, node: usize| {
+        Some(Change::Command(MarkerCommand::Prepare {
+            cluster: cluster.clone(),
+            nonce: format!("{:016x}", group.maintenance.entropy.bits()),
+            over: all.0[node].as_ref()?.marker().and_then(|marker| marker.nonce.clone()),
+        }))
+    };
+    let faults = group.maintenance.try_change(markers, prepare).await.into_iter();
+    let refusals = faults.filter(|(_, fault)| is_refusal(fault));
+    let nodes: Vec<_> = refusals.map(|(node, fault)| (node, fault.to_string())).collect();
+    let need = "new nodes are initialised only if all of them accept a marker";
+    if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
+}
+
+/// Whether the only server may look new because it is a cache. Its operator could not know that, and a restart or
+/// `CONFIG RESETSTAT` hides the evictions.
+async fn may_have_evicted_marker(group: &Cluster, markers: &[Option<Marked>]) -> bool {
+    let mut statistics = markers.iter().flatten().filter_map(|marked| marked.run.statistics);
+    statistics.any(|it| !it.is_allowed) && group.cache_policy().await.is_some()
+}
+
+/// The highest format that no connected client refuses. The server may be one that has just lost its data.
+async fn default_format(group: &Cluster) -> u32 {
+    let asked = async { group.nodes()[0].server().await.ok()??.has_client_of_format_4().await };
+    let is_refused =
+        group.is_single_server && tokio::time::timeout(STEP_TIMEOUT, asked).await == Ok(Some(true));
+    if is_refused { 4 } else { group.highest_format() }
+}
+
+/// Activates the nodes that still have these nonces. Returns the changes that can be repeated for that.
+async fn activate(
+    group: &Cluster,
+    cluster: &ClusterInfo,
+    nonces: Vec<String>,
+    options: InitOptions,
+    markers: &mut [Option<Marked>],
+) -> Result<Vec<Change>, ConfigError> {
+    agree_on_lease(cluster, options.max_lease())?;
+    // All clients see the same nonces, but their lists of nodes may have other orders.
+    let mut order: Vec<_> = (0..nonces.len()).collect();
+    order.sort_by_key(|node| &nonces[*node]);
+    let (max_lease, wait) = options.limits.resolve((cluster.max_lease, cluster.max_lease))?;
+    let addresses = order.iter().map(|node| group.maintenance.address(*node)).collect();
+    let new = ClusterSettings::new(max_lease, wait, addresses);
+    let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
+    let format = match options.format {
+        Some(format) => format,
+        None => default_format(group).await,
+    };
+    let new = ClusterSettings { records_pauses: format == 5, ..new };
+    let settings = match format {
+        4.. if !options.new_servers && !group.url_init.is_some_and(Init::has_pause) => {
+            new.in_format_4_unattended(now)
         }
-        let guarded = self.nodes().iter().zip(&markers).filter_map(|(node, marked)| {
-            match marked.as_ref()?.not_voting()? {
-                NotVoting::Guarded(left) => Some((node.id().clone(), left)),
-                _ => None,
-            }
-        });
-        Initialised { cluster, is_new, guarded: guarded.collect(), away: seen.away() }
+        4.. => new.in_format_4(),
+        _ => new,
+    };
+    if !options.new_servers || may_have_evicted_marker(group, markers).await {
+        guard(group, cluster, Some(settings), markers).await;
+        return Ok(Vec::new());
     }
-
-    /// Writes prepared markers.
-    async fn prepare(
-        &self,
-        cluster: &ClusterInfo,
-        markers: &mut [Option<Marked>],
-    ) -> Result<(), ConfigError> {
-        if let Some(problem) = self.prefix_mistake.and_then(PrefixMistake::refusal) {
-            return Err(ConfigError::BadUrl { index: 1, problem });
-        }
-        let prepare = |all: Markers<'_>, node: usize| {
-            Some(Change::Command(MarkerCommand::Prepare {
-                cluster: cluster.clone(),
-                nonce: format!("{:016x}", self.maintenance.entropy.bits()),
-                over: all.0[node].as_ref()?.marker().and_then(|marker| marker.nonce.clone()),
-            }))
-        };
-        let faults = self.maintenance.try_change(markers, prepare).await.into_iter();
-        let refusals = faults.filter(|(_, fault)| is_refusal(fault));
-        let nodes: Vec<_> = refusals.map(|(node, fault)| (node, fault.to_string())).collect();
-        let need = "new nodes are initialised only if all of them accept a marker";
-        if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
-    }
-
-    /// Whether the only server may look new because it is a cache. Its operator could not know that, and a restart or
-    /// `CONFIG RESETSTAT` hides the evictions.
-    async fn may_have_evicted_marker(&self, markers: &[Option<Marked>]) -> bool {
-        let mut statistics = markers.iter().flatten().filter_map(|marked| marked.run.statistics);
-        statistics.any(|it| !it.is_allowed) && self.cache_policy().await.is_some()
-    }
-
-    /// The highest format that no connected client refuses. The server may be one that has just lost its data.
-    async fn default_format(&self) -> u32 {
-        let asked = async { self.nodes()[0].server().await.ok()??.has_client_of_format_4().await };
-        let is_refused = self.is_single_server
-            && tokio::time::timeout(STEP_TIMEOUT, asked).await == Ok(Some(true));
-        if is_refused { 4 } else { self.highest_format() }
-    }
-
-    /// Activates the nodes that still have these nonces. Returns the changes that can be repeated for that.
-    async fn activate(
-        &self,
-        cluster: &ClusterInfo,
-        nonces: Vec<String>,
-        options: InitOptions,
-        markers: &mut [Option<Marked>],
-    ) -> Result<Vec<Change>, ConfigError> {
-        agree_on_lease(cluster, options.max_lease())?;
-        // All clients see the same nonces, but their lists of nodes may have other orders.
-        let mut order: Vec<_> = (0..nonces.len()).collect();
-        order.sort_by_key(|node| &nonces[*node]);
-        let (max_lease, wait) = options.limits.resolve((cluster.max_lease, cluster.max_lease))?;
-        let addresses = order.iter().map(|node| self.maintenance.address(*node)).collect();
-        let new = ClusterSettings::new(max_lease, wait, addresses);
-        let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
-        let format = match options.format {
-            Some(format) => format,
-            None => self.default_format().await,
-        };
-        let new = ClusterSettings { records_pauses: format == 5, ..new };
-        let settings = match format {
-            4.. if !options.new_servers && !self.url_init.is_some_and(Init::has_pause) => {
-                new.in_format_4_unattended(now)
-            }
-            4.. => new.in_format_4(),
-            _ => new,
-        };
-        if !options.new_servers || self.may_have_evicted_marker(markers).await {
-            self.guard(cluster, Some(settings), markers).await;
-            return Ok(Vec::new());
-        }
-        let activate = |(node, nonce): (usize, String)| {
-            let position = order.iter().position(|ordered| *ordered == node).unwrap_or(node);
-            Change::Activate { nonce, position, settings: settings.clone() }
-        };
-        let changes: Vec<_> = nonces.into_iter().enumerate().map(activate).collect();
-        self.maintenance.change(markers, |_, node| changes.get(node).cloned()).await;
-        Ok(changes)
-    }
+    let activate = |(node, nonce): (usize, String)| {
+        let position = order.iter().position(|ordered| *ordered == node).unwrap_or(node);
+        Change::Activate { nonce, position, settings: settings.clone() }
+    };
+    let changes: Vec<_> = nonces.into_iter().enumerate().map(activate).collect();
+    group.maintenance.change(markers, |_, node| changes.get(node).cloned()).await;
+    Ok(changes)
 }
 
 /// Whether a server would answer the same write with the same error.

@@ -271,7 +271,7 @@ impl Maintenance {
         join_all(self.nodes.iter().filter(|it| new.contains(it.id())).map(|it| it.check())).await;
         let mut is_due = !new.is_empty() || members.len() > self.nodes_read.load(Ordering::Relaxed);
         while std::mem::take(&mut is_due) || self.awaits_rebuild.load(Ordering::Relaxed) {
-            if !self.rebuild(self.round().await).await.is_empty() {
+            if !rebuild::rebuild_nodes(self, self.round().await).await.is_empty() {
                 return;
             }
             tokio::time::sleep(REBUILD_INTERVAL).await;

@@ -94,12 +94,9 @@ pub enum MoveStep {
     Decided,
 }
 
-impl Cluster {
-    /// A move of this deployment to the `new` nodes, which must be empty and not initialised. With another prefix,
-    /// they may be on the same servers. Nothing happens before a method of the result is called.
-    pub fn move_to(&self, new: &Self) -> Move {
-        let (old, new) = (self.clone(), new.clone());
-        Move {
+impl Move {
+    pub(super) fn new(old: Cluster, new: Cluster) -> Self {
+        Self {
             old,
             new,
             shape: InitOptions::new(),
@@ -107,9 +104,7 @@ impl Cluster {
             progress: Arc::new(|_| {}),
         }
     }
-}
 
-impl Move {
     /// The number of groups in a new Redis Cluster, as in [`InitOptions::groups`].
     pub fn groups(self, groups: usize) -> Self {
         Self { shape: self.shape.groups(groups), ..self }

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use super::{Admissions, Cluster};
 use crate::error::ConfigError;
 use crate::names::NodeId;
@@ -169,64 +167,53 @@ impl Overview {
     }
 }
 
-impl Cluster {
-    /// The limits of the cluster, and the recovery of each node. Like each client, this guards nodes that may have
-    /// lost data, but it rebuilds none.
-    pub async fn overview(&self) -> Result<Overview, ConfigError> {
-        let groups = self.own_groups().await?;
-        Overview::of_any(groups, join_all(groups.iter().map(Self::overview_group)).await)
-    }
+/// Does [`Cluster::overview`] for one group.
+pub(super) async fn overview_group(group: &Cluster) -> Result<Overview, ConfigError> {
+    let seen = group.members().await;
+    let markers = group.maintenance.round().await;
+    describe(group, seen, &markers, &[])
+}
 
-    async fn overview_group(&self) -> Result<Overview, ConfigError> {
-        let seen = self.members().await;
-        let markers = self.maintenance.round().await;
-        self.describe(seen, &markers, &[])
-    }
-
-    /// The overview by these markers. `failures` are those of the last rebuilds.
-    pub(super) fn describe(
-        &self,
-        seen: Admissions,
-        markers: &[Option<Marked>],
-        failures: &[(usize, Fault)],
-    ) -> Result<Overview, ConfigError> {
-        let Some(first) = markers.iter().flatten().find_map(|marked| marked.stored.as_ref()) else {
-            seen.require_all("a node of the cluster is needed")?;
-            return Err(ConfigError::NotInitialised);
+/// The overview by these markers. `failures` are those of the last rebuilds.
+pub(super) fn describe(
+    group: &Cluster,
+    seen: Admissions,
+    markers: &[Option<Marked>],
+    failures: &[(usize, Fault)],
+) -> Result<Overview, ConfigError> {
+    let Some(first) = markers.iter().flatten().find_map(|marked| marked.stored.as_ref()) else {
+        seen.require_all("a node of the cluster is needed")?;
+        return Err(ConfigError::NotInitialised);
+    };
+    let (all, away) = (Markers(markers), seen.away());
+    let limits = all.settings().map(|settings| (settings.max_lease, settings.recovery_wait));
+    let (max_lease, recovery_wait) = limits.unwrap_or((first.max_lease(), first.max_lease()));
+    let now = markers.iter().flatten().map(|marked| marked.time).max();
+    let protected = all.settings().zip(now);
+    let discovery_time = protected.map_or_default(|(it, now)| it.discovery_left(now));
+    let protected = protected.map(|(it, now)| it.protected_until.saturating_since(now));
+    let node = |(index, marked): (usize, &Option<Marked>)| {
+        let id = group.nodes()[index].id().clone();
+        let fault = away.iter().find(|(away, _)| *away == id).map(|(_, fault)| fault.clone());
+        let failure = failures.iter().find(|(node, _)| *node == index).map(|(_, fault)| fault);
+        let recovery = match marked {
+            Some(marked) => recovery(all, index, marked, failure),
+            None => Recovery::Away(fault.unwrap_or(Fault::maybe_executed(FaultKind::Timeout, ""))),
         };
-        let (all, away) = (Markers(markers), seen.away());
-        let limits = all.settings().map(|settings| (settings.max_lease, settings.recovery_wait));
-        let (max_lease, recovery_wait) = limits.unwrap_or((first.max_lease(), first.max_lease()));
-        let now = markers.iter().flatten().map(|marked| marked.time).max();
-        let protected = all.settings().zip(now);
-        let discovery_time = protected.map_or_default(|(it, now)| it.discovery_left(now));
-        let protected = protected.map(|(it, now)| it.protected_until.saturating_since(now));
-        let node = |(index, marked): (usize, &Option<Marked>)| {
-            let id = self.nodes()[index].id().clone();
-            let fault = away.iter().find(|(away, _)| *away == id).map(|(_, fault)| fault.clone());
-            let failure = failures.iter().find(|(node, _)| *node == index).map(|(_, fault)| fault);
-            let recovery = match marked {
-                Some(marked) => recovery(all, index, marked, failure),
-                None => {
-                    Recovery::Away(fault.unwrap_or(Fault::maybe_executed(FaultKind::Timeout, "")))
-                }
-            };
-            let format =
-                marked.as_ref().and_then(|marked| Some(marked.recovery()?.settings.format()));
-            let record = marked.as_ref().and_then(Marked::recovery).map(|it| it.evictions);
-            let evicts = record.is_some_and(|it| it.is_watched && it.counters.evicted_keys > 0);
-            let last_wait = marked.as_ref().and_then(LastWait::of);
-            let evidence = marked.as_ref().and_then(PauseEvidence::of);
-            NodeOverview { id, group: 0, format, recovery, evicts, last_wait, evidence }
-        };
-        Ok(Overview {
-            max_lease,
-            recovery_wait,
-            extra_wait: protected.unwrap_or_default().saturating_sub(recovery_wait),
-            nodes: markers.iter().enumerate().map(node).collect(),
-            discovery_time,
-        })
-    }
+        let format = marked.as_ref().and_then(|marked| Some(marked.recovery()?.settings.format()));
+        let record = marked.as_ref().and_then(Marked::recovery).map(|it| it.evictions);
+        let evicts = record.is_some_and(|it| it.is_watched && it.counters.evicted_keys > 0);
+        let last_wait = marked.as_ref().and_then(LastWait::of);
+        let evidence = marked.as_ref().and_then(PauseEvidence::of);
+        NodeOverview { id, group: 0, format, recovery, evicts, last_wait, evidence }
+    };
+    Ok(Overview {
+        max_lease,
+        recovery_wait,
+        extra_wait: protected.unwrap_or_default().saturating_sub(recovery_wait),
+        nodes: markers.iter().enumerate().map(node).collect(),
+        discovery_time,
+    })
 }
 
 fn recovery(all: Markers<'_>, node: usize, marked: &Marked, failure: Option<&Fault>) -> Recovery {

@@ -1,6 +1,6 @@
 //! Where the nodes are in a Redis Cluster, and which slots should move.
 
-use super::Cluster;
+use super::slot_groups::SlotGroups;
 use crate::error::ConfigError;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::layout::{PlannedMove, Shape, Tag};
@@ -60,11 +60,9 @@ pub struct SlotMove {
     pub to: String,
 }
 
-impl Cluster {
-    /// Where the nodes are in a Redis Cluster; `None` for other deployments. It changes nothing, and also works
-    /// before the nodes are initialised.
-    pub(crate) async fn placement(&self) -> Result<Option<Placement>, ConfigError> {
-        let Some(groups) = &self.slot_groups else { return Ok(None) };
+impl Placement {
+    /// Reads the layout and the primaries of a Redis Cluster.
+    pub(super) async fn read(groups: &SlotGroups) -> Result<Self, ConfigError> {
         let stored = groups.find_layout().await?;
         let is_initialised = stored.is_some();
         let layout = stored.map_or_else(|| groups.choose(Shape::default()), Ok)?;
@@ -88,11 +86,11 @@ impl Cluster {
             from: address(from),
             to: address(to),
         });
-        Ok(Some(Placement {
+        Ok(Self {
             is_initialised,
             primaries: primaries.collect(),
             groups: layout.groups().iter().map(|tags| tags.iter().map(node).collect()).collect(),
             moves: moves.collect(),
-        }))
+        })
     }
 }

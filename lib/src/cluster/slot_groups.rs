@@ -10,7 +10,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::OnceCell;
 
+use super::initialising::init_group;
 use super::opening::{OpenedNodes, Opener};
+use super::upgrade::with_present_limit;
 use super::{Admissions, Cluster, InitOptions, Initialised, NodeUpgrade, Upgrade};
 use crate::clock::Clock;
 use crate::error::ConfigError;
@@ -148,7 +150,7 @@ impl SlotGroups {
     pub(super) async fn init(&self, options: InitOptions) -> Result<Initialised, ConfigError> {
         let groups = self.clusters(Some(options)).await?;
         let options = self.protect(groups, options).await.without_shape();
-        let mut each = join_all(groups.iter().map(|group| group.init_group(options))).await;
+        let mut each = join_all(groups.iter().map(|group| init_group(group, options))).await;
         let mut all = each.remove(0)?;
         for group in each {
             let group = group?;
@@ -197,7 +199,7 @@ impl SlotGroups {
             seen.require_all("a quorum of the first group is needed")?;
         }
         let cluster = seen.largest.ok_or(ConfigError::NotInitialised)?;
-        let cluster = groups[0].with_present_limit(cluster).await;
+        let cluster = with_present_limit(&groups[0], cluster).await;
         let nodes = groups.iter().flat_map(Cluster::nodes);
         let nodes = nodes.map(|node| (node.id().clone(), NodeUpgrade::Current)).collect();
         Ok(Upgrade { cluster, nodes, format: 3 })

@@ -59,88 +59,67 @@ pub(super) async fn extension_problem(node: &dyn Node) -> Option<String> {
     tokio::time::timeout(STEP_TIMEOUT, tried).await.ok()?
 }
 
-impl Cluster {
-    /// The present status of each node. Like each client, this guards nodes that may have lost data.
-    pub(crate) async fn status(&self) -> Vec<NodeStatus> {
-        match self.own_groups().await {
-            Ok(groups) => join_all(groups.iter().map(Self::status_group)).await.concat(),
-            Err(error) => self.unknown_nodes(&error),
-        }
-    }
+pub(super) async fn status_group(group: &Cluster) -> Vec<NodeStatus> {
+    let mut seen = group.members().await;
+    let markers = group.maintenance.round().await;
+    let outdated = (0..markers.len()).filter(|node| Markers(&markers).is_outdated(*node));
+    let replaced = |node: usize| {
+        (group.nodes()[node].id().clone(), "another server has replaced this one".to_owned())
+    };
+    seen.unfit.extend(outdated.map(replaced));
+    status_after(group, &seen, STEP_TIMEOUT).await
+}
 
-    async fn status_group(&self) -> Vec<NodeStatus> {
-        let mut seen = self.members().await;
-        let markers = self.maintenance.round().await;
-        let outdated = (0..markers.len()).filter(|node| Markers(&markers).is_outdated(*node));
-        let replaced = |node: usize| {
-            (self.nodes()[node].id().clone(), "another server has replaced this one".to_owned())
-        };
-        seen.unfit.extend(outdated.map(replaced));
-        self.status_after(&seen, STEP_TIMEOUT).await
-    }
+pub(super) async fn status_within_group(group: &Cluster, time: Duration) -> Vec<NodeStatus> {
+    status_after(group, &group.check(time).await, time).await
+}
 
-    /// Like [`Cluster::status`], with this timeout for each response, but it does not compare the nodes'
-    /// generations. Without a quorum, it also waits a few seconds for connections.
-    pub(crate) async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
-        match self.own_groups().await {
-            Ok(groups) => {
-                join_all(groups.iter().map(|group| group.status_within_group(time))).await.concat()
+/// One entry for a Redis Cluster whose nodes are not known.
+pub(super) fn unknown_nodes(cluster: &Cluster, error: &ConfigError) -> Vec<NodeStatus> {
+    let whole = cluster.slot_groups.iter().map(|groups| NodeStatus {
+        id: groups.slots.id().clone(),
+        answer: Err(error.to_fault()),
+        refused: None,
+        clock_offset_us: None,
+    });
+    whole.collect()
+}
+
+async fn status_after(group: &Cluster, seen: &Admissions, time: Duration) -> Vec<NodeStatus> {
+    let all = group.nodes().iter().map(async |node| {
+        let missing = seen.missing.iter().find(|(missing, _)| missing == node.id());
+        let answer = async {
+            if let Some((_, fault)) = missing {
+                return Err(fault.clone());
             }
-            Err(error) => self.unknown_nodes(&error),
-        }
-    }
+            let facts = within(time, node.facts()).await?;
+            let sent = group.clock().now();
+            let state = within(time, node.mark(MarkerCommand::Read)).await?;
+            Ok((facts, ClockSample::new(state, sent, group.clock().now())))
+        };
+        let answer = answer.await;
+        let problem = seen.unfit.iter().find(|(unfit, _)| unfit == node.id());
+        let refused = match (&answer, problem) {
+            (Err(_), _) => None,
+            (_, Some((_, problem))) => Some(problem.clone()),
+            _ => write_fault(group, &**node, time).await.map(|fault| fault.to_string()),
+        };
+        let now = group.clock().now();
+        let own = Span::measured(group.clock().wall(), now, now).middle();
+        let ahead = |(_, clock): &(_, ClockSample)| clock.offset().saturating_sub(own);
+        let clock_offset_us = answer.as_ref().ok().map(ahead);
+        NodeStatus { id: node.id().clone(), answer, refused, clock_offset_us }
+    });
+    join_all(all).await
+}
 
-    async fn status_within_group(&self, time: Duration) -> Vec<NodeStatus> {
-        self.status_after(&self.check(time).await, time).await
-    }
-
-    /// One entry for a Redis Cluster whose nodes are not known.
-    fn unknown_nodes(&self, error: &ConfigError) -> Vec<NodeStatus> {
-        let whole = self.slot_groups.iter().map(|groups| NodeStatus {
-            id: groups.slots.id().clone(),
-            answer: Err(error.to_fault()),
-            refused: None,
-            clock_offset_us: None,
-        });
-        whole.collect()
-    }
-
-    async fn status_after(&self, seen: &Admissions, time: Duration) -> Vec<NodeStatus> {
-        let all = self.nodes().iter().map(async |node| {
-            let missing = seen.missing.iter().find(|(missing, _)| missing == node.id());
-            let answer = async {
-                if let Some((_, fault)) = missing {
-                    return Err(fault.clone());
-                }
-                let facts = within(time, node.facts()).await?;
-                let sent = self.clock().now();
-                let state = within(time, node.mark(MarkerCommand::Read)).await?;
-                Ok((facts, ClockSample::new(state, sent, self.clock().now())))
-            };
-            let answer = answer.await;
-            let problem = seen.unfit.iter().find(|(unfit, _)| unfit == node.id());
-            let refused = match (&answer, problem) {
-                (Err(_), _) => None,
-                (_, Some((_, problem))) => Some(problem.clone()),
-                _ => self.write_fault(&**node, time).await.map(|fault| fault.to_string()),
-            };
-            let now = self.clock().now();
-            let own = Span::measured(self.clock().wall(), now, now).middle();
-            let ahead = |(_, clock): &(_, ClockSample)| clock.offset().saturating_sub(own);
-            let clock_offset_us = answer.as_ref().ok().map(ahead);
-            NodeStatus { id: node.id().clone(), answer, refused, clock_offset_us }
-        });
-        join_all(all).await
-    }
-
-    /// Why a node that responds refuses writes; `None` if it accepts them.
-    async fn write_fault(&self, node: &dyn Node, time: Duration) -> Option<Fault> {
-        let mut receiver = ReplyReceiver::new();
-        let not_after = self.clock().now() + time;
-        node.submit(Op::Ping, not_after, receiver.sender(0));
-        match within(time, async { Ok(receiver.next().await.1.vote) }).await {
-            Ok(Vote::Failed(fault)) | Err(fault) => Some(fault),
-            Ok(_) => None,
-        }
+/// Why a node that responds refuses writes; `None` if it accepts them.
+async fn write_fault(group: &Cluster, node: &dyn Node, time: Duration) -> Option<Fault> {
+    let mut receiver = ReplyReceiver::new();
+    let not_after = group.clock().now() + time;
+    node.submit(Op::Ping, not_after, receiver.sender(0));
+    match within(time, async { Ok(receiver.next().await.1.vote) }).await {
+        Ok(Vote::Failed(fault)) | Err(fault) => Some(fault),
+        Ok(_) => None,
     }
 }

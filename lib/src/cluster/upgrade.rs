@@ -94,137 +94,93 @@ struct Found {
     time: WallTime,
 }
 
-impl Cluster {
-    /// Brings all nodes to the current format, and a single server to format 5, with their settings, held locks, permits,
-    /// tokens and guards. It is safe to call this while clients run, by several processes at once, and again after a crash. If
-    /// the future is dropped, the next call continues.
-    ///
-    /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
-    /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
-    /// `SCAN` and `ZSCAN`.
-    pub async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to(self.highest_format()).await
+/// Brings the nodes of one group to this format.
+pub(super) async fn upgrade_group(group: &Cluster, format: u32) -> Result<Upgrade, ConfigError> {
+    let (cluster, mut found) = survey(group).await?;
+    Box::pin(steps::convert(group, &cluster, &mut found)).await;
+    if let [Ok(Found { stored: Stored::Marked(from, _), .. })] = found[..]
+        && from.max(FORMAT) < format
+        && let Err(fault) = steps::raise_single_server(group, format).await
+    {
+        found[0] = Err(fault);
     }
+    let mut upgrade = outcome(group, cluster, found, format);
+    add_empty_nodes(group, &mut upgrade).await;
+    Ok(upgrade)
+}
 
-    /// Like [`Cluster::upgrade`], to this format: 3, or up to 5 for a single node. A later format stays.
-    ///
-    /// In format 4, holders keep their locks through most restarts. In format 5, they also keep them through most
-    /// failovers, and evidence shortens the pause. Clients of 0.10.0 refuse format 5.
-    pub async fn upgrade_to(&self, format: u32) -> Result<Upgrade, ConfigError> {
-        self.check_format(format)?;
-        if let Some(groups) = &self.slot_groups {
-            return groups.upgrade().await;
+/// Returns what [`upgrade_group`] would do now.
+pub(super) async fn preview_upgrade(group: &Cluster, format: u32) -> Result<Upgrade, ConfigError> {
+    let (cluster, found) = survey(group).await?;
+    Ok(outcome(group, cluster, found, format))
+}
+
+/// Reads all nodes. Those that must not be upgraded have a fault.
+async fn survey(group: &Cluster) -> Result<(ClusterInfo, Vec<Result<Found, Fault>>), ConfigError> {
+    let found = join_all(group.nodes().iter().map(|node| read(&**node, group.connect_time))).await;
+    let seen = group.nodes().iter().zip(&found).map(|(node, found)| {
+        let found = found.as_ref().map(|found| (found.run_id.as_str(), &found.stored));
+        (node.id(), found)
+    });
+    let (cluster, faults) = plan::decide(&seen.collect::<Vec<_>>())?;
+    let mut found: Vec<_> =
+        found.into_iter().zip(faults).map(|(found, fault)| fault.map_or(found, Err)).collect();
+    steps::check_tokens(&mut found);
+    Ok((with_present_limit(group, cluster).await, found))
+}
+
+/// A marker names its cluster with the first maximum lease, which `cluster set` may have changed.
+pub(super) async fn with_present_limit(group: &Cluster, cluster: ClusterInfo) -> ClusterInfo {
+    let all: Vec<_> = group.nodes().iter().map(|node| node.id().clone()).collect();
+    let markers = group.maintenance.sample(&all).await.markers;
+    let stored = markers.iter().flatten().filter_map(|marked| marked.stored.as_ref());
+    let newest =
+        stored.filter_map(|it| it.settings().filter(|_| it.marker.cluster == cluster)).max();
+    ClusterInfo { max_lease: newest.map_or(cluster.max_lease, |it| it.max_lease), ..cluster }
+}
+
+fn outcome(
+    group: &Cluster,
+    cluster: ClusterInfo,
+    found: Vec<Result<Found, Fault>>,
+    target: u32,
+) -> Upgrade {
+    let format = match found[..] {
+        [Ok(Found { stored: Stored::Marked(present, _), .. })] => present.max(target),
+        _ => target,
+    };
+    let outcomes = found.into_iter().map(|found| match found {
+        Err(fault) => NodeUpgrade::Failed(fault),
+        Ok(Found { stored: Stored::Empty, .. }) => NodeUpgrade::Empty,
+        Ok(Found { stored: Stored::Marked(from, _), counted, .. }) if from < format => {
+            NodeUpgrade::Upgraded { from, locks: counted.locks, tokens: counted.tokens }
         }
-        let (cluster, mut found) = self.survey().await?;
-        Box::pin(self.convert(&cluster, &mut found)).await;
-        if let [Ok(Found { stored: Stored::Marked(from, _), .. })] = found[..]
-            && from.max(FORMAT) < format
-            && let Err(fault) = self.raise_single_server(format).await
-        {
-            found[0] = Err(fault);
-        }
-        let mut upgrade = self.outcome(cluster, found, format);
-        self.add_empty_nodes(&mut upgrade).await;
-        Ok(upgrade)
-    }
+        Ok(_) => NodeUpgrade::Current,
+    });
+    let ids = group.nodes().iter().map(|node| node.id().clone());
+    Upgrade { cluster, nodes: ids.zip(outcomes).collect(), format }
+}
 
-    /// Returns what [`Cluster::upgrade`] would do now, and upgrades nothing. Like each client, this guards nodes
-    /// of the current format that may have lost data.
-    pub async fn upgrade_dry_run(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to_dry_run(self.highest_format()).await
+/// Guards the empty nodes now. Otherwise a client of the earlier format could give them that format.
+async fn add_empty_nodes(group: &Cluster, upgrade: &mut Upgrade) {
+    // Without an active node, this would begin a new cluster.
+    let has_active = upgrade
+        .nodes
+        .iter()
+        .any(|(_, it)| matches!(it, NodeUpgrade::Upgraded { .. } | NodeUpgrade::Current));
+    let nodes = upgrade.nodes.iter_mut();
+    let empty: Vec<_> = nodes.filter(|(_, outcome)| *outcome == NodeUpgrade::Empty).collect();
+    if empty.is_empty() {
+        return;
     }
-
-    /// Like [`Cluster::upgrade_dry_run`], for [`Cluster::upgrade_to`].
-    pub async fn upgrade_to_dry_run(&self, format: u32) -> Result<Upgrade, ConfigError> {
-        self.check_format(format)?;
-        if let Some(groups) = &self.slot_groups {
-            return groups.upgrade().await;
-        }
-        let (cluster, found) = self.survey().await?;
-        Ok(self.outcome(cluster, found, format))
-    }
-
-    /// The format that a new cluster of these nodes gets, and that an upgrade leads to.
-    pub(super) const fn highest_format(&self) -> u32 {
-        if self.is_single_server { NEWEST_FORMAT } else { FORMAT }
-    }
-
-    pub(super) fn check_format(&self, format: u32) -> Result<(), ConfigError> {
-        if (FORMAT..=self.highest_format()).contains(&format) {
-            return Ok(());
-        }
-        let bounds = "3, or up to 5 for a single server that is no Redis Cluster";
-        Err(ConfigError::out_of_bounds("format", &format, bounds))
-    }
-
-    /// Reads all nodes. Those that must not be upgraded have a fault.
-    async fn survey(&self) -> Result<(ClusterInfo, Vec<Result<Found, Fault>>), ConfigError> {
-        let found =
-            join_all(self.nodes().iter().map(|node| read(&**node, self.connect_time))).await;
-        let seen = self.nodes().iter().zip(&found).map(|(node, found)| {
-            let found = found.as_ref().map(|found| (found.run_id.as_str(), &found.stored));
-            (node.id(), found)
-        });
-        let (cluster, faults) = plan::decide(&seen.collect::<Vec<_>>())?;
-        let mut found: Vec<_> =
-            found.into_iter().zip(faults).map(|(found, fault)| fault.map_or(found, Err)).collect();
-        steps::check_tokens(&mut found);
-        Ok((self.with_present_limit(cluster).await, found))
-    }
-
-    /// A marker names its cluster with the first maximum lease, which `cluster set` may have changed.
-    pub(super) async fn with_present_limit(&self, cluster: ClusterInfo) -> ClusterInfo {
-        let all: Vec<_> = self.nodes().iter().map(|node| node.id().clone()).collect();
-        let markers = self.maintenance.sample(&all).await.markers;
-        let stored = markers.iter().flatten().filter_map(|marked| marked.stored.as_ref());
-        let newest =
-            stored.filter_map(|it| it.settings().filter(|_| it.marker.cluster == cluster)).max();
-        ClusterInfo { max_lease: newest.map_or(cluster.max_lease, |it| it.max_lease), ..cluster }
-    }
-
-    fn outcome(
-        &self,
-        cluster: ClusterInfo,
-        found: Vec<Result<Found, Fault>>,
-        target: u32,
-    ) -> Upgrade {
-        let format = match found[..] {
-            [Ok(Found { stored: Stored::Marked(present, _), .. })] => present.max(target),
-            _ => target,
+    let initialised =
+        if has_active { group.init(None).await } else { Err(ConfigError::NotInitialised) };
+    for (node, outcome) in empty {
+        let fault = match &initialised {
+            Ok(done) => done.away.iter().find(|(away, _)| away == node).map(|it| it.1.clone()),
+            Err(error) => Some(Fault::unsent(FaultKind::Unsuitable, error.to_string())),
         };
-        let outcomes = found.into_iter().map(|found| match found {
-            Err(fault) => NodeUpgrade::Failed(fault),
-            Ok(Found { stored: Stored::Empty, .. }) => NodeUpgrade::Empty,
-            Ok(Found { stored: Stored::Marked(from, _), counted, .. }) if from < format => {
-                NodeUpgrade::Upgraded { from, locks: counted.locks, tokens: counted.tokens }
-            }
-            Ok(_) => NodeUpgrade::Current,
-        });
-        let ids = self.nodes().iter().map(|node| node.id().clone());
-        Upgrade { cluster, nodes: ids.zip(outcomes).collect(), format }
-    }
-
-    /// Guards the empty nodes now. Otherwise a client of the earlier format could give them that format.
-    async fn add_empty_nodes(&self, upgrade: &mut Upgrade) {
-        // Without an active node, this would begin a new cluster.
-        let has_active = upgrade
-            .nodes
-            .iter()
-            .any(|(_, it)| matches!(it, NodeUpgrade::Upgraded { .. } | NodeUpgrade::Current));
-        let nodes = upgrade.nodes.iter_mut();
-        let empty: Vec<_> = nodes.filter(|(_, outcome)| *outcome == NodeUpgrade::Empty).collect();
-        if empty.is_empty() {
-            return;
-        }
-        let initialised =
-            if has_active { self.init(None).await } else { Err(ConfigError::NotInitialised) };
-        for (node, outcome) in empty {
-            let fault = match &initialised {
-                Ok(done) => done.away.iter().find(|(away, _)| away == node).map(|it| it.1.clone()),
-                Err(error) => Some(Fault::unsent(FaultKind::Unsuitable, error.to_string())),
-            };
-            *outcome = fault.map_or(NodeUpgrade::Empty, NodeUpgrade::Failed);
-        }
+        *outcome = fault.map_or(NodeUpgrade::Empty, NodeUpgrade::Failed);
     }
 }
 

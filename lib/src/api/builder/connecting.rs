@@ -12,7 +12,8 @@ use crate::client::Client;
 use crate::client::group::Group;
 use crate::clock::RuntimeClock;
 use crate::cluster::{
-    Cluster, InitOptions, Maintenance, OpenedNodes, Opener, SlotGroups, agree_on_lease,
+    Cluster, InitOptions, Maintenance, OpenedNodes, Opener, SlotGroups, agree_on_lease, init_group,
+    rejoin,
 };
 use crate::config::process_note::ProcessNote;
 use crate::config::{
@@ -127,13 +128,13 @@ impl RedlockBuilder {
         seen.require_no_sign(environment.sign.as_deref())?;
         let is_changed = match (options, seen.cluster()) {
             (None, Some(_)) => false,
-            (None, None) => cluster.rejoin(&seen).await,
+            (None, None) => rejoin(&cluster, &seen).await,
             (Some(options), Some(own))
                 if seen.new.is_empty() && agree_on_lease(own, options.max_lease()).is_ok() =>
             {
                 false
             }
-            (Some(options), _) => cluster.init_group(options).await.map(|_| true)?,
+            (Some(options), _) => init_group(&cluster, options).await.map(|_| true)?,
         };
         if is_changed {
             seen = cluster.check(EXTRA_TIME).await;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 
 use super::Group;
+use crate::cluster::rebuild_nodes;
 use crate::protocol::members::recovery::Markers;
 
 /// The shortest time between two rounds.
@@ -50,7 +51,7 @@ pub(crate) async fn run(group: Weak<Group>) {
         interval = if all.is_recovering() { RECOVERY_INTERVAL } else { LONGEST_INTERVAL };
         if rebuild.is_terminated() && (0..markers.len()).any(|node| all.can_rebuild(node)) {
             let rebuilding = async move {
-                let has_failed = !maintenance.rebuild(markers).await.is_empty();
+                let has_failed = !rebuild_nodes(&maintenance, markers).await.is_empty();
                 drop(maintenance);
                 if has_failed {
                     tokio::time::sleep(backoff).await;

@@ -83,80 +83,85 @@ struct Rebuild<'a> {
     missed: Vec<(usize, Op)>,
 }
 
-impl Maintenance {
-    /// Rebuilds the nodes that wait and have enough peers, by the markers after a round. Returns the nodes that
-    /// failed, with the reasons.
-    pub(crate) async fn rebuild(&self, markers: Vec<Option<Marked>>) -> Vec<(usize, Fault)> {
-        let mut failures = Vec::new();
-        for target in (0..markers.len()).filter(|node| Markers(&markers).can_rebuild(*node)) {
-            let (node, started) = (self.nodes[target].id(), self.clock.now());
-            match self.rebuild_node(target, &markers).await {
-                Ok(locks) => {
-                    let took = self.clock.now().saturating_since(started);
-                    self.event(&Event::Rebuilt { node, locks, took });
-                }
-                Err(Stop::NotClaimed) => {}
-                Err(Stop::Failed(fault)) => {
-                    self.event(&Event::RebuildFailed { node, fault: &fault });
-                    failures.push((target, fault));
-                }
+/// Rebuilds the nodes that wait and have enough peers, by the markers after a round. Returns the nodes that
+/// failed, with the reasons.
+pub(crate) async fn rebuild_nodes(
+    maintenance: &Maintenance,
+    markers: Vec<Option<Marked>>,
+) -> Vec<(usize, Fault)> {
+    let mut failures = Vec::new();
+    for target in (0..markers.len()).filter(|node| Markers(&markers).can_rebuild(*node)) {
+        let (node, started) = (maintenance.nodes[target].id(), maintenance.clock.now());
+        match rebuild_node(maintenance, target, &markers).await {
+            Ok(locks) => {
+                let took = maintenance.clock.now().saturating_since(started);
+                maintenance.event(&Event::Rebuilt { node, locks, took });
+            }
+            Err(Stop::NotClaimed) => {}
+            Err(Stop::Failed(fault)) => {
+                maintenance.event(&Event::RebuildFailed { node, fault: &fault });
+                failures.push((target, fault));
             }
         }
-        failures
     }
+    failures
+}
 
-    /// The peers whose addresses still lead to the servers of these markers. Fails unless they are a quorum.
-    ///
-    /// A client may keep its connections to two servers long after both were replaced. They have never heard of their
-    /// successors, and lack the locks that those have granted.
-    async fn present_servers(
-        &self,
-        peers: Vec<usize>,
-        markers: &[Option<Marked>],
-    ) -> Result<Vec<usize>, Fault> {
-        let find =
-            async |peer: usize| self.look_up(peer, markers[peer].as_ref()?).await.then_some(peer);
-        let found: Vec<_> =
-            join_all(peers.into_iter().map(find)).await.into_iter().flatten().collect();
-        if found.len() < majority(markers.len()) {
-            let why = "look-ups of the other nodes' addresses fail, or lead to other servers: check DNS, \
-                       the Sentinels and maxclients";
-            return Err(Fault::unsent(FaultKind::Unreachable, why));
-        }
-        Ok(found)
+/// The peers whose addresses still lead to the servers of these markers. Fails unless they are a quorum.
+///
+/// A client may keep its connections to two servers long after both were replaced. They have never heard of their
+/// successors, and lack the locks that those have granted.
+async fn present_servers(
+    maintenance: &Maintenance,
+    peers: Vec<usize>,
+    markers: &[Option<Marked>],
+) -> Result<Vec<usize>, Fault> {
+    let find = async |peer: usize| {
+        maintenance.look_up(peer, markers[peer].as_ref()?).await.then_some(peer)
+    };
+    let found: Vec<_> = join_all(peers.into_iter().map(find)).await.into_iter().flatten().collect();
+    if found.len() < majority(markers.len()) {
+        let why = "look-ups of the other nodes' addresses fail, or lead to other servers: check DNS, \
+                   the Sentinels and maxclients";
+        return Err(Fault::unsent(FaultKind::Unreachable, why));
     }
+    Ok(found)
+}
 
-    /// Returns the number of copied locks.
-    async fn rebuild_node(&self, target: usize, markers: &[Option<Marked>]) -> Result<u64, Stop> {
-        let own = markers[target].as_ref().and_then(Marked::generations).ok_or(Stop::NotClaimed)?;
-        let mut peers = Markers(markers).peers(target).unwrap_or_default();
-        peers.retain(|peer| {
-            let known = markers[*peer].as_ref().and_then(Marked::generations);
-            known.is_some_and(|known| known.highest(own.position) == own.own)
-        });
-        if peers.len() < majority(markers.len()) {
-            return Err(Stop::NotClaimed);
-        }
-        let peers = self.present_servers(peers, markers).await.map_err(Stop::Failed)?;
-        let mut rebuild = Rebuild {
-            maintenance: self,
-            first: markers,
-            target,
-            peers,
-            claim: self.entropy.bits(),
-            renewed_at: self.clock.now(),
-            copied: 0,
-            conflicts: BTreeMap::new(),
-            missed: Vec::new(),
-        };
-        rebuild.mark(Change::Claim { generation: own.own, id: rebuild.claim }).await?;
-        let result = rebuild.run().await;
-        if let Err(Stop::Failed(_)) = result {
-            // If this fails, the claim expires.
-            let _ = rebuild.client(target).mark(Change::Abandon { id: rebuild.claim }).await;
-        }
-        result.map(|()| rebuild.copied)
+/// Returns the number of copied locks.
+async fn rebuild_node(
+    maintenance: &Maintenance,
+    target: usize,
+    markers: &[Option<Marked>],
+) -> Result<u64, Stop> {
+    let own = markers[target].as_ref().and_then(Marked::generations).ok_or(Stop::NotClaimed)?;
+    let mut peers = Markers(markers).peers(target).unwrap_or_default();
+    peers.retain(|peer| {
+        let known = markers[*peer].as_ref().and_then(Marked::generations);
+        known.is_some_and(|known| known.highest(own.position) == own.own)
+    });
+    if peers.len() < majority(markers.len()) {
+        return Err(Stop::NotClaimed);
     }
+    let peers = present_servers(maintenance, peers, markers).await.map_err(Stop::Failed)?;
+    let mut rebuild = Rebuild {
+        maintenance,
+        first: markers,
+        target,
+        peers,
+        claim: maintenance.entropy.bits(),
+        renewed_at: maintenance.clock.now(),
+        copied: 0,
+        conflicts: BTreeMap::new(),
+        missed: Vec::new(),
+    };
+    rebuild.mark(Change::Claim { generation: own.own, id: rebuild.claim }).await?;
+    let result = rebuild.run().await;
+    if let Err(Stop::Failed(_)) = result {
+        // If this fails, the claim expires.
+        let _ = rebuild.client(target).mark(Change::Abandon { id: rebuild.claim }).await;
+    }
+    result.map(|()| rebuild.copied)
 }
 
 impl Rebuild<'_> {

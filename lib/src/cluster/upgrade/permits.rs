@@ -28,7 +28,7 @@ const CONVERT: &str = include_str!("permits/convert.lua");
 /// The highest number of permits, which is also that of readers.
 const MOST_PERMITS: u16 = 100;
 /// A plain lock of the same name may be in the way for a moment.
-const MAX_TRIES: usize = 5;
+const MAX_CONVERSION_TRIES: usize = 5;
 const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// A node that takes part, until it fails.
@@ -62,7 +62,7 @@ pub(super) async fn convert(members: &mut [Member<'_>], quorum: usize) {
     let found = each(members, async |connection| names(connection).await).await;
     for name in found.into_iter().flatten().flatten().collect::<BTreeSet<_>>() {
         let mut done = convert_name(members, &name, quorum).await;
-        for _ in 1..MAX_TRIES {
+        for _ in 1..MAX_CONVERSION_TRIES {
             if done.contains(&Some(false)) {
                 tokio::time::sleep(BACK_OFF).await;
                 done = convert_name(members, &name, quorum).await;

@@ -49,101 +49,103 @@ fn markers(readings: &[Option<TextMarker>], cluster: &ClusterInfo) -> Vec<Option
     readings.iter().map(|it| Some(it.as_ref()?.marked.clone()).filter(is_own)).collect()
 }
 
-impl Cluster {
-    /// Brings the nodes to the current format.
-    pub(super) async fn convert(&self, cluster: &ClusterInfo, nodes: &mut Nodes) {
-        each(nodes, async |_, found| {
-            if let (Some(server), Stored::Marked(1, _)) = (&mut found.server, &found.stored) {
-                found.counted = format1::upgrade(&mut server.0, &cluster.id).await?;
+/// Brings the nodes to the current format.
+pub(super) async fn convert(group: &Cluster, cluster: &ClusterInfo, nodes: &mut Nodes) {
+    each(nodes, async |_, found| {
+        if let (Some(server), Stored::Marked(1, _)) = (&mut found.server, &found.stored) {
+            found.counted = format1::upgrade(&mut server.0, &cluster.id).await?;
+        }
+        Ok(Some(()))
+    })
+    .await;
+    let readings = switch(group, cluster, nodes).await;
+    let unfinished = |node: usize| readings[node].as_ref().filter(|it| it.is_unfinished());
+    each(nodes, async |node, found| {
+        if let Some(server) = found.server.as_mut().filter(|_| unfinished(node).is_some()) {
+            let locks = format2::index(server).await?;
+            if matches!(found.stored, Stored::Marked(2, _)) {
+                found.counted.locks = locks;
             }
-            Ok(Some(()))
-        })
-        .await;
-        let readings = self.switch(cluster, nodes).await;
-        let unfinished = |node: usize| readings[node].as_ref().filter(|it| it.is_unfinished());
-        each(nodes, async |node, found| {
-            if let Some(server) = found.server.as_mut().filter(|_| unfinished(node).is_some()) {
-                let locks = format2::index(server).await?;
-                if matches!(found.stored, Stored::Marked(2, _)) {
-                    found.counted.locks = locks;
-                }
-            }
-            Ok(Some(()))
-        })
-        .await;
-        let left = convert_permits(nodes, Markers(&markers(&readings, cluster))).await;
-        each(nodes, async |node, found| {
-            if let Some((server, reading)) = found.server.as_mut().zip(unfinished(node)) {
-                format2::finish(server, &reading.marked.run).await?;
-            }
-            if left.contains(&node) { Err(permits::left()) } else { Ok(Some(())) }
-        })
-        .await;
-    }
+        }
+        Ok(Some(()))
+    })
+    .await;
+    let left = convert_permits(nodes, Markers(&markers(&readings, cluster))).await;
+    each(nodes, async |node, found| {
+        if let Some((server, reading)) = found.server.as_mut().zip(unfinished(node)) {
+            format2::finish(server, &reading.marked.run).await?;
+        }
+        if left.contains(&node) { Err(permits::left()) } else { Ok(Some(())) }
+    })
+    .await;
+}
 
-    /// Replaces the markers of format 2. Returns those of all nodes after that.
-    async fn switch(&self, cluster: &ClusterInfo, nodes: &mut Nodes) -> Vec<Option<TextMarker>> {
-        let readings = each(nodes, async |_, found| {
-            let Some(server) = &mut found.server else { return Ok(None) };
-            let reading = TextMarker::of(server).await?;
-            // A client that the operator has failed to stop may have been given further tokens since the survey.
-            (found.time, found.highest) = (reading.marked.time, None);
-            if let Some(old) = &reading.old {
-                found.highest = Some(server.highest_token(format2::most(old, found.time)).await?);
-            } else if reading.marked.recovery().is_none() {
-                found.stored = Stored::Empty;
-            }
-            Ok(Some(reading))
-        })
-        .await;
-        check_tokens(nodes);
-        let markers = markers(&readings, cluster);
-        let addresses: Vec<_> = (0..nodes.len()).map(|it| self.maintenance.address(it)).collect();
-        let settings = Markers(&markers).settings().cloned().unwrap_or_else(|| {
-            // Operators who upgrade at once may list the nodes in different orders.
-            let mut sorted = addresses.clone();
-            sorted.sort_unstable();
-            ClusterSettings::new(cluster.max_lease, cluster.max_lease, sorted)
-        });
-        let is_old = |node: &usize| readings[*node].as_ref().is_some_and(|it| it.old.is_some());
-        let old: Vec<_> = (0..nodes.len()).filter(is_old).collect();
-        let places = format2::places(Markers(&markers), &old, &addresses, &settings);
-        each(nodes, async |node, found| {
-            let Some(server) = &mut found.server else { return Ok(None) };
-            let reading = match places[node] {
-                Some(place) => format2::switch(server, &cluster.id, (place, &settings)).await?,
-                None => TextMarker::of(server).await?,
-            };
-            let why = "its position is not known: use the addresses of the first upgrade";
-            if reading.old.is_some() {
-                return Err(Fault::unsent(FaultKind::Unsuitable, why));
-            }
-            Ok(Some(reading))
-        })
-        .await
-    }
-
-    /// Gives a single server format 4 or 5. That is a new version of the settings, so clients that have seen it restore it
-    /// after a loss of data. The node keeps its longer discovery time until no client counts any server by that.
-    pub(super) async fn raise_single_server(&self, format: u32) -> Result<(), Fault> {
-        let settings = |markers: &[Option<Marked>]| {
-            let marked = markers.first()?.as_ref()?;
-            Some((marked.recovery()?.settings.clone(), marked.time))
+/// Replaces the markers of format 2. Returns those of all nodes after that.
+async fn switch(
+    group: &Cluster,
+    cluster: &ClusterInfo,
+    nodes: &mut Nodes,
+) -> Vec<Option<TextMarker>> {
+    let readings = each(nodes, async |_, found| {
+        let Some(server) = &mut found.server else { return Ok(None) };
+        let reading = TextMarker::of(server).await?;
+        // A client that the operator has failed to stop may have been given further tokens since the survey.
+        (found.time, found.highest) = (reading.marked.time, None);
+        if let Some(old) = &reading.old {
+            found.highest = Some(server.highest_token(format2::most(old, found.time)).await?);
+        } else if reading.marked.recovery().is_none() {
+            found.stored = Stored::Empty;
+        }
+        Ok(Some(reading))
+    })
+    .await;
+    check_tokens(nodes);
+    let markers = markers(&readings, cluster);
+    let addresses: Vec<_> = (0..nodes.len()).map(|it| group.maintenance.address(it)).collect();
+    let settings = Markers(&markers).settings().cloned().unwrap_or_else(|| {
+        // Operators who upgrade at once may list the nodes in different orders.
+        let mut sorted = addresses.clone();
+        sorted.sort_unstable();
+        ClusterSettings::new(cluster.max_lease, cluster.max_lease, sorted)
+    });
+    let is_old = |node: &usize| readings[*node].as_ref().is_some_and(|it| it.old.is_some());
+    let old: Vec<_> = (0..nodes.len()).filter(is_old).collect();
+    let places = format2::places(Markers(&markers), &old, &addresses, &settings);
+    each(nodes, async |node, found| {
+        let Some(server) = &mut found.server else { return Ok(None) };
+        let reading = match places[node] {
+            Some(place) => format2::switch(server, &cluster.id, (place, &settings)).await?,
+            None => TextMarker::of(server).await?,
         };
-        self.members().await;
-        let mut markers = self.maintenance.round().await;
-        if let Some((old, now)) = settings(&markers).filter(|(old, _)| old.format() < format) {
-            let (version, records_pauses) = (old.version + 1, format == 5);
-            let new = ClusterSettings { version, records_pauses, ..old.clone() };
-            let new = new.after(&old, now).in_format_4();
-            self.maintenance.change(&mut markers, |all, node| all.announcement(node, &new)).await;
+        let why = "its position is not known: use the addresses of the first upgrade";
+        if reading.old.is_some() {
+            return Err(Fault::unsent(FaultKind::Unsuitable, why));
         }
-        if settings(&markers).is_some_and(|(new, _)| new.format() >= format) {
-            return Ok(());
-        }
-        let why = "it has stopped answering or lost data, or clients can't use it";
-        Err(Fault::maybe_executed(FaultKind::Unsuitable, why))
+        Ok(Some(reading))
+    })
+    .await
+}
+
+/// Gives a single server format 4 or 5. That is a new version of the settings, so clients that have seen it restore it
+/// after a loss of data. The node keeps its longer discovery time until no client counts any server by that.
+pub(super) async fn raise_single_server(group: &Cluster, format: u32) -> Result<(), Fault> {
+    let settings = |markers: &[Option<Marked>]| {
+        let marked = markers.first()?.as_ref()?;
+        Some((marked.recovery()?.settings.clone(), marked.time))
+    };
+    group.members().await;
+    let mut markers = group.maintenance.round().await;
+    if let Some((old, now)) = settings(&markers).filter(|(old, _)| old.format() < format) {
+        let (version, records_pauses) = (old.version + 1, format == 5);
+        let new = ClusterSettings { version, records_pauses, ..old.clone() };
+        let new = new.after(&old, now).in_format_4();
+        group.maintenance.change(&mut markers, |all, node| all.announcement(node, &new)).await;
     }
+    if settings(&markers).is_some_and(|(new, _)| new.format() >= format) {
+        return Ok(());
+    }
+    let why = "it has stopped answering or lost data, or clients can't use it";
+    Err(Fault::maybe_executed(FaultKind::Unsuitable, why))
 }
 
 /// Converts the permits on the active nodes. Returns those on which some are left.
