@@ -4,11 +4,11 @@
 //!
 //! | folder | type | task |
 //! |---|---|---|
-//! | `inspect` | `Inspector` | status, lists, revocations and releases by force |
+//! | `inspect` | functions only | status, lists, revocations and releases by force |
 //! | `guard` | `Renewer` | guards, with their renewals and conversions |
 //! | `job` | `Jobs` | the runs of scheduled jobs, and their records |
 //! | `acquire` | `Acquirer` | the entrance of each request, and requests for several keys |
-//! | `hold` | `Holds`, `Keeper` | extensions and releases |
+//! | `hold` | `Extender`, `Releaser` | extensions and releases |
 //! | `wait` | `Waiters` | the retries of a request, and the queue of each contended lock |
 //! | `attempt` | `Proposer` | one attempt to acquire a key |
 //! | `heal` | `Healer` | undos, copies and dead values |
@@ -38,8 +38,7 @@ use self::attempt::Proposer;
 use self::group::{Group, PerGroup};
 use self::guard::Renewer;
 use self::heal::Healer;
-use self::hold::Holds;
-use self::inspect::Inspector;
+use self::hold::{Extender, Releaser, Resolver};
 use self::job::Jobs;
 use self::wait::Waiters;
 use crate::node::Purpose;
@@ -52,11 +51,11 @@ pub(crate) struct Client {
     pub(crate) groups: PerGroup<Group>,
     pub(crate) healers: PerGroup<Healer>,
     waiters: PerGroup<Waiters>,
-    pub(crate) holds: Holds,
+    pub(crate) extender: Extender,
+    pub(crate) releaser: Releaser,
     pub(crate) acquirer: Acquirer,
     pub(crate) jobs: Jobs,
     pub(crate) renewer: Arc<Renewer>,
-    pub(crate) inspector: Inspector,
 }
 
 impl Client {
@@ -64,13 +63,18 @@ impl Client {
         let waiters =
             groups.map(|group| Waiters::new(|waiters| Proposer::new(Healer::new(group, waiters))));
         let healers = waiters.map(|waiters| Arc::clone(&waiters.proposer.healer));
-        let holds = Holds::new(&waiters);
-        let acquirer = Acquirer::new(waiters.clone(), holds.clone());
+        let resolver = Resolver::new(&waiters);
+        let (extender, releaser) = (Extender::new(resolver.clone()), Releaser::new(resolver));
+        let acquirer = Acquirer::new(waiters.clone(), releaser.clone());
         let jobs = Jobs::new(groups.clone(), acquirer.clone());
-        let renewer =
-            Renewer::new(Arc::clone(groups.first()), acquirer.clone(), holds.clone(), jobs.clone());
-        let inspector = Inspector::new(groups.clone(), holds.clone());
-        Arc::new(Self { groups, healers, waiters, holds, acquirer, jobs, renewer, inspector })
+        let renewer = Renewer::new(
+            Arc::clone(groups.first()),
+            acquirer.clone(),
+            extender.clone(),
+            releaser.clone(),
+            jobs.clone(),
+        );
+        Arc::new(Self { groups, healers, waiters, extender, releaser, acquirer, jobs, renewer })
     }
 
     /// The first group. It serves for what all groups share: the settings, the clock and the names.

@@ -17,7 +17,7 @@ use std::collections::HashSet;
 use self::reported::Reported;
 pub use self::tentative::Tentative;
 use super::group::{Group, PerGroup};
-use super::hold::Holds;
+use super::hold::Releaser;
 use super::spec::CallState;
 use super::wait::Waiters;
 use crate::client::attempt::Acquired;
@@ -33,12 +33,12 @@ use crate::protocol::want::Want;
 pub(crate) struct Acquirer {
     waiters: PerGroup<Waiters>,
     /// A conversion ends the lock that it replaces.
-    holds: Holds,
+    releaser: Releaser,
 }
 
 impl Acquirer {
-    pub(crate) const fn new(waiters: PerGroup<Waiters>, holds: Holds) -> Self {
-        Self { waiters, holds }
+    pub(crate) const fn new(waiters: PerGroup<Waiters>, releaser: Releaser) -> Self {
+        Self { waiters, releaser }
     }
 
     /// For what all groups share: the settings, the clock and the names.

@@ -133,8 +133,8 @@ impl Attempt {
             Outcome::Adoptable(granted) => Tried::Acquired(Acquired::adoptable(request, granted)),
             Outcome::Failed(missed) => {
                 let (healer, key) = (request.healer(), &request.goal.key);
-                if let Some(missed) = missed.filter(|_| healer.searches.begin(key, now)) {
-                    Box::pin(healer.pass_on_releases(key, &missed)).await;
+                if let Some(missed) = missed.filter(|_| healer.missed.begin_search(key, now)) {
+                    Box::pin(healer.missed.pass_on(key, &missed)).await;
                 }
                 Tried::Failed
             }

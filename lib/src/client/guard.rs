@@ -20,18 +20,13 @@ use std::time::Duration;
 pub use self::convert::UpgradeError;
 pub use self::held::{Held, LossCause};
 use self::holding::Holding;
-use self::owners::Owners;
+pub(crate) use self::renewal::Renewer;
 use self::run::Run;
 pub use self::with_lock::Outcome;
-use super::acquire::Acquirer;
-use super::group::Group;
-use super::hold::Holds;
-use super::job::Jobs;
 use super::spec::{CallState, Locks, Spec};
 use crate::config::QueuePlace;
 use crate::error::Error;
 use crate::observe::lock_events::Stopwatch;
-use crate::runtime::alarms::Alarms;
 
 /// A held lock that is renewed in the background until it is released or dropped.
 ///
@@ -79,6 +74,60 @@ pub struct Guard {
 }
 
 impl Guard {
+    /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
+    /// owner id.
+    pub(crate) fn acquire(
+        renewer: &Arc<Renewer>,
+        locks: Locks,
+        spec: Box<Spec>,
+    ) -> impl Future<Output = Result<Self, Error>> {
+        Self::acquire_in(renewer, locks, spec, None)
+    }
+
+    /// Like [`Self::acquire`], in the place that an earlier request has kept.
+    pub(crate) async fn acquire_in(
+        renewer: &Arc<Renewer>,
+        locks: Locks,
+        mut spec: Box<Spec>,
+        place: Option<QueuePlace>,
+    ) -> Result<Self, Error> {
+        let mut tenure = renewer.prepare_guard(&mut spec)?;
+        let (on_event, name) = (renewer.group.on_event.as_ref(), locks.names().first());
+        let stopwatch = on_event
+            .zip(name)
+            .map(|(it, name)| Box::new(Stopwatch::start(it, &renewer.group.clock, name)));
+        let refused = |error: Error| {
+            if let Some(stopwatch) = &stopwatch {
+                stopwatch.refused(&error);
+            }
+            error
+        };
+        // The claim ends the guards with this owner id, which an invalid request must not do.
+        if spec.owner.is_some() {
+            renewer.acquirer.check(&locks, &spec).map_err(refused)?;
+        }
+        let claim = renewer.owners.claim(locks.names(), &spec);
+        let state = CallState { place, ..CallState::default() };
+        let run = spec.job.map(|job| Box::new(Run::new(job)));
+        let acquired = match spec.job {
+            Some(job) => Box::pin(renewer.jobs.start(locks, spec, job)).await,
+            None => renewer.acquirer.enter(locks, spec, state).await,
+        };
+        let grant = acquired.map_err(refused)?.take();
+        tenure.follow_default(renewer);
+        let (hold, first) = Holding::begin(renewer, grant, tenure);
+        if !claim.grant(&hold, &first.grant) {
+            hold.leave_to_successor();
+            return Err(refused(Error::Lost));
+        }
+        let mut guard =
+            Self { hold, held: first, may_upgrade: tenure.is_upgradable, stopwatch, run };
+        if let Some(stopwatch) = &mut guard.stopwatch {
+            stopwatch.acquired(guard.held.token());
+        }
+        Ok(guard)
+    }
+
     /// The held lock, for tasks that need it.
     pub fn held(&self) -> Held {
         self.held.clone()
@@ -132,82 +181,5 @@ impl Drop for Guard {
         self.end_hold();
         self.hold.abandon();
         self.hold.renewer.owners.remove(&self.hold, &self.held.grant);
-    }
-}
-
-/// Gives out the guards of one client, and renews their locks.
-pub(crate) struct Renewer {
-    /// The first group, for the settings and the clock.
-    pub(crate) group: Arc<Group>,
-    acquirer: Acquirer,
-    holds: Holds,
-    jobs: Jobs,
-    alarms: Arc<Alarms>,
-    owners: Owners,
-}
-
-impl Renewer {
-    pub(crate) fn new(
-        group: Arc<Group>,
-        acquirer: Acquirer,
-        holds: Holds,
-        jobs: Jobs,
-    ) -> Arc<Self> {
-        let alarms = Alarms::new(&group.clock, &group.background);
-        Arc::new(Self { group, acquirer, holds, jobs, alarms, owners: Owners::default() })
-    }
-
-    /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
-    /// owner id.
-    pub(crate) fn acquire_guard(
-        self: &Arc<Self>,
-        locks: Locks,
-        spec: Box<Spec>,
-    ) -> impl Future<Output = Result<Guard, Error>> {
-        self.acquire_guard_in(locks, spec, None)
-    }
-
-    /// Like [`Self::acquire_guard`], in the place that an earlier request has kept.
-    pub(crate) async fn acquire_guard_in(
-        self: &Arc<Self>,
-        locks: Locks,
-        mut spec: Box<Spec>,
-        place: Option<QueuePlace>,
-    ) -> Result<Guard, Error> {
-        let mut tenure = self.prepare_guard(&mut spec)?;
-        let (on_event, name) = (self.group.on_event.as_ref(), locks.names().first());
-        let stopwatch = on_event
-            .zip(name)
-            .map(|(it, name)| Box::new(Stopwatch::start(it, &self.group.clock, name)));
-        let refused = |error: Error| {
-            if let Some(stopwatch) = &stopwatch {
-                stopwatch.refused(&error);
-            }
-            error
-        };
-        // The claim ends the guards with this owner id, which an invalid request must not do.
-        if spec.owner.is_some() {
-            self.acquirer.check(&locks, &spec).map_err(refused)?;
-        }
-        let claim = self.owners.claim(locks.names(), &spec);
-        let state = CallState { place, ..CallState::default() };
-        let run = spec.job.map(|job| Box::new(Run::new(job)));
-        let acquired = match spec.job {
-            Some(job) => Box::pin(self.jobs.start(locks, spec, job)).await,
-            None => self.acquirer.enter(locks, spec, state).await,
-        };
-        let grant = acquired.map_err(refused)?.take();
-        tenure.follow_default(self);
-        let (hold, first) = Holding::begin(self, grant, tenure);
-        if !claim.grant(&hold, &first.grant) {
-            hold.leave_to_successor();
-            return Err(refused(Error::Lost));
-        }
-        let mut guard =
-            Guard { hold, held: first, may_upgrade: tenure.is_upgradable, stopwatch, run };
-        if let Some(stopwatch) = &mut guard.stopwatch {
-            stopwatch.acquired(guard.held.token());
-        }
-        Ok(guard)
     }
 }

@@ -2,7 +2,7 @@
 //! deletes the values of owners that are gone.
 //!
 //! This work outlives the request that has caused it. Only undos and releases also outlive the client.
-//! All that can't be done at once is a [`Chore`] in one table, and one task does these (`heal/agenda.rs`).
+//! Each job has its own type. All that can't be done at once is a [`Chore`] in one table, and one task does these (`heal/agenda.rs`).
 
 mod agenda;
 pub(crate) mod cleanup;
@@ -19,7 +19,7 @@ use self::agenda::Agenda;
 use self::cleanup::{Cleanup, CleanupQueue};
 use self::copies::Copies;
 use self::leftovers::Leftovers;
-use self::missed::Searches;
+use self::missed::MissedReleases;
 use self::overdue::Overdue;
 use self::sweep::Sweep;
 use super::group::Group;
@@ -33,11 +33,11 @@ use crate::protocol::quorum::replies::Replies;
 /// The repairs on one group of nodes.
 pub(crate) struct Healer {
     pub(crate) group: Arc<Group>,
-    pub(crate) cleanup: Cleanup,
-    pub(crate) copies: Copies,
-    leftovers: Leftovers,
-    overdue: Overdue,
-    pub(crate) searches: Searches,
+    pub(crate) cleanup: Arc<Cleanup>,
+    pub(crate) overdue: Overdue,
+    pub(crate) copies: Arc<Copies>,
+    pub(crate) leftovers: Arc<Leftovers>,
+    pub(crate) missed: MissedReleases,
     listener: Weak<dyn ReleaseListener>,
     agenda: Arc<Agenda>,
 }
@@ -70,19 +70,21 @@ impl Chore {
             Self::Repeat(queue) => return Some((queue.repeat().await?, Self::Repeat(queue))),
             Self::Copy => copies::run(healer).await,
             Self::CheckOverdue => {
-                return Some((healer.upgrade()?.check_overdue()?, Self::CheckOverdue));
+                return Some((healer.upgrade()?.overdue.check()?, Self::CheckOverdue));
             }
             Self::Search(leftover, mut awaited) => {
                 let back_off = leftovers::search(healer, &leftover, &mut awaited).await?;
                 return Some((back_off, Self::Search(leftover, awaited)));
             }
             Self::Suspect(leftover) => {
-                healer.upgrade()?.delete_leftover(leftover, Suspicion::Unexplained);
+                healer.upgrade()?.leftovers.delete(leftover, Suspicion::Unexplained);
             }
             Self::Forward(release) => healer.upgrade()?.cleanup.send_to_all(&release),
-            Self::PassOn(lock, missed) => healer.upgrade()?.pass_on_releases(&lock, &missed).await,
+            Self::PassOn(lock, missed) => healer.upgrade()?.missed.pass_on(&lock, &missed).await,
             Self::Sweep(mut sweep) => {
-                return Some((healer.upgrade()?.sweep_on(&mut sweep).await?, Self::Sweep(sweep)));
+                let healer = healer.upgrade()?;
+                let back_off = sweep.advance(&healer.group, &healer.leftovers).await?;
+                return Some((back_off, Self::Sweep(sweep)));
             }
         }
         None
@@ -99,29 +101,39 @@ impl Healer {
     pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
         Arc::new_cyclic(|healer| {
             let agenda = Agenda::new(group.environment(), healer);
+            let cleanup =
+                Arc::new(Cleanup::new(&group.nodes, group.environment(), healer, &agenda));
+            let leftovers = Arc::new(Leftovers::new(group, &cleanup, &agenda));
             Self {
                 group: Arc::clone(group),
-                cleanup: Cleanup::new(&group.nodes, group.environment(), healer, &agenda),
-                copies: Copies::default(),
-                leftovers: Leftovers::default(),
-                overdue: Overdue::default(),
-                searches: Searches::default(),
+                overdue: Overdue::new(group, &agenda),
+                copies: Arc::new(Copies::new(group, &cleanup, &leftovers, &agenda)),
+                missed: MissedReleases::new(group, &cleanup, &agenda),
+                cleanup,
+                leftovers,
                 listener,
                 agenda,
             }
         })
     }
 
-    /// Sends a cutoff to all nodes. Returns their replies if a quorum has confirmed it, so that no round up to it can
-    /// win any more. Only then may a stale value or a leftover be deleted.
-    async fn confirm_cutoff(&self, cut_off: &Op) -> Option<Replies> {
-        let (outcome, replies) =
-            self.group.ask_until(cut_off, |all| Counts::of(all.counted()).extend()).await;
-        (outcome == Some(HoldOutcome::Done)).then_some(replies)
+    /// Begins a sweep of the locks whose keys begin with `prefix`.
+    pub(crate) fn sweep(&self, prefix: &str) {
+        if let Some(sweep) = Sweep::new(&self.group, prefix) {
+            self.agenda.add(Duration::ZERO, Chore::Sweep(sweep));
+        }
     }
 
     /// Whether a copy or an urgent search is in its first tries, which the end of a program waits for.
     pub(crate) fn is_busy(&self) -> bool {
         self.copies.is_busy() || self.leftovers.is_busy()
     }
+}
+
+/// Sends a cutoff to all nodes. Returns their replies if a quorum has confirmed it, so that no round up to it can
+/// win any more. Only then may a stale value or a leftover be deleted.
+async fn confirm_cutoff(group: &Group, cut_off: &Op) -> Option<Replies> {
+    let (outcome, replies) =
+        group.ask_until(cut_off, |all| Counts::of(all.counted()).extend()).await;
+    (outcome == Some(HoldOutcome::Done)).then_some(replies)
 }

@@ -9,23 +9,13 @@ pub(crate) mod status;
 pub(crate) mod survey;
 
 use super::group::{Group, PerGroup};
-use super::hold::Holds;
 use crate::names::{InvalidName, Resource};
 
-/// Reads locks for operators, and ends those that are stuck.
-pub(crate) struct Inspector {
-    groups: PerGroup<Group>,
-    holds: Holds,
-}
-
-impl Inspector {
-    pub(crate) const fn new(groups: PerGroup<Group>, holds: Holds) -> Self {
-        Self { groups, holds }
-    }
-
-    /// The group that has the lock with this name, and its key there.
-    fn find(&self, name: &Resource) -> Result<(&Group, Resource), InvalidName> {
-        let key = self.groups.first().namespace.key(name)?;
-        Ok((self.groups.of(&key), key))
-    }
+/// The group that has the lock with this name, and its key there.
+fn find<'a>(
+    groups: &'a PerGroup<Group>,
+    name: &Resource,
+) -> Result<(&'a Group, Resource), InvalidName> {
+    let key = groups.first().namespace.key(name)?;
+    Ok((groups.of(&key), key))
 }

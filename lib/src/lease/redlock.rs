@@ -22,6 +22,7 @@ use crate::client::Client;
 use crate::client::acquire::Tentative;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
+use crate::client::inspect::status::votes_on;
 use crate::client::spec::{CallState, Locks, Spec, Wait};
 use crate::clock::{Clock, Moment};
 use crate::config::{Caller, MIN_LEASE};
@@ -115,7 +116,7 @@ impl RedlockBackend {
                 Err(error) => return Err(error),
             }
             let asked = self.client.group().now();
-            let votes = self.client.inspector.votes_on(&resource).await?;
+            let votes = votes_on(&self.client.groups, &resource).await?;
             let answered = self.client.group().now();
             let votes = votes.iter().map(|(_, vote)| vote);
             match Obstacle::of(&votes, &id) {
@@ -195,7 +196,7 @@ impl Backend for RedlockBackend {
     }
 
     async fn renew(&self, grant: &Grant) -> Result<Option<Moment>, LeaseError> {
-        match self.client.holds.extend_to(grant.into(), NewLease::AtLeast(self.ttl())).await {
+        match self.client.extender.extend_to(grant.into(), NewLease::AtLeast(self.ttl())).await {
             Ok(extension) => Ok(Some(extension.valid_until())),
             Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(None),
             // A lost term is released at once, while its work may still run. So a revoked one lasts until it expires.
@@ -209,14 +210,14 @@ impl Backend for RedlockBackend {
 
     async fn release(&self, grant: &Grant) -> Result<(), LeaseError> {
         let lock = LockRef { is_reported: self.is_lost.load(Ordering::Relaxed), ..grant.into() };
-        match self.client.holds.release_with_age(lock, None).await {
+        match self.client.releaser.release_with_age(lock, None).await {
             Ok(_) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
             Err(error) => Err(lease_error(error)),
         }
     }
 
     fn abandon(&self, grant: &Grant) {
-        self.client.holds.release_in_background(grant);
+        self.client.releaser.release_in_background(grant);
     }
 
     fn report_loss(&self, reason: LossReason, held: Duration) {

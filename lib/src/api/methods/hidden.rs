@@ -12,8 +12,8 @@ use crate::client::grant::lock_ref::LockRef;
 use crate::client::guard::Guard;
 use crate::client::hold::Released;
 use crate::client::inspect::pause::Pause;
-use crate::client::inspect::presence::Presence;
-use crate::client::inspect::revoke::Revocation;
+use crate::client::inspect::presence::{Presence, presence_of};
+use crate::client::inspect::revoke::{Revocation, revoke_names};
 use crate::client::job::End;
 use crate::client::spec::{CallState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
@@ -57,7 +57,7 @@ impl Redlock {
         place: Option<QueuePlace>,
     ) -> impl Future<Output = Result<Guard, Error>> {
         match self.checked(spec) {
-            Ok(spec) => Either::Left(self.client.renewer.acquire_guard_in(locks, spec, place)),
+            Ok(spec) => Either::Left(Guard::acquire_in(&self.client.renewer, locks, spec, place)),
             Err(error) => Either::Right(ready(Err(error))),
         }
     }
@@ -98,7 +98,7 @@ impl Redlock {
 
     /// Releases a lock whose grant the caller will never see. It does not stay for its minimum hold.
     pub(crate) fn release_in_background(&self, grant: &Grant) {
-        self.client.holds.release_in_background(grant);
+        self.client.releaser.release_in_background(grant);
     }
 
     pub(super) fn checked(&self, spec: Spec) -> Result<Box<Spec>, Error> {
@@ -112,7 +112,7 @@ impl Redlock {
         held: LockRef,
     ) -> Result<(Released, Option<Step>), Error> {
         self.client
-            .holds
+            .releaser
             .release_with_age(held, None)
             .await
             .map(|ended| (ended.released(), ended.rest))
@@ -125,13 +125,13 @@ impl Redlock {
         second: Option<&Resource>,
         acquisition: Option<Acquisition>,
     ) -> Result<Revocation, Error> {
-        self.client.inspector.revoke_names(name, second, acquisition).await
+        revoke_names(&self.client.groups, &self.client.releaser, name, second, acquisition).await
     }
 
     /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This is
     /// for the proxy.
     pub(crate) async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
-        self.client.inspector.presence_of(held, is_thorough).await
+        presence_of(&self.client.groups, held, is_thorough).await
     }
 
     /// The pause, if there is one. This is for the proxy.

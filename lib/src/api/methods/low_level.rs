@@ -224,7 +224,7 @@ impl Redlock {
         held: impl Into<LockRef>,
         lease: Duration,
     ) -> Result<Extension, Error> {
-        self.client.holds.extend_to(held.into(), NewLease::AtLeast(lease)).await
+        self.client.extender.extend_to(held.into(), NewLease::AtLeast(lease)).await
     }
 
     /// Adds `by` to the remaining lease. If the sum exceeds the cluster's maximum lease, the error is
@@ -237,7 +237,7 @@ impl Redlock {
         held: impl Into<LockRef>,
         by: Duration,
     ) -> Result<Extension, Error> {
-        self.client.holds.extend_to(held.into(), NewLease::LongerBy(by)).await
+        self.client.extender.extend_to(held.into(), NewLease::LongerBy(by)).await
     }
 
     /// Releases the lock of a grant, or the lock with this name and owner id.
@@ -252,7 +252,7 @@ impl Redlock {
     /// The grant and its clones are no longer valid as soon as the release is sent, even if it fails: another
     /// client may have acquired the lock.
     pub async fn release(&self, held: impl Into<LockRef>) -> Result<Released, Error> {
-        self.client.holds.release_with_age(held.into(), None).await.map(|ended| ended.released())
+        self.client.releaser.release_with_age(held.into(), None).await.map(|ended| ended.released())
     }
 
     /// How often a lock with this remaining validity must be extended, if a single node has a shorter pause than that, as

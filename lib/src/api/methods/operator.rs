@@ -2,10 +2,10 @@
 
 use super::name_of;
 use crate::api::Redlock;
-use crate::client::inspect::force::Occupants;
-use crate::client::inspect::list::LockPage;
-use crate::client::inspect::revoke::Revocation;
-use crate::client::inspect::status::LockStatus;
+use crate::client::inspect::force::{Occupants, occupants_of, release_by_force};
+use crate::client::inspect::list::{LockPage, page};
+use crate::client::inspect::revoke::{Revocation, revoke_names};
+use crate::client::inspect::status::{LockStatus, count_tickets, status_of, votes_on};
 use crate::error::Error;
 use crate::names::{NodeId, Resource};
 use crate::protocol::inspect::survey::Acquisition;
@@ -39,7 +39,7 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = name_of(resource)?;
-        self.client.group().repeat(|| Box::pin(self.client.inspector.status_of(name.clone()))).await
+        self.client.group().repeat(|| Box::pin(status_of(&self.client.groups, name.clone()))).await
     }
 
     /// Returns a page of the held locks whose names begin with `prefix`. For the next page, pass the same prefix and
@@ -65,7 +65,7 @@ impl Redlock {
     /// # }
     /// ```
     pub async fn list(&self, prefix: &str, cursor: Option<&str>) -> Result<LockPage, Error> {
-        self.client.inspector.page(prefix, cursor, false).await
+        page(&self.client.groups, prefix, cursor, false).await
     }
 
     /// Like [`Redlock::list`], with the [leftovers](crate::operator::Leftover) of each lock. Names that have only these are listed, too,
@@ -75,7 +75,7 @@ impl Redlock {
         prefix: &str,
         cursor: Option<&str>,
     ) -> Result<LockPage, Error> {
-        self.client.inspector.page(prefix, cursor, true).await
+        page(&self.client.groups, prefix, cursor, true).await
     }
 
     /// The number of requests that wait for the lock with [`fifo`](crate::AcquireOptions::fifo). It includes
@@ -87,7 +87,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.client.inspector.count_tickets(&name_of(resource)?).await
+        count_tickets(&self.client.groups, &name_of(resource)?).await
     }
 
     /// Asks each node for the holder of the lock. Changes nothing.
@@ -97,7 +97,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.client.inspector.votes_on(&name_of(resource)?).await
+        votes_on(&self.client.groups, &name_of(resource)?).await
     }
 
     /// Revokes a lock whose holder is stuck: its extensions and repeated acquires fail with [`Error::Revoked`]. The lock
@@ -132,7 +132,14 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.client.inspector.revoke_names(&name_of(resource)?, None, acquisition).await
+        revoke_names(
+            &self.client.groups,
+            &self.client.releaser,
+            &name_of(resource)?,
+            None,
+            acquisition,
+        )
+        .await
     }
 
     /// Returns what [`Redlock::force_release`] would end, and changes nothing. Fails with [`Error::NotHeld`] if the
@@ -141,7 +148,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.client.inspector.occupants_of(&name_of(resource)?).await
+        occupants_of(&self.client.groups, &name_of(resource)?).await
     }
 
     /// Frees a name at once, whatever is on it: a lock, a minimum hold, readers, permits, placeholders or
@@ -174,6 +181,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        self.client.inspector.release_by_force(&name_of(resource)?, latest).await
+        release_by_force(&self.client.groups, &self.client.releaser, &name_of(resource)?, latest)
+            .await
     }
 }

@@ -101,7 +101,7 @@ impl Handle {
     }
 
     async fn lock_within(&self, want: Want, max_wait: Duration) -> Result<Guard, Error> {
-        let locking = self.renewer.acquire_guard(self.locks()?, self.spec(want, max_wait)?);
+        let locking = Guard::acquire(&self.renewer, self.locks()?, self.spec(want, max_wait)?);
         locking.await
     }
 

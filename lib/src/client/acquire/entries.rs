@@ -2,8 +2,6 @@
 //!
 //! Each holder has an entry on the nodes (`protocol/shared.rs`), and a writer is a plain lock.
 
-use std::sync::Arc;
-
 use super::Acquirer;
 use super::tentative::Tentative;
 use crate::client::attempt::request::Names;
@@ -20,7 +18,6 @@ impl Acquirer {
         spec: Box<Spec>,
         state: CallState,
     ) -> Result<Tentative, Error> {
-        let keeper = self.holds.keeper(&names.1);
         let (key, want) = (names.1.clone(), spec.want);
         let downgrade = match want {
             Want::Downgrade { follows } => spec.owner.clone().zip(follows),
@@ -28,18 +25,19 @@ impl Acquirer {
         };
         let acquired = match (self.acquire_key(names, spec, state).await, downgrade) {
             (Err(error @ Error::NotHeld { .. }), Some((owner, step))) => {
-                return Err(keeper
+                return Err(self
+                    .releaser
                     .error_of_downgrade(&LockRef::by_key(key, owner), step, error)
                     .await);
             }
             (acquired, _) => acquired?,
         };
-        let keeper = Arc::clone(keeper);
+        let releaser = self.releaser.clone();
         Ok(Tentative::from(acquired).then(move |grant| match want {
-            Want::Upgrade { replaces_reader: true, .. } => keeper.replace_reader(grant),
+            Want::Upgrade { replaces_reader: true, .. } => releaser.replace_reader(grant),
             Want::Downgrade { follows } => {
                 let up_to = follows.map_or(grant.number, |step| step.min(grant.number));
-                keeper.release_exclusive(&grant.whole(), Some(up_to));
+                releaser.release_exclusive(&grant.whole(), Some(up_to));
             }
             _ => {}
         }))

@@ -110,7 +110,7 @@ impl Host<Acquire> for AttemptHost {
 
     fn read<'a>(&'a self, votes: &'a mut VoteCount) -> BoxFuture<'a, ()> {
         Box::pin(
-            self.request.healer().pass_on_own_release(self.request.goal.hold(), votes.replies()),
+            self.request.healer().missed.pass_on_own(self.request.goal.hold(), votes.replies()),
         )
     }
 
@@ -133,12 +133,12 @@ impl Host<Acquire> for AttemptHost {
             }
             Effect::CopyLater { lock, node, vote } => {
                 let lock = HeldLock::new(goal.hold(), host.validity.get().cloned(), lock);
-                healer.copy_later(lock, Gap::after(node, &vote));
+                healer.copies.copy_later(lock, Gap::after(node, &vote));
             }
             Effect::NoteGuard(vote) => group.maintenance.note(&vote),
             Effect::CheckNodes => group.maintenance_due.notify_one(),
             Effect::FindLeftover => {
-                healer.delete_leftover(SuspectedLeftover::of(goal.hold()), Suspicion::Unexplained);
+                healer.leftovers.delete(SuspectedLeftover::of(goal.hold()), Suspicion::Unexplained);
             }
             Effect::Counted(round) => host.note_round(&round, group.now()),
             Effect::Fail { reason, votes, proposed, took } => {

@@ -162,7 +162,7 @@ impl Guard {
         if takes_over {
             reader.grant.expire();
         } else {
-            hold.renewer.holds.release_in_background(&reader.grant);
+            hold.renewer.releaser.release_in_background(&reader.grant);
         }
         self.held = converted?;
         Ok(())

@@ -24,9 +24,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Renewer;
 use super::held::{Held, Loss, Signal};
-use super::renewal::Renewals;
+use super::renewal::{Renewals, Renewer};
 use super::tenure::Tenure;
 use super::time_limit::SharedLimit;
 use crate::client::grant::Grant;
@@ -299,19 +298,19 @@ impl Holding {
             State::Held(term) if self.needs_release(&term) => {
                 let (lock, age) = (term.grant.with_minimum(), self.age(term.since));
                 let lock = lock.min_hold(kept.unwrap_or_default());
-                self.renewer.holds.release_with_age(lock, Some(age)).await.map(drop)
+                self.renewer.releaser.release_with_age(lock, Some(age)).await.map(drop)
             }
             State::Held(term) => {
                 self.report_released(&term, Some(HoldOutcome::Done));
                 if self.must_stay(&term) {
-                    let check = RevocationCheck::of(&self.renewer.holds, &term.grant);
+                    let check = RevocationCheck::of(&self.renewer.releaser, &term.grant);
                     Box::pin(check.release_if_revoked()).await;
                 }
                 Ok(())
             }
             State::Revoked(term) => {
                 // If this fails, it is repeated in the background.
-                let _ = self.renewer.holds.release_with_age((&*term.grant).into(), None).await;
+                let _ = self.renewer.releaser.release_with_age((&*term.grant).into(), None).await;
                 Err(Error::Lost)
             }
             state => {
@@ -331,7 +330,7 @@ impl Holding {
         match self.end() {
             State::Held(term) => {
                 self.report_released(&term, None);
-                self.renewer.holds.release_in_background(&term.grant);
+                self.renewer.releaser.release_in_background(&term.grant);
             }
             last => self.clean_up(last),
         }
@@ -421,12 +420,12 @@ impl Holding {
                     self.finish_in_background(&term);
                 }
             }
-            State::Revoked(term) => self.renewer.holds.release_in_background(&term.grant),
+            State::Revoked(term) => self.renewer.releaser.release_in_background(&term.grant),
             State::Converting(term) if self.signal.is_revoked() || !self.is_within_minimum() => {
                 let whole = term.grant.whole();
-                let keeper = self.renewer.holds.keeper(&whole.resource);
-                keeper.release_exclusive(&whole, None);
-                keeper.release_in_background(&whole.entry(Access::Read));
+                let releaser = &self.renewer.releaser;
+                releaser.release_exclusive(&whole, None);
+                releaser.release_key_in_background(&whole.entry(Access::Read));
             }
             State::Converting(term) => self.finish_in_background(&term),
             State::Ended => {}
@@ -436,9 +435,9 @@ impl Holding {
     /// Releases the lock of a term. It stays for its minimum hold, unless it is revoked.
     fn finish_in_background(&self, term: &Term) {
         if self.must_stay(term) {
-            drop(RevocationCheck::of(&self.renewer.holds, &term.grant));
+            drop(RevocationCheck::of(&self.renewer.releaser, &term.grant));
         } else {
-            self.renewer.holds.finish_in_background(&term.grant);
+            self.renewer.releaser.finish_in_background(&term.grant);
         }
     }
 
@@ -446,9 +445,7 @@ impl Holding {
     /// for its minimum hold, and this term is no longer valid.
     fn needs_release(&self, term: &Term) -> bool {
         let grant = &term.grant;
-        if grant.next_tokens.is_some()
-            && self.renewer.holds.keeper(&grant.key).pass_on_locally(grant)
-        {
+        if grant.next_tokens.is_some() && self.renewer.releaser.pass_on_locally(grant) {
             return false;
         }
         let must_stay = self.must_stay(term);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::Renewer;
+use super::renewal::Renewer;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::clock::Moment;
@@ -29,7 +29,7 @@ impl Sleeper for LastRelease {
         for held in LockRef::from(&self.grant).take_apart() {
             held.end(0);
         }
-        self.renewer.holds.release_in_background(&self.grant);
+        self.renewer.releaser.release_in_background(&self.grant);
     }
 
     fn expire(self: Arc<Self>, _: Moment) -> Option<Moment> {

@@ -2,27 +2,69 @@
 //!
 //! If the future is dropped during an extension, nodes may still execute that. The release of the grant covers it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Renewer;
 use super::held::Loss;
+use super::owners::Owners;
 use super::tenure::Tenure;
 use super::time_limit::SharedLimit;
+use crate::client::acquire::Acquirer;
 use crate::client::grant::Grant;
-use crate::client::hold::Extension;
+use crate::client::group::Group;
+use crate::client::hold::{Extender, Extension, Releaser};
+use crate::client::job::Jobs;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::protocol::hold::schedule::Pace;
 use crate::protocol::hold::time_limit::{Limit, TimeLimit};
 use crate::protocol::op::NewLease;
 use crate::protocol::validity::LossReason;
+use crate::runtime::alarms::Alarms;
 use crate::runtime::renewal::{Renewal, RenewalAction, Renewed};
 
 /// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
 const GRID: Duration = Duration::from_millis(100);
+
+/// Renews the locks of one client's guards, and has the parts of the client that all of them use.
+pub(crate) struct Renewer {
+    /// The first group, for the settings and the clock.
+    pub(crate) group: Arc<Group>,
+    pub(super) acquirer: Acquirer,
+    extender: Extender,
+    pub(super) releaser: Releaser,
+    pub(super) jobs: Jobs,
+    pub(super) alarms: Arc<Alarms>,
+    pub(super) owners: Owners,
+}
+
+impl Renewer {
+    pub(crate) fn new(
+        group: Arc<Group>,
+        acquirer: Acquirer,
+        extender: Extender,
+        releaser: Releaser,
+        jobs: Jobs,
+    ) -> Arc<Self> {
+        let alarms = Alarms::new(&group.clock, &group.background);
+        Arc::new(Self {
+            group,
+            acquirer,
+            extender,
+            releaser,
+            jobs,
+            alarms,
+            owners: Owners::default(),
+        })
+    }
+
+    async fn renew(&self, grant: &Grant, lease: Duration) -> Result<Extension, Error> {
+        self.extender.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await
+    }
+}
 
 /// The renewals of a guard's grant.
 pub(super) struct Renewals {
@@ -178,12 +220,6 @@ impl Renewals {
 
     fn limited(&self, until: Moment, now: Moment) -> Moment {
         self.limit.map_or(until, |last| until.min(last.max(now + self.lease)))
-    }
-}
-
-impl Renewer {
-    async fn renew(&self, grant: &Grant, lease: Duration) -> Result<Extension, Error> {
-        self.holds.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await
     }
 }
 

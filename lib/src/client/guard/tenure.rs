@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Renewer;
+use super::renewal::Renewer;
 use crate::client::spec::{Minimum, Spec};
 use crate::config::MIN_LEASE;
 use crate::error::ConfigError;

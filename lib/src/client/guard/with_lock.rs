@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Held, Renewer};
+use super::renewal::Renewer;
+use super::{Guard, Held};
 use crate::client::spec::{Locks, Spec};
 use crate::error::Error;
 
@@ -27,7 +28,7 @@ impl Renewer {
         spec: Box<Spec>,
         work: impl AsyncFnOnce(Held) -> T,
     ) -> Result<Outcome<T>, Error> {
-        let guard = self.acquire_guard(locks, spec.for_section()).await?;
+        let guard = Guard::acquire(self, locks, spec.for_section()).await?;
         let value = work(guard.held()).await;
         let valid_to_the_end = guard.is_valid();
         let release = guard.release().await;

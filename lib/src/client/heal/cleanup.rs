@@ -407,7 +407,7 @@ impl CleanupQueue {
                 healer.cleanup.send_to_all(&again);
             }
             if let Some(leftover) = SuspectedLeftover::of_end(&pending.op).filter(|_| is_doubtful) {
-                healer.delete_leftover(leftover, Suspicion::after(vote));
+                healer.leftovers.delete(leftover, Suspicion::after(vote));
             }
         }
         self.environment.event(&Event::CleanedUp {

@@ -24,9 +24,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::table::{CopyAction, CopyTable, Sent};
-use super::cleanup::RETRY_FOR;
+use super::agenda::Agenda;
+use super::cleanup::{Cleanup, RETRY_FOR};
+use super::leftovers::Leftovers;
 use super::{Chore, Healer};
 use crate::client::grant::validity::Validity;
+use crate::client::group::Group;
 use crate::client::group::broadcast::Broadcast;
 use crate::clock::Moment;
 use crate::names::{OwnerId, Resource};
@@ -117,8 +120,11 @@ impl Gap {
 }
 
 /// The locks of one client that some nodes lack.
-#[derive(Default)]
 pub(crate) struct Copies {
+    group: Arc<Group>,
+    cleanup: Arc<Cleanup>,
+    leftovers: Arc<Leftovers>,
+    agenda: Arc<Agenda>,
     table: Mutex<CopyTable>,
     /// Copies of earlier owners whose entries were replaced before their check.
     unchecked: Mutex<Vec<(HeldLock, Sent)>>,
@@ -128,6 +134,24 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
+    pub(super) fn new(
+        group: &Arc<Group>,
+        cleanup: &Arc<Cleanup>,
+        leftovers: &Arc<Leftovers>,
+        agenda: &Arc<Agenda>,
+    ) -> Self {
+        Self {
+            group: Arc::clone(group),
+            cleanup: Arc::clone(cleanup),
+            leftovers: Arc::clone(leftovers),
+            agenda: Arc::clone(agenda),
+            table: Mutex::default(),
+            unchecked: Mutex::default(),
+            undecided: Mutex::default(),
+            changed: Arc::default(),
+        }
+    }
+
     /// Ends the copying of a lock, since it is released. If the release names a `step`, a later one is still copied.
     pub(crate) fn cancel(&self, hold: Hold<'_>, step: Option<u64>) {
         let mut table = self.table.lock();
@@ -140,25 +164,23 @@ impl Copies {
     pub(crate) fn is_busy(&self) -> bool {
         self.table.lock().is_busy()
     }
-}
 
-impl Healer {
     /// Copies the lock to a node soon.
-    pub(crate) fn copy_later(self: &Arc<Self>, lock: HeldLock, gap: Gap) {
+    pub(crate) fn copy_later(&self, lock: HeldLock, gap: Gap) {
         let (now, is_up) = (self.group.clock.now(), self.takes_copies(gap.node));
-        let mut table = self.copies.table.lock();
+        let mut table = self.table.lock();
         if table.is_outdated(&lock) {
             return;
         }
         let displaced = table.displaced(&lock);
         let is_sooner = table.add(lock, gap, is_up, now) || displaced.is_some();
         let has_chore = std::mem::replace(&mut table.has_chore, true);
-        self.copies.unchecked.lock().extend(displaced);
+        self.unchecked.lock().extend(displaced);
         drop(table);
         if !has_chore {
             self.agenda.add(Duration::ZERO, Chore::Copy);
         } else if is_sooner {
-            self.copies.changed.notify_one();
+            self.changed.notify_one();
         }
     }
 
@@ -166,18 +188,18 @@ impl Healer {
     pub(crate) fn send_copy(self: &Arc<Self>, lock: &HeldLock, node: usize, number: u64) {
         let now = self.group.clock.now();
         let Some(op) = lock.copy(number, now) else { return };
-        self.copies.table.lock().sending(lock, node, number, now);
-        let (healer, copied) = (Arc::downgrade(self), lock.clone());
+        self.table.lock().sending(lock, node, number, now);
+        let (weak, copied) = (Arc::downgrade(self), lock.clone());
         let not_after = now + self.group.settings.node_timeout.min(lock.remaining(now));
         let broadcast = Broadcast::with_late(not_after, move |node, reply| {
-            if let Some(healer) = healer.upgrade() {
-                healer.copies.table.lock().replied(copied.hold(), node, &reply.vote);
+            if let Some(copies) = weak.upgrade() {
+                copies.table.lock().replied(copied.hold(), node, &reply.vote);
             }
         });
         broadcast.send_to(&*self.group.nodes[node], node, op);
     }
 
-    async fn take_step(self: Arc<Self>, step: CopyAction) {
+    async fn take_step(self: &Arc<Self>, step: CopyAction) {
         match step {
             CopyAction::Copy { lock, refused_by, blocked } => {
                 if let Some(node) = refused_by
@@ -220,11 +242,11 @@ impl Healer {
             is_held == Some(false) || has_ended(replies.votes(), &lock.owner, lock.nodes);
         if is_doubtful && replies.votes().flatten().any(has_lock) {
             is_held = self.is_held_on_voters(lock, &replies).await.or(is_held.filter(|it| *it));
-            self.delete_leftover(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
+            self.leftovers.delete(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
         }
         let now = self.group.clock.now();
         let took = now.saturating_since(started);
-        let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
+        let lacking = self.table.lock().inspected(lock, is_held, took, now);
         // A copy would pin the value of a later request, which may still fail.
         let has_later =
             |node| replies.of(node).is_some_and(|it| is_later(&it.vote, &lock.owner, lock.number));
@@ -248,7 +270,7 @@ impl Healer {
     }
 
     /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.
-    async fn check_copies(self: &Arc<Self>, lock: HeldLock, sent: &Sent) {
+    async fn check_copies(&self, lock: HeldLock, sent: &Sent) {
         let inspect = async || {
             let replies = self.group.ask(&lock.hold().inspect()).await;
             let is_copy = |node| sent.nodes.contains(&node);
@@ -269,7 +291,7 @@ impl Healer {
         }
         let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner)).count();
         if left.is_empty() && (1..self.group.quorum()).contains(&own) {
-            self.delete_leftover(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
+            self.leftovers.delete(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
         }
         let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
         if own >= self.group.quorum() {
@@ -284,7 +306,7 @@ impl Healer {
             sent.repeats += 1;
             let again =
                 (self.group.clock.now() + REPEAT_AFTER, CopyAction::Check(lock.clone(), sent));
-            self.copies.undecided.lock().push_back(again);
+            self.undecided.lock().push_back(again);
         }
         // This leaves no tombstone: the lock may still be valid, if some nodes have lost it and others are silent.
         let release = lock.hold().release(sent.number, true, false);
@@ -307,7 +329,7 @@ pub(super) async fn run(weak: &Weak<Healer>) {
     let (mut swept, mut last_returns) = (Moment::default(), 0);
     while let Some(healer) = weak.upgrade() {
         let are_up: Vec<_> =
-            (0..healer.group.nodes.len()).map(|node| healer.takes_copies(node)).collect();
+            (0..healer.group.nodes.len()).map(|node| healer.copies.takes_copies(node)).collect();
         let (now, returns) =
             (healer.group.clock.now(), healer.group.maintenance.servers(Servers::returns));
         let time = {
@@ -341,7 +363,8 @@ pub(super) async fn run(weak: &Weak<Healer>) {
                         Some(undecided.pop_front()?.1)
                     })
             {
-                steps.push(Arc::clone(&healer).take_step(step));
+                let healer = Arc::clone(&healer);
+                steps.push(async move { healer.copies.take_step(step).await });
             }
             let next = table.next_due().filter(|_| steps.len() < MAX_INSPECTIONS);
             next.map_or(TICK, |at| at.saturating_since(now).min(TICK))

@@ -9,8 +9,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::cleanup::RETRY_FOR;
-use super::{Chore, Healer};
+use super::agenda::Agenda;
+use super::cleanup::{Cleanup, RETRY_FOR};
+use super::{Chore, Healer, confirm_cutoff};
+use crate::client::group::Group;
 use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
 use crate::protocol::hold::release::{slow_after, wait_for_release};
 use crate::protocol::op::Hold;
@@ -27,14 +29,11 @@ const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
 
 /// The leftovers that one client looks for. Each has a chore.
 pub(crate) struct Leftovers {
+    group: Arc<Group>,
+    cleanup: Arc<Cleanup>,
+    agenda: Arc<Agenda>,
     searches: Mutex<BTreeMap<SuspectedLeftover, Search>>,
     turns: Arc<Semaphore>,
-}
-
-impl Default for Leftovers {
-    fn default() -> Self {
-        Self { searches: Mutex::default(), turns: Arc::new(Semaphore::new(TRIES_AT_ONCE)) }
-    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -48,6 +47,16 @@ struct Search {
 }
 
 impl Leftovers {
+    pub(super) fn new(group: &Arc<Group>, cleanup: &Arc<Cleanup>, agenda: &Arc<Agenda>) -> Self {
+        Self {
+            group: Arc::clone(group),
+            cleanup: Arc::clone(cleanup),
+            agenda: Arc::clone(agenda),
+            searches: Mutex::default(),
+            turns: Arc::new(Semaphore::new(TRIES_AT_ONCE)),
+        }
+    }
+
     /// Where the search must wait for its turn. `None` if it is urgent.
     fn turns_for(&self, leftover: &SuspectedLeftover) -> Option<Arc<Semaphore>> {
         let is_urgent = self.searches.lock().get(leftover)?.is_urgent;
@@ -58,11 +67,9 @@ impl Leftovers {
     pub(crate) fn is_busy(&self) -> bool {
         self.searches.lock().values().any(|search| search.is_urgent)
     }
-}
 
-impl Healer {
     /// Looks for a leftover, and deletes it.
-    pub(crate) fn delete_leftover(&self, leftover: SuspectedLeftover, why: Suspicion) {
+    pub(crate) fn delete(&self, leftover: SuspectedLeftover, why: Suspicion) {
         let (newer, delay) = match why {
             Suspicion::Kept(number) => (number, Duration::ZERO),
             Suspicion::DeletedLate => (0, Duration::ZERO),
@@ -90,7 +97,7 @@ impl Healer {
         if self.group.nodes.len() < 3 || newer > now.plus(MOST_AHEAD).as_micros() {
             return;
         }
-        let mut all = self.leftovers.searches.lock();
+        let mut all = self.searches.lock();
         if let Some(search) = all.get_mut(&leftover) {
             let is_urgent = search.is_urgent || new.is_urgent;
             *search = Search { tries: 0, newer: search.newer.max(newer), is_urgent };
@@ -130,7 +137,7 @@ impl Healer {
         let started = self.group.clock.now();
         let Some(now) = self.group.tokens.lock().nodes_time(started) else { return false };
         let cutoff = cutoff_at(now, true).max(newer);
-        let Some(replies) = self.confirm_cutoff(&leftover.cut_off(cutoff)).await else {
+        let Some(replies) = confirm_cutoff(&self.group, &leftover.cut_off(cutoff)).await else {
             return false;
         };
         for (node, vote) in replies.counted().enumerate() {
@@ -159,7 +166,7 @@ pub(super) async fn search(
         search.newer
     };
     let newer = healer.leftovers.searches.lock().get_mut(leftover).map(begin)?;
-    let is_done = healer.try_to_delete(leftover, newer, awaited).await;
+    let is_done = healer.leftovers.try_to_delete(leftover, newer, awaited).await;
     let mut all = healer.leftovers.searches.lock();
     let search = all.get_mut(leftover)?;
     // After another doubt meanwhile, this is zero.

@@ -9,8 +9,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use super::cleanup::RETRY_FOR;
-use super::{Chore, Healer};
+use super::Chore;
+use super::agenda::Agenda;
+use super::cleanup::{Cleanup, RETRY_FOR};
+use crate::client::group::Group;
 use crate::clock::Moment;
 use crate::cluster::Peers;
 use crate::names::Resource;
@@ -26,14 +28,28 @@ use crate::protocol::vote::Vote;
 const SEARCH_EVERY: Duration = Duration::from_secs(1);
 const MAX_SEARCHES: usize = 256;
 
-/// The locks for which refused acquires have just searched the tombstones, each with the time of its next search.
-#[derive(Default)]
-pub(crate) struct Searches(Mutex<BTreeMap<Resource, Moment>>);
+/// Finds the releases that some nodes have missed, and sends them to these nodes.
+pub(crate) struct MissedReleases {
+    group: Arc<Group>,
+    cleanup: Arc<Cleanup>,
+    agenda: Arc<Agenda>,
+    /// The locks for which refused acquires have just searched the tombstones, each with the time of its next search.
+    searches: Mutex<BTreeMap<Resource, Moment>>,
+}
 
-impl Searches {
+impl MissedReleases {
+    pub(super) fn new(group: &Arc<Group>, cleanup: &Arc<Cleanup>, agenda: &Arc<Agenda>) -> Self {
+        Self {
+            group: Arc::clone(group),
+            cleanup: Arc::clone(cleanup),
+            agenda: Arc::clone(agenda),
+            searches: Mutex::default(),
+        }
+    }
+
     /// Notes a search, if one may begin now.
-    pub(crate) fn begin(&self, lock: &Resource, now: Moment) -> bool {
-        let mut recent = self.0.lock();
+    pub(crate) fn begin_search(&self, lock: &Resource, now: Moment) -> bool {
+        let mut recent = self.searches.lock();
         recent.retain(|_, next| *next > now);
         let may_begin = recent.len() < MAX_SEARCHES && !recent.contains_key(lock);
         if may_begin {
@@ -41,12 +57,10 @@ impl Searches {
         }
         may_begin
     }
-}
 
-impl Healer {
     /// For the owner's own values, which the `replies` to an acquire show. That takes one round trip. When this returns,
     /// the releases are sent, so they precede the next round.
-    pub(crate) async fn pass_on_own_release(&self, hold: Hold<'_>, replies: &Replies) {
+    pub(crate) async fn pass_on_own(&self, hold: Hold<'_>, replies: &Replies) {
         let Some(Missed { answered, suspects }) = Missed::by_owner(replies) else { return };
         let holder = HolderId::of(hold.owner.as_str(), hold.share.map(|permits| &**permits));
         let (key, timeout) = (Arc::from([holder.key(hold.lock)]), self.group.settings.node_timeout);
@@ -65,7 +79,7 @@ impl Healer {
     }
 
     /// For the values of any owner. When this returns, the releases are sent.
-    pub(crate) async fn pass_on_releases(&self, lock: &Resource, missed: &Missed) {
+    pub(crate) async fn pass_on(&self, lock: &Resource, missed: &Missed) {
         let reader = |node: &usize| self.group.reader(*node, self.group.settings.node_timeout);
         let clients = missed.answered.iter().map(reader).collect();
         let peers = Peers { clients, nodes: self.group.nodes.len(), target: None };
@@ -79,7 +93,7 @@ impl Healer {
     }
 
     /// Passes the releases on in the background.
-    pub(crate) fn pass_on_releases_later(&self, lock: Resource, missed: Missed) {
+    pub(crate) fn pass_on_later(&self, lock: Resource, missed: Missed) {
         self.agenda.add(Duration::ZERO, Chore::PassOn(lock, missed));
     }
 }

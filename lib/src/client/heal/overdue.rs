@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Chore, Healer};
+use super::Chore;
+use super::agenda::Agenda;
+use crate::client::group::Group;
 use crate::clock::Moment;
 
 /// A release that exists for as long as a node has not answered it.
@@ -16,11 +18,14 @@ pub(crate) trait PendingRelease: Send + Sync {
 }
 
 /// The releases of one client that have returned before all nodes have answered.
-#[derive(Default)]
-pub(crate) struct Overdue(Mutex<State>);
+pub(crate) struct Overdue {
+    group: Arc<Group>,
+    agenda: Arc<Agenda>,
+    state: Mutex<Unanswered>,
+}
 
 #[derive(Default)]
-struct State {
+struct Unanswered {
     /// Each with the end of its time.
     releases: VecDeque<(Moment, Weak<dyn PendingRelease>)>,
     has_chore: bool,
@@ -28,11 +33,15 @@ struct State {
     last: Option<Weak<dyn PendingRelease>>,
 }
 
-impl Healer {
+impl Overdue {
+    pub(super) fn new(group: &Arc<Group>, agenda: &Arc<Agenda>) -> Self {
+        Self { group: Arc::clone(group), agenda: Arc::clone(agenda), state: Mutex::default() }
+    }
+
     /// Tells a release that it is overdue, unless all nodes have answered it at the time `due`. Beside a node that
     /// is silent already, it does so at once: the process may end before that time.
     pub(crate) fn check_at(&self, due: Moment, release: Weak<dyn PendingRelease>) {
-        let mut state = self.overdue.0.lock();
+        let mut state = self.state.lock();
         if state.last.as_ref().is_some_and(|last| last.strong_count() > 0) {
             drop(state);
             return report(&release);
@@ -48,9 +57,9 @@ impl Healer {
     }
 
     /// Tells the releases whose time is over. Returns the time until the next one, if any is left.
-    pub(super) fn check_overdue(&self) -> Option<Duration> {
+    pub(super) fn check(&self) -> Option<Duration> {
         loop {
-            let mut state = self.overdue.0.lock();
+            let mut state = self.state.lock();
             let next = state.releases.front().map(|(due, _)| self.group.remaining(*due));
             state.has_chore = next.is_some();
             if next != Some(Duration::ZERO) {
@@ -60,7 +69,7 @@ impl Healer {
             drop(state);
             report(&release);
             if release.strong_count() > 0 {
-                self.overdue.0.lock().last = Some(release);
+                self.state.lock().last = Some(release);
             }
         }
     }

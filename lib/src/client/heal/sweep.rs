@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use super::{Chore, Healer};
+use super::leftovers::Leftovers;
+use crate::client::group::Group;
 use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
 use crate::protocol::vote::Fault;
 
@@ -28,43 +29,49 @@ pub(super) struct Sweep {
     failures: u32,
 }
 
-impl Healer {
-    /// Begins a sweep of the locks whose keys begin with `prefix`.
-    pub(crate) fn sweep(&self, prefix: &str) {
+impl Sweep {
+    /// A sweep of the locks whose keys begin with `prefix`. `None` if the group has too few nodes for leftovers.
+    pub(super) fn new(group: &Group, prefix: &str) -> Option<Self> {
         // With fewer nodes, a quorum is all of them.
-        if self.group.nodes.len() >= 3 {
-            let (prefix, before) = (prefix.to_owned(), self.group.number());
-            let sweep = Sweep { prefix, before, node: 0, cursor: 0, failures: 0 };
-            self.agenda.add(Duration::ZERO, Chore::Sweep(sweep));
-        }
+        (group.nodes.len() >= 3).then(|| {
+            let (prefix, before) = (prefix.to_owned(), group.number());
+            Self { prefix, before, node: 0, cursor: 0, failures: 0 }
+        })
     }
 
     /// Looks at the next page. Returns the back-off before the one after it, unless the sweep is over.
-    pub(super) async fn sweep_on(&self, sweep: &mut Sweep) -> Option<Duration> {
-        let started = self.group.now();
-        let Ok(next) = self.sweep_page(sweep).await else {
-            sweep.failures += 1;
-            return (sweep.failures < MAX_FAILURES).then_some(RETRY_AFTER);
+    pub(super) async fn advance(
+        &mut self,
+        group: &Group,
+        leftovers: &Leftovers,
+    ) -> Option<Duration> {
+        let started = group.now();
+        let Ok(next) = self.search_page(group, leftovers).await else {
+            self.failures += 1;
+            return (self.failures < MAX_FAILURES).then_some(RETRY_AFTER);
         };
-        (sweep.node, sweep.cursor) = next.map_or((sweep.node + 1, 0), |next| (sweep.node, next));
-        let back_off = self.group.now().saturating_since(started) * REST;
-        (sweep.node < self.group.nodes.len()).then_some(back_off)
+        (self.node, self.cursor) = next.map_or((self.node + 1, 0), |next| (self.node, next));
+        let back_off = group.now().saturating_since(started) * REST;
+        (self.node < group.nodes.len()).then_some(back_off)
     }
 
     /// Looks at one page of a node's locks. Returns the next cursor, unless it was the last page.
-    async fn sweep_page(&self, sweep: &Sweep) -> Result<Option<u64>, Fault> {
-        let reader = |node| self.group.reader(node, self.group.settings.node_timeout);
-        let (keys, next) = reader(sweep.node).find(&sweep.prefix, sweep.cursor).await?;
+    async fn search_page(
+        &self,
+        group: &Group,
+        leftovers: &Leftovers,
+    ) -> Result<Option<u64>, Fault> {
+        let reader = |node| group.reader(node, group.settings.node_timeout);
+        let (keys, next) = reader(self.node).find(&self.prefix, self.cursor).await?;
         let keys: Vec<_> = keys.into_iter().filter(|key| !key.is_reserved()).collect();
         if keys.is_empty() {
             return Ok(next);
         }
-        let all =
-            try_join_all((0..self.group.nodes.len()).map(|node| reader(node).read(&keys))).await?;
+        let all = try_join_all((0..group.nodes.len()).map(|node| reader(node).read(&keys))).await?;
         for (index, key) in keys.iter().enumerate() {
             let values: Vec<_> = all.iter().map(|locks| locks[index].as_ref()).collect();
-            for leftover in SuspectedLeftover::among(key, &values, sweep.before) {
-                self.delete_leftover(leftover, Suspicion::Unexplained);
+            for leftover in SuspectedLeftover::among(key, &values, self.before) {
+                leftovers.delete(leftover, Suspicion::Unexplained);
             }
         }
         Ok(next)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Keeper;
+use super::release::Releaser;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::heal::cleanup::RETRY_FOR;
@@ -12,7 +12,7 @@ use crate::protocol::shared::Access;
 use crate::protocol::step::Sighting;
 use crate::protocol::vote::Vote;
 
-impl Keeper {
+impl Releaser {
     /// The error of a downgrade after this step that found no lock. The owner may have it with a later step.
     pub(crate) async fn error_of_downgrade(
         &self,
@@ -20,23 +20,24 @@ impl Keeper {
         step: u64,
         not_held: Error,
     ) -> Error {
+        let group = self.resolver.group(&whole.resource);
         let votes = not_held.report().into_iter().flat_map(|report| &report.nodes);
         let converted =
             votes.filter(|(_, vote)| vote.as_ref().is_some_and(Vote::may_be_taken)).count();
         let mut error = not_held;
         for held in [whole, &whole.entry(Access::Upgrade)] {
-            let (seen, replies) = self.group.look(held.hold(), step, Sighting::shows_enough).await;
+            let (seen, replies) = group.look(held.hold(), step, Sighting::shows_enough).await;
             if seen.is_unclear() {
-                return self.group.unavailable(replies.votes());
+                return group.unavailable(replies.votes());
             }
             if seen.highest > step && seen.is_replaced() != Some(true) {
-                return match self.group.record_step(&held.resource, seen.highest).await {
+                return match group.record_step(&held.resource, seen.highest).await {
                     Ok(step) => Error::StepOutdated { step },
                     Err(error) => error,
                 };
             }
             if seen.may_be_hidden(converted) {
-                error = self.group.unavailable(replies.votes());
+                error = group.unavailable(replies.votes());
             }
         }
         error
@@ -44,16 +45,17 @@ impl Keeper {
 
     /// Lets the entry of an upgrade take over the owner's read lock. Each extension does that.
     pub(crate) fn replace_reader(&self, writer: &Grant) {
+        let context = self.resolver.context(&writer.key);
         let extend =
             writer.hold().extend(writer.number, ANY_TIME, NewLease::AtLeast(Duration::ZERO));
-        for node in 0..self.group.nodes.len() {
-            self.healer.cleanup.send(node, extend.clone(), RETRY_FOR, None);
+        for node in 0..context.group.nodes.len() {
+            context.healer.cleanup.send(node, extend.clone(), RETRY_FOR, None);
         }
     }
 
     /// Releases the exclusive lock of an owner up to this sequence number, also if that is an upgrade.
     pub(crate) fn release_exclusive(&self, whole: &LockRef, up_to: Option<u64>) {
-        self.release_in_background(&whole.clone().following(up_to));
-        self.release_in_background(&whole.entry(Access::Upgrade).following(up_to));
+        self.release_key_in_background(&whole.clone().following(up_to));
+        self.release_key_in_background(&whole.entry(Access::Upgrade).following(up_to));
     }
 }

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 
 use super::host::HoldHost;
 use super::resolve::HoldPurpose;
-use super::{Holds, Keeper};
+use super::{HoldContext, Resolver};
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
 use crate::client::group::Group;
@@ -56,13 +56,23 @@ impl Extension {
     }
 }
 
-impl Holds {
+/// Extends the locks of one client. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct Extender {
+    resolver: Resolver,
+}
+
+impl Extender {
+    pub(crate) const fn new(resolver: Resolver) -> Self {
+        Self { resolver }
+    }
+
     pub(crate) async fn extend_to(
         &self,
         held: LockRef,
         lease: NewLease,
     ) -> Result<Extension, Error> {
-        let group = self.first();
+        let group = self.resolver.first();
         let (field, time, shortest) = match lease {
             NewLease::AtLeast(lease) => ("lease", lease, MIN_LEASE),
             NewLease::LongerBy(by) => ("extension", by, Duration::from_millis(1)),
@@ -70,24 +80,25 @@ impl Holds {
         let max_lease = group.max_lease();
         ConfigError::check_lease(field, time, shortest..=max_lease)?;
         let named = held.is_named().then(|| held.clone());
-        let found = self.resolve(held, HoldPurpose::Extend).await?;
+        let found = self.resolver.resolve(held, HoldPurpose::Extend).await?;
         let (error, named) = match (self.extend_found(&found, lease).await, named) {
             (Err(error), Some(named)) => (error, named),
             (extended, _) => return extended,
         };
         let extend = |other: LockRef| async move { self.extend_found(&other, lease).await };
-        Box::pin(self.retry_elsewhere(named, &found, error, HoldPurpose::Extend, extend)).await
+        Box::pin(self.resolver.retry_elsewhere(named, &found, error, HoldPurpose::Extend, extend))
+            .await
     }
 
     async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
-        let group = self.first();
+        let group = self.resolver.first();
         if held.has_expired(group.clock.now()) {
             return Err(Error::Lost);
         }
         if !held.is_one() {
             return self.extend_all(held, lease).await;
         }
-        let extend = || self.keeper(&held.resource).extend_key(held, lease);
+        let extend = || extend_key(self.resolver.context(&held.resource), held, lease);
         match extend().await {
             Err(error) if matches!(lease, NewLease::AtLeast(_)) && group.is_cut_off(&error) => {}
             result => return result,
@@ -106,70 +117,65 @@ impl Holds {
         let ends = extensions.iter().map(Extension::valid_until);
         let own = held.parts().iter().zip(&extensions);
         let step = Step::of_all(own.map(|(part, it)| (&part.held.resource, it.step.only_number())));
-        extended(self.first(), held, ends.min().unwrap_or_default(), step)
+        extended(self.resolver.first(), held, ends.min().unwrap_or_default(), step)
     }
 }
 
-impl Keeper {
-    async fn extend_key(
-        self: &Arc<Self>,
-        held: &LockRef,
-        lease: NewLease,
-    ) -> Result<Extension, Error> {
-        let (NewLease::AtLeast(renews_for) | NewLease::LongerBy(renews_for)) = lease;
-        // Only the nodes know the lease that added time gives.
-        let longest = if matches!(lease, NewLease::LongerBy(_)) {
-            self.group.max_lease()
-        } else {
-            renews_for
-        };
-        if let Some(look_ups) = self.group.due_look_ups(Some(longest)) {
-            look_ups.await;
+async fn extend_key(
+    context: &Arc<HoldContext>,
+    held: &LockRef,
+    lease: NewLease,
+) -> Result<Extension, Error> {
+    let (NewLease::AtLeast(renews_for) | NewLease::LongerBy(renews_for)) = lease;
+    // Only the nodes know the lease that added time gives.
+    let longest =
+        if matches!(lease, NewLease::LongerBy(_)) { context.group.max_lease() } else { renews_for };
+    if let Some(look_ups) = context.group.due_look_ups(Some(longest)) {
+        look_ups.await;
+    }
+    let pass = if held.validity().is_none() { turn_to_extend(context, held).await } else { None };
+    let (started, floor) = (context.group.clock.now(), held.validity().map_or(0, Validity::number));
+    let machine = Extend::new(held.follows, lease, floor, context.group.settings.drift);
+    let mut driver = Driver::new(HoldHost::new(context, held.clone()), machine);
+    driver.begin_round(started);
+    let (outcome, now) = driver.finish().await;
+    if let Some(pass) = pass {
+        // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.
+        let rounds = if context.group.nodes.len() == 1 { driver.rounds } else { 1 };
+        pass.end_after(now.saturating_since(started) / rounds);
+    }
+    let report = |outcome| {
+        context.group.event(&Event::Extended { outcome, took: now.saturating_since(started) });
+    };
+    match outcome {
+        Outcome::Extended { valid_until, step } => {
+            report(HoldOutcome::Done);
+            extended(&context.group, held, valid_until, Step::one(step))
         }
-        let pass = if held.validity().is_none() { self.turn_to_extend(held).await } else { None };
-        let (started, floor) =
-            (self.group.clock.now(), held.validity().map_or(0, Validity::number));
-        let machine = Extend::new(held.follows, lease, floor, self.group.settings.drift);
-        let mut driver = Driver::new(HoldHost::new(self, held.clone()), machine);
-        driver.begin_round(started);
-        let (outcome, now) = driver.finish().await;
-        if let Some(pass) = pass {
-            // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.
-            let rounds = if self.group.nodes.len() == 1 { driver.rounds } else { 1 };
-            pass.end_after(now.saturating_since(started) / rounds);
+        Outcome::Failed { why, replies } => {
+            report(why);
+            Err(context.hold_error(why, &replies))
         }
-        let report = |outcome| {
-            self.group.event(&Event::Extended { outcome, took: now.saturating_since(started) });
-        };
-        match outcome {
-            Outcome::Extended { valid_until, step } => {
-                report(HoldOutcome::Done);
-                extended(&self.group, held, valid_until, Step::one(step))
-            }
-            Outcome::Failed { why, replies } => {
-                report(why);
-                Err(self.hold_error(why, &replies))
-            }
-            Outcome::TooLong(remaining) => {
-                let (by, max_lease) = (renews_for, self.group.cluster_max_lease());
-                Err(ConfigError::ExtensionTooLong { by, remaining, max_lease }.into())
-            }
-            Outcome::Expired => {
-                report(HoldOutcome::Unavailable);
-                Err(Error::Lost)
-            }
+        Outcome::TooLong(remaining) => {
+            let (by, max_lease) = (renews_for, context.group.cluster_max_lease());
+            Err(ConfigError::ExtensionTooLong { by, remaining, max_lease }.into())
+        }
+        Outcome::Expired => {
+            report(HoldOutcome::Unavailable);
+            Err(Error::Lost)
         }
     }
+}
 
-    /// With a short pause, the holders that can reclaim their locks go first.
-    async fn turn_to_extend(&self, held: &LockRef) -> Option<Pass> {
-        let is_urgent = held.stated.receipt.is_some() && self.group.short_wait().is_some();
-        self.group
-            .gates
-            .extensions
-            .turn_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
-            .await
-    }
+/// With a short pause, the holders that can reclaim their locks go first.
+async fn turn_to_extend(context: &HoldContext, held: &LockRef) -> Option<Pass> {
+    let is_urgent = held.stated.receipt.is_some() && context.group.short_wait().is_some();
+    context
+        .group
+        .gates
+        .extensions
+        .turn_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
+        .await
 }
 
 /// Extends the validity, unless the lock was lost, released or passed on meanwhile.

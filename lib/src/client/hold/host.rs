@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::Keeper;
+use super::HoldContext;
+use super::release::send_release;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::group::Group;
 use crate::client::group::driver::{Host, Operation};
@@ -23,20 +24,20 @@ use crate::protocol::quorum::replies::Replies;
 use crate::protocol::shared::Access;
 
 pub(super) struct HoldHost {
-    keeper: Arc<Keeper>,
+    context: Arc<HoldContext>,
     pub(super) held: LockRef,
     trace: Option<Arc<dyn Trace>>,
 }
 
 impl HoldHost {
-    pub(super) fn new(keeper: &Arc<Keeper>, held: LockRef) -> Self {
-        Self { keeper: Arc::clone(keeper), held, trace: keeper.group.follow() }
+    pub(super) fn new(context: &Arc<HoldContext>, held: LockRef) -> Self {
+        Self { context: Arc::clone(context), held, trace: context.group.follow() }
     }
 }
 
 impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M> for HoldHost {
     fn group(&self) -> &Group {
-        &self.keeper.group
+        &self.context.group
     }
 
     fn trace(&self) -> Option<&Arc<dyn Trace>> {
@@ -51,12 +52,12 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
 
     /// The vote of a node that waits is `Guarded`, also if it refuses pings.
     fn read<'a>(&'a self, replies: &'a mut Replies) -> BoxFuture<'a, ()> {
-        Box::pin(self.keeper.group.ask_markers(replies))
+        Box::pin(self.context.group.ask_markers(replies))
     }
 
     fn perform(operation: &Arc<Operation<Self, M>>, effect: Effect) {
-        let Self { keeper, held, .. } = &operation.host;
-        let (group, healer) = (&keeper.group, &keeper.healer);
+        let Self { context, held, .. } = &operation.host;
+        let (group, healer) = (&context.group, &context.healer);
         let held_lock = |lock| HeldLock::new(held.hold(), held.validity().cloned(), lock);
         match effect {
             Effect::Send { node, op } => healer.cleanup.send(node, op, RETRY_FOR, None),
@@ -68,29 +69,31 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
                 healer.cleanup.store_tombstone(&op, &Arc::new(pass));
             }
             Effect::CheckAt(due) => {
-                healer.check_at(due, Arc::<Operation<Self, M>>::downgrade(operation));
+                healer.overdue.check_at(due, Arc::<Operation<Self, M>>::downgrade(operation));
             }
             Effect::ReleaseReader(up_to) => {
-                keeper.release_in_background(&held.entry(Access::Read).following(Some(up_to)));
+                send_release(context, &held.entry(Access::Read).following(Some(up_to)));
             }
             Effect::NoteSubscribers { node, count } => {
-                Arc::clone(&keeper.waiters).published_to(&held.resource, node, count);
+                Arc::clone(&context.waiters).published_to(&held.resource, node, count);
             }
             Effect::ValidUntil(end) => {
                 if let Some(validity) = held.validity() {
                     validity.extend(end, group.now());
                 }
             }
-            Effect::Copy { lock, node, number } => healer.send_copy(&held_lock(lock), node, number),
+            Effect::Copy { lock, node, number } => {
+                healer.copies.send_copy(&held_lock(lock), node, number);
+            }
             Effect::CopyLater { lock, node, vote } => {
-                healer.copy_later(held_lock(lock), Gap::after(node, &vote));
+                healer.copies.copy_later(held_lock(lock), Gap::after(node, &vote));
             }
             Effect::NoteGuard(vote) => group.maintenance.note(&vote),
             Effect::CheckNodes => group.maintenance_due.notify_one(),
-            Effect::FindLeftover(leftover, why) => healer.delete_leftover(leftover, why),
-            Effect::FindRaised => healer.delete_raised(held.hold()),
+            Effect::FindLeftover(leftover, why) => healer.leftovers.delete(leftover, why),
+            Effect::FindRaised => healer.leftovers.delete_raised(held.hold()),
             Effect::PassOnReleases(missed) => {
-                healer.pass_on_releases_later(held.resource.clone(), missed);
+                healer.missed.pass_on_later(held.resource.clone(), missed);
             }
             Effect::PassNumber(number) => group.tokens.lock().pass(group.now(), number),
             Effect::PassCutoffs { median, started } => {
@@ -112,15 +115,15 @@ where
 
 impl HolderView for HoldHost {
     fn number(&self, now: Moment) -> u64 {
-        self.keeper.group.tokens.lock().number(now)
+        self.context.group.tokens.lock().number(now)
     }
 
     fn nodes(&self) -> usize {
-        self.keeper.group.nodes.len()
+        self.context.group.nodes.len()
     }
 
     fn node_timeout(&self) -> Duration {
-        self.keeper.group.settings.node_timeout
+        self.context.group.settings.node_timeout
     }
 
     fn hold(&self) -> Hold<'_> {
@@ -140,16 +143,16 @@ impl HolderView for HoldHost {
     }
 
     fn knows_of_rebuild(&self) -> bool {
-        self.keeper.group.maintenance.awaits_rebuild()
+        self.context.group.maintenance.awaits_rebuild()
     }
 
     fn is_connecting(&self) -> bool {
-        self.nodes() > 1 && self.keeper.group.nodes.iter().any(|node| node.is_connecting())
+        self.nodes() > 1 && self.context.group.nodes.iter().any(|node| node.is_connecting())
     }
 
     fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)> {
         let acquisition =
-            self.held.acquisition().filter(|_| self.keeper.group.maintenance.has_reclaims());
-        Some((acquisition?, self.keeper.group.max_lease()))
+            self.held.acquisition().filter(|_| self.context.group.maintenance.has_reclaims());
+        Some((acquisition?, self.context.group.max_lease()))
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 pub(crate) use self::revocation::RevocationCheck;
-use super::Holds;
+use super::release::Releaser;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::group::Group;
@@ -25,7 +25,7 @@ use crate::protocol::inspect::survey::owners;
 use crate::protocol::step::RELEASED;
 
 /// Locks that are finished in the background if this is dropped.
-struct Unfinished<'a>(&'a Holds, Vec<LockRef>);
+struct Unfinished<'a>(&'a Releaser, Vec<LockRef>);
 
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
@@ -34,14 +34,14 @@ impl Drop for Unfinished<'_> {
             if part.is_under_token() {
                 self.0.release_under_token_in_background(&part);
             } else {
-                locks.extend(part.with_key(&self.0.first().namespace));
+                locks.extend(part.with_key(&self.0.resolver.first().namespace));
             }
         }
         self.0.finish_all_in_background(&locks);
     }
 }
 
-impl Holds {
+impl Releaser {
     /// Releases the lock of a guard in the background. It stays for its minimum hold.
     pub(crate) fn finish_in_background(&self, grant: &Grant) {
         self.finish_all_in_background(&grant.with_minimum().take_apart());
@@ -50,7 +50,7 @@ impl Holds {
     fn finish_all_in_background(&self, locks: &[LockRef]) {
         let finish = || {
             for held in locks {
-                self.keeper(&held.resource).release_in_background(held);
+                self.release_key_in_background(held);
             }
         };
         match locks {
@@ -65,8 +65,10 @@ impl Holds {
     /// but not those of the others. If the future is dropped, it releases the locks in the background.
     pub(crate) async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
         let is_revoked = async |part: &LockRef| {
-            let Ok(part) = part.clone().with_key(&self.first().namespace) else { return false };
-            let revoked = revoked_owners(self.group(&part.resource), &part.resource).await;
+            let Ok(part) = part.clone().with_key(&self.resolver.first().namespace) else {
+                return false;
+            };
+            let revoked = revoked_owners(self.resolver.group(&part.resource), &part.resource).await;
             revoked.contains(part.owner.as_str())
         };
         let mut unfinished = Unfinished(self, parts.to_vec());

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 
 use super::host::HoldHost;
 use super::resolve::{HoldPurpose, second_if_held};
-use super::{Holds, Keeper};
+use super::{HoldContext, Resolver};
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::group::driver::Driver;
@@ -22,20 +22,44 @@ use crate::protocol::quorum::hold_outcome::HoldOutcome;
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::shared::Access;
 use crate::protocol::step::{RELEASED, Step};
-use crate::protocol::stored::revocation::is_holder_refused;
-use crate::protocol::vote::{Report, Vote};
+use crate::protocol::vote::Report;
 use crate::protocol::wait::progress::FailedAttempt;
 
 /// If no quorum has answered the releases of grants for this long, those that wait for their turn are sent at once. So
 /// an outage does not hold up the end of a program with many locks.
 const PATIENCE_IN_LINE: Duration = Duration::from_secs(1);
 
-impl Holds {
+/// Releases the locks of one client. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct Releaser {
+    pub(super) resolver: Resolver,
+}
+
+impl Releaser {
+    pub(crate) const fn new(resolver: Resolver) -> Self {
+        Self { resolver }
+    }
+
     /// Releases a lock in the background.
     pub(crate) fn release_in_background(&self, grant: &Grant) {
         for held in LockRef::from(grant).take_apart() {
-            self.keeper(&held.resource).release_in_background(&held);
+            self.release_key_in_background(&held);
         }
+    }
+
+    /// Releases a single key in the background.
+    pub(crate) fn release_key_in_background(&self, held: &LockRef) {
+        send_release(self.resolver.context(&held.resource), held);
+    }
+
+    /// Passes a held lock on to the next section of this process, without a request to the nodes. Returns whether a section
+    /// has it now.
+    pub(crate) fn pass_on_locally(&self, grant: &Grant) -> bool {
+        let context = self.resolver.context(&grant.key);
+        context.waiters.queue(&grant.key).is_some_and(|queue| {
+            let context = Arc::clone(context);
+            queue.pass_on_locally(grant, move |held| send_release(&context, held))
+        })
     }
 
     /// Releases a lock that was held for `age`. If that is `None`, the time is computed from the nodes'
@@ -52,7 +76,7 @@ impl Holds {
         } else if held.is_named() || held.permits.is_some() || !held.is_one() {
             Box::pin(self.resolve_and_release(held, age))
         } else {
-            Box::pin(self.keeper(&held.resource).release_key(Box::new(held), age))
+            Box::pin(release_key(self.resolver.context(&held.resource), Box::new(held), age))
         }
     }
 
@@ -62,7 +86,7 @@ impl Holds {
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         let named = held.is_named().then(|| held.clone());
-        let found = self.resolve(held, HoldPurpose::Release).await?;
+        let found = self.resolver.resolve(held, HoldPurpose::Release).await?;
         let release = |lock: LockRef| self.release_found(lock, age);
         let Some(named) = named else { return release(found).await };
         let released = release(found.clone()).await;
@@ -74,8 +98,14 @@ impl Holds {
             }
             Ok(_) => released,
             Err(error) => {
-                Box::pin(self.retry_elsewhere(named, &found, error, HoldPurpose::Release, release))
-                    .await
+                Box::pin(self.resolver.retry_elsewhere(
+                    named,
+                    &found,
+                    error,
+                    HoldPurpose::Release,
+                    release,
+                ))
+                .await
             }
         }
     }
@@ -86,7 +116,7 @@ impl Holds {
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         if held.is_one() {
-            return self.keeper(&held.resource).release_key(Box::new(held), age).await;
+            return release_key(self.resolver.context(&held.resource), Box::new(held), age).await;
         }
         let (has_minimum, mut parts) = (!held.min_hold.is_zero(), held.take_apart().into_vec());
         if has_minimum {
@@ -158,191 +188,163 @@ pub struct Released {
 }
 
 /// A release that waits for its turn. If this is dropped, it is sent in the background.
-struct Unsent<'a>(&'a Keeper, Option<&'a LockRef>);
+struct Unsent<'a>(&'a HoldContext, Option<&'a LockRef>);
 
 impl Drop for Unsent<'_> {
     fn drop(&mut self) {
         if let Some(held) = self.1 {
-            self.0.release_in_background(held);
+            send_release(self.0, held);
         }
     }
 }
 
-impl Keeper {
-    /// Releases a lock on all nodes in the background.
-    pub(crate) fn release_in_background(&self, held: &LockRef) {
-        let now = self.group.clock.now();
-        let present = self.group.tokens.lock().number_of_release(now);
-        let bounds = held.bounds(now, present);
-        let mut release = Release::new(self.group.nodes.len(), bounds, now, present);
-        if let Some(after_release) = self.prepare(held, &mut release, bounds.at_once) {
-            let op = release.command(held.hold(), held.validity().is_some(), bounds.at_once);
-            for node in 0..self.group.nodes.len() {
-                self.healer.cleanup.send(node, op.clone(), RETRY_FOR, None);
-            }
-            after_release();
+/// Releases a lock on all nodes in the background.
+pub(super) fn send_release(context: &HoldContext, held: &LockRef) {
+    let now = context.group.clock.now();
+    let present = context.group.tokens.lock().number_of_release(now);
+    let bounds = held.bounds(now, present);
+    let mut release = Release::new(context.group.nodes.len(), bounds, now, present);
+    if let Some(after_release) = prepare(context, held, &mut release, bounds.at_once) {
+        let op = release.command(held.hold(), held.validity().is_some(), bounds.at_once);
+        for node in 0..context.group.nodes.len() {
+            context.healer.cleanup.send(node, op.clone(), RETRY_FOR, None);
         }
-    }
-
-    /// Ends the validity, and looks for the next waiter of this process. `None` if another section of the process
-    /// has the lock, with the same owner id on the nodes.
-    fn prepare(&self, held: &LockRef, release: &mut Release, up_to: u64) -> Option<AfterRelease> {
-        // Another client may acquire the lock as soon as the release is sent.
-        if !held.end(up_to) {
-            return None;
-        }
-        if !held.min_hold.is_zero()
-            && let Some(time) = self.group.tokens.lock().nodes_time(self.group.clock.now())
-        {
-            release.nodes_time = time.as_micros();
-        }
-        self.freed_permits.record(held.hold());
-        self.healer.copies.cancel(held.hold(), held.follows);
-        let mut after_release: AfterRelease = Box::new(|| ());
-        if let Some(queue) = self.waiters.queue(&held.resource).filter(|_| release.publish) {
-            let op = release.command(held.hold(), held.validity().is_some(), up_to);
-            release.has_queue = true;
-            (release.publish, after_release) = queue.before_release(up_to, op);
-        }
-        Some(after_release)
-    }
-
-    async fn release_key(
-        self: &Arc<Self>,
-        held: Box<LockRef>,
-        age: Option<Duration>,
-    ) -> Result<Ended, Error> {
-        let (min_hold, mut pass) = (held.min_hold, None);
-        let has_grant = held.validity().is_some();
-        let gate =
-            if has_grant { &self.group.gates.grant_releases } else { &self.group.gates.releases };
-        let bypass = if has_grant { gate.bypass() } else { None };
-        if bypass.is_none() {
-            let mut unsent = Unsent(self, Some(&held));
-            pass = gate.turn().await;
-            unsent.1.take();
-        }
-        let started = self.group.clock.now();
-        let present = self.group.tokens.lock().number(started);
-        let bounds = held.bounds(started, present);
-        let (mut driver, after_release) = {
-            let mut release = Release::new(self.group.nodes.len(), bounds, started, present);
-            let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
-                return Err(Error::NotHeld { report: Report::default() });
-            };
-            (Driver::new(HoldHost::new(self, *held), release), after_release)
-        };
-        driver.begin_round(started);
         after_release();
-        let (outcome, now) = driver.finish().await;
-        drop(bypass);
-        if let Some(mut pass) = pass {
-            pass.took = Some(now.saturating_since(started));
-            if has_grant && is_unanswered(&outcome) {
-                pass.record_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
-            }
-        }
-        let report = |outcome, acquired_at: Option<u64>| {
-            let held =
-                acquired_at.map(|acquired_at| age.unwrap_or_else(|| self.group.age(acquired_at)));
-            let took = now.saturating_since(started);
-            if !driver.operation.host.held.is_reported {
-                self.group.event(&Event::Released { outcome: Some(outcome), held, took });
-            }
-            held
+    }
+}
+
+/// Ends the validity, and looks for the next waiter of this process. `None` if another section of the process
+/// has the lock, with the same owner id on the nodes.
+fn prepare(
+    context: &HoldContext,
+    held: &LockRef,
+    release: &mut Release,
+    up_to: u64,
+) -> Option<AfterRelease> {
+    // Another client may acquire the lock as soon as the release is sent.
+    if !held.end(up_to) {
+        return None;
+    }
+    if !held.min_hold.is_zero()
+        && let Some(time) = context.group.tokens.lock().nodes_time(context.group.clock.now())
+    {
+        release.nodes_time = time.as_micros();
+    }
+    context.freed_permits.record(held.hold());
+    context.healer.copies.cancel(held.hold(), held.follows);
+    let mut after_release: AfterRelease = Box::new(|| ());
+    if let Some(queue) = context.waiters.queue(&held.resource).filter(|_| release.publish) {
+        let op = release.command(held.hold(), held.validity().is_some(), up_to);
+        release.has_queue = true;
+        (release.publish, after_release) = queue.before_release(up_to, op);
+    }
+    Some(after_release)
+}
+
+async fn release_key(
+    context: &Arc<HoldContext>,
+    held: Box<LockRef>,
+    age: Option<Duration>,
+) -> Result<Ended, Error> {
+    let (min_hold, mut pass) = (held.min_hold, None);
+    let has_grant = held.validity().is_some();
+    let gate =
+        if has_grant { &context.group.gates.grant_releases } else { &context.group.gates.releases };
+    let bypass = if has_grant { gate.bypass() } else { None };
+    if bypass.is_none() {
+        let mut unsent = Unsent(context, Some(&held));
+        pass = gate.turn().await;
+        unsent.1.take();
+    }
+    let started = context.group.clock.now();
+    let present = context.group.tokens.lock().number(started);
+    let bounds = held.bounds(started, present);
+    let (mut driver, after_release) = {
+        let mut release = Release::new(context.group.nodes.len(), bounds, started, present);
+        let Some(after_release) = prepare(context, &held, &mut release, bounds.first) else {
+            return Err(Error::NotHeld { report: Report::default() });
         };
-        match outcome {
-            Outcome::Released { acquired_at, rest, has_met_shares, was_forgotten } => {
-                let held_for = report(HoldOutcome::Done, acquired_at);
-                let min_hold_lost = was_forgotten && age.unwrap_or_default() < min_hold;
-                if min_hold_lost {
-                    self.group.event(&Event::MinHoldLost);
-                }
-                Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
+        (Driver::new(HoldHost::new(context, *held), release), after_release)
+    };
+    driver.begin_round(started);
+    after_release();
+    let (outcome, now) = driver.finish().await;
+    drop(bypass);
+    if let Some(mut pass) = pass {
+        pass.took = Some(now.saturating_since(started));
+        if has_grant && is_unanswered(&outcome) {
+            pass.record_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
+        }
+    }
+    let report = |outcome, acquired_at: Option<u64>| {
+        let held =
+            acquired_at.map(|acquired_at| age.unwrap_or_else(|| context.group.age(acquired_at)));
+        let took = now.saturating_since(started);
+        if !driver.operation.host.held.is_reported {
+            context.group.event(&Event::Released { outcome: Some(outcome), held, took });
+        }
+        held
+    };
+    match outcome {
+        Outcome::Released { acquired_at, rest, has_met_shares, was_forgotten } => {
+            let held_for = report(HoldOutcome::Done, acquired_at);
+            let min_hold_lost = was_forgotten && age.unwrap_or_default() < min_hold;
+            if min_hold_lost {
+                context.group.event(&Event::MinHoldLost);
             }
-            Outcome::Failed { why, acquired_at, replies } => {
-                let held = &driver.operation.host.held;
-                if why == HoldOutcome::Unavailable
-                    && has_grant
-                    && Box::pin(self.confirm_after_own_fault(held, bounds, &replies, started)).await
-                {
-                    report(HoldOutcome::Done, acquired_at);
-                    return Ok(Ended { held_for: age, ..Ended::default() });
-                }
-                report(why, acquired_at);
-                Err(self.hold_error(why, &replies))
-            }
-            Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
-            Outcome::Unanswered(replies) => Err(self.group.unavailable(replies.votes())),
+            Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
         }
-    }
-
-    /// Repeats the release of a grant that began at `started`, if this process is to blame for the missing `replies`, and
-    /// not the nodes. Returns whether the lock is released.
-    async fn confirm_after_own_fault(
-        self: &Arc<Self>,
-        held: &LockRef,
-        bounds: Bounds,
-        replies: &Replies,
-        started: Moment,
-    ) -> bool {
-        let confirm = || self.confirm_release(held, bounds);
-        if self.group.is_cut_off(&self.group.unavailable(replies.votes())) {
-            self.group.repeat(confirm).await.is_ok()
-        } else {
-            self.group.repeat_in_backlog(started, confirm).await
-        }
-    }
-
-    /// Repeats the release of a grant. The first one may have deleted the lock, so it is no error if that is gone.
-    async fn confirm_release(
-        self: &Arc<Self>,
-        held: &LockRef,
-        bounds: Bounds,
-    ) -> Result<(), Error> {
-        let (present, now) = (self.group.number(), self.group.clock.now());
-        let mut release = Release::new(self.group.nodes.len(), bounds, now, present);
-        if let Some(time) = self.group.tokens.lock().nodes_time(now) {
-            release.nodes_time = time.as_micros();
-        }
-        let mut driver = Driver::new(HoldHost::new(self, held.clone()), release);
-        driver.begin_round(now);
-        match driver.finish().await.0 {
-            Outcome::Failed { why: HoldOutcome::Unavailable, replies, .. }
-            | Outcome::Unanswered(replies) => Err(self.group.unavailable(replies.votes())),
-            Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
-            Outcome::Released { .. } | Outcome::Failed { .. } => Ok(()),
-        }
-    }
-
-    /// The error of an extension or a release with this outcome.
-    pub(crate) fn hold_error(&self, outcome: HoldOutcome, replies: &Replies) -> Error {
-        let attempts = 0;
-        let report = self.group.report(replies.counted());
-        let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
-        match outcome {
-            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld
-                if is_holder_refused(replies.votes()) =>
+        Outcome::Failed { why, acquired_at, replies } => {
+            let held = &driver.operation.host.held;
+            if why == HoldOutcome::Unavailable
+                && has_grant
+                && Box::pin(confirm_after_own_fault(context, held, bounds, &replies, started)).await
             {
-                Error::Revoked { report }
+                report(HoldOutcome::Done, acquired_at);
+                return Ok(Ended { held_for: age, ..Ended::default() });
             }
-            HoldOutcome::HeldByAnother => {
-                Error::HeldByAnother { retry_after: replies.free_in(), report }
-            }
-            HoldOutcome::NotHeld if usable < self.group.quorum() => {
-                Error::NotALock { attempts, report }
-            }
-            HoldOutcome::NotHeld => Error::NotHeld { report },
-            HoldOutcome::Done | HoldOutcome::Unavailable => Error::unavailable(report),
+            report(why, acquired_at);
+            Err(context.hold_error(why, &replies))
         }
+        Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
+        Outcome::Unanswered(replies) => Err(context.group.unavailable(replies.votes())),
     }
+}
 
-    /// Passes a held lock on to the next section of this process, without a request to the nodes. Returns whether a section
-    /// has it now.
-    pub(crate) fn pass_on_locally(self: &Arc<Self>, grant: &Grant) -> bool {
-        self.waiters.queue(&grant.key).is_some_and(|queue| {
-            let keeper = Arc::clone(self);
-            queue.pass_on_locally(grant, move |held| keeper.release_in_background(held))
-        })
+/// Repeats the release of a grant that began at `started`, if this process is to blame for the missing `replies`, and
+/// not the nodes. Returns whether the lock is released.
+async fn confirm_after_own_fault(
+    context: &Arc<HoldContext>,
+    held: &LockRef,
+    bounds: Bounds,
+    replies: &Replies,
+    started: Moment,
+) -> bool {
+    let confirm = || confirm_release(context, held, bounds);
+    if context.group.is_cut_off(&context.group.unavailable(replies.votes())) {
+        context.group.repeat(confirm).await.is_ok()
+    } else {
+        context.group.repeat_in_backlog(started, confirm).await
+    }
+}
+
+/// Repeats the release of a grant. The first one may have deleted the lock, so it is no error if that is gone.
+async fn confirm_release(
+    context: &Arc<HoldContext>,
+    held: &LockRef,
+    bounds: Bounds,
+) -> Result<(), Error> {
+    let (present, now) = (context.group.number(), context.group.clock.now());
+    let mut release = Release::new(context.group.nodes.len(), bounds, now, present);
+    if let Some(time) = context.group.tokens.lock().nodes_time(now) {
+        release.nodes_time = time.as_micros();
+    }
+    let mut driver = Driver::new(HoldHost::new(context, held.clone()), release);
+    driver.begin_round(now);
+    match driver.finish().await.0 {
+        Outcome::Failed { why: HoldOutcome::Unavailable, replies, .. }
+        | Outcome::Unanswered(replies) => Err(context.group.unavailable(replies.votes())),
+        Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
+        Outcome::Released { .. } | Outcome::Failed { .. } => Ok(()),
     }
 }

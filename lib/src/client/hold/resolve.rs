@@ -11,16 +11,18 @@
 
 use std::time::Duration;
 
-use super::Holds;
+use super::Resolver;
 use crate::client::grant::lock_ref::{LockRef, Stated};
 use crate::client::group::Group;
 use crate::config::check_want;
 use crate::error::Error;
+use crate::protocol::inspect::lock_state::LockState;
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::shared::Access;
 use crate::protocol::step::{Sighting, UNKNOWN};
 use crate::protocol::stored::codes::StoredOwner;
+use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
 use crate::protocol::want::Want;
 
@@ -48,7 +50,7 @@ pub(super) fn second_if_held<T>(
     }
 }
 
-impl Holds {
+impl Resolver {
     /// Replaces a name by the key, and a number of permits by the owner's permit. Each of several locks is resolved by
     /// its own request.
     pub(super) async fn resolve(
@@ -124,6 +126,37 @@ impl Holds {
             return Ok(None);
         }
         Ok(other.map(|other| other.following(follows)))
+    }
+
+    /// Fails if the lock's owner holds a grant after that with this token. `held` has the keys on the nodes.
+    pub(super) async fn check_token(
+        &self,
+        held: &LockRef,
+        token: FencingToken,
+        purpose: HoldPurpose,
+    ) -> Result<(), Error> {
+        // Several locks have a token each.
+        if !held.is_one() {
+            return Ok(());
+        }
+        let group = self.group(&held.resource);
+        let replies = group.ask(&held.hold().inspect()).await;
+        let votes = || replies.iter().map(|reply| &reply.vote);
+        let report = group.report(votes().map(Some));
+        match LockState::of(votes()) {
+            LockState::Unknown => Err(Error::unavailable(report)),
+            LockState::Held { owner, since: acquired_at, remaining }
+                if *owner == *held.owner.as_str()
+                    && acquired_at > Some(token.last_of_grant().as_u64()) =>
+            {
+                Err(if purpose.is_release() {
+                    Error::NotHeld { report }
+                } else {
+                    Error::HeldByAnother { retry_after: remaining, report }
+                })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The error for a permit that was given by its name. Nodes only report that the owner has no entry. If others have

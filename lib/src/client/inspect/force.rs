@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::Inspector;
+use super::find;
 use super::survey::{Leftover, ListedHolder, of_lock};
 use crate::client::grant::lock_ref::LockRef;
-use crate::client::group::Group;
+use crate::client::group::{Group, PerGroup};
+use crate::client::hold::Releaser;
 use crate::error::Error;
 use crate::names::{NodeId, OwnerId, Resource};
 use crate::observer::Event;
@@ -54,56 +55,57 @@ struct OnAnsweringNodes {
     silent: Vec<NodeId>,
 }
 
-impl Inspector {
-    /// Reads all that the nodes have of a lock.
-    pub(crate) async fn occupants_of(&self, name: &Resource) -> Result<Occupants, Error> {
-        let (group, key) = self.find(name)?;
-        read_all(group, &key).await?.occupants(group)
-    }
+/// Reads all that the nodes have of a lock.
+pub(crate) async fn occupants_of(
+    groups: &PerGroup<Group>,
+    name: &Resource,
+) -> Result<Occupants, Error> {
+    let (group, key) = find(groups, name)?;
+    read_all(group, &key).await?.occupants(group)
+}
 
-    /// Releases all that the nodes have of a lock, unless an owner has acquired it after the `latest` acquisition.
-    pub(crate) async fn release_by_force(
-        &self,
-        name: &Resource,
-        latest: Option<Acquisition>,
-    ) -> Result<Occupants, Error> {
-        let (group, key) = self.find(name)?;
-        group.learn_time().await?;
-        let present = group.number();
-        let mut reading = read_all(group, &key).await?;
-        let occupants = reading.occupants(group)?;
-        let is_unseen = |holder: &&ListedHolder| {
-            holder.acquisition.zip(latest).is_some_and(|(own, latest)| own.0 > latest.0)
-        };
-        if let Some(holder) = occupants.holders.iter().find(is_unseen) {
-            let retry_after = holder.remaining;
-            return Err(Error::HeldByAnother { retry_after, report: Report::default() });
-        }
-        let ending = Ending::of(&reading.seen(), present, latest.map(|it| it.0));
-        let number = ending.number;
-        tokio::join!(group.record_step(&key, number), log_force(group, &key, &occupants, number))
-            .0?;
-        for round in 1..=MAX_ROUNDS {
-            for some in ending.targets(&reading.seen()).chunks(AT_ONCE) {
-                let all = some.iter().flat_map(|it| releases(&key, it));
-                // Most of them find no quorum of their owner. The next reading shows the result.
-                join_all(all.map(|held| Box::pin(self.holds.release_found(held, None)))).await;
-            }
-            tokio::time::sleep(BACK_OFF * round).await;
-            reading = read_all(group, &key).await?;
-            if ending.targets(&reading.seen()).is_empty() {
-                if occupants.holders.len() > 1 {
-                    // The releases have one sequence number, so a waiter that the first one has woken may ignore the last.
-                    let nobody = LockRef::by_key(key, StoredOwner::Nobody.id());
-                    let wake = nobody.hold().release(number + 1, true, false);
-                    group.broadcast().send(&group.nodes, &wake);
-                }
-                return Ok(Occupants { silent: reading.silent, ..occupants });
-            }
-        }
-        let stays = Fault::maybe_executed(FaultKind::Unexpected, "a value of the lock may stay");
-        Err(group.too_few((0..group.nodes.len()).map(|node| (node, Vote::Failed(stays.clone())))))
+/// Releases all that the nodes have of a lock, unless an owner has acquired it after the `latest` acquisition.
+pub(crate) async fn release_by_force(
+    groups: &PerGroup<Group>,
+    releaser: &Releaser,
+    name: &Resource,
+    latest: Option<Acquisition>,
+) -> Result<Occupants, Error> {
+    let (group, key) = find(groups, name)?;
+    group.learn_time().await?;
+    let present = group.number();
+    let mut reading = read_all(group, &key).await?;
+    let occupants = reading.occupants(group)?;
+    let is_unseen = |holder: &&ListedHolder| {
+        holder.acquisition.zip(latest).is_some_and(|(own, latest)| own.0 > latest.0)
+    };
+    if let Some(holder) = occupants.holders.iter().find(is_unseen) {
+        let retry_after = holder.remaining;
+        return Err(Error::HeldByAnother { retry_after, report: Report::default() });
     }
+    let ending = Ending::of(&reading.seen(), present, latest.map(|it| it.0));
+    let number = ending.number;
+    tokio::join!(group.record_step(&key, number), log_force(group, &key, &occupants, number)).0?;
+    for round in 1..=MAX_ROUNDS {
+        for some in ending.targets(&reading.seen()).chunks(AT_ONCE) {
+            let all = some.iter().flat_map(|it| releases(&key, it));
+            // Most of them find no quorum of their owner. The next reading shows the result.
+            join_all(all.map(|held| Box::pin(releaser.release_found(held, None)))).await;
+        }
+        tokio::time::sleep(BACK_OFF * round).await;
+        reading = read_all(group, &key).await?;
+        if ending.targets(&reading.seen()).is_empty() {
+            if occupants.holders.len() > 1 {
+                // The releases have one sequence number, so a waiter that the first one has woken may ignore the last.
+                let nobody = LockRef::by_key(key, StoredOwner::Nobody.id());
+                let wake = nobody.hold().release(number + 1, true, false);
+                group.broadcast().send(&group.nodes, &wake);
+            }
+            return Ok(Occupants { silent: reading.silent, ..occupants });
+        }
+    }
+    let stays = Fault::maybe_executed(FaultKind::Unexpected, "a value of the lock may stay");
+    Err(group.too_few((0..group.nodes.len()).map(|node| (node, Vote::Failed(stays.clone())))))
 }
 
 /// The releases of all that an owner may have. A reading does not tell an upgrade from a whole lock.

@@ -14,9 +14,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use self::cursor::{Cursor, hash, unknown};
-use super::Inspector;
 use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
-use crate::client::group::Group;
+use crate::client::group::{Group, PerGroup};
 use crate::client::job::records::last_runs;
 use crate::error::{ConfigError, Error};
 use crate::names::Resource;
@@ -66,40 +65,38 @@ pub struct ListedLock {
     pub last_run: Option<LastRun>,
 }
 
-impl Inspector {
-    /// One page of the held locks, with or without their leftovers.
-    pub(crate) async fn page(
-        &self,
-        prefix: &str,
-        cursor: Option<&str>,
-        with_leftovers: bool,
-    ) -> Result<LockPage, Error> {
-        let start = [self.groups.first().namespace.prefix(), prefix].concat();
-        let parse = |text| Cursor::parse(text, &start, self.groups.first().number());
-        let mut at = cursor.map(parse).transpose()?.unwrap_or_default();
-        if at.group >= self.groups.len() {
-            return Err(unknown().into());
-        }
-        let (mut locks, mut steps) = (Vec::new(), 0);
-        while let Some(group) = self.groups.get(at.group) {
-            open(group, &mut at).await?;
-            while at.pass < if with_leftovers { at.voters.len() } else { group.quorum() } {
-                if locks.len() >= PAGE || steps == MAX_STEPS {
-                    let cursor = Some(at.text(&start, group.number()));
-                    return Ok(LockPage { locks, cursor });
-                }
-                steps += 1;
-                match next_keys(group, &start, &mut at).await {
-                    Ok(keys) => locks.extend(listed(group, keys, &mut at, with_leftovers).await?),
-                    // The other nodes only add leftovers.
-                    Err(_) if at.pass >= group.quorum() => (at.pass, at.place) = (at.pass + 1, 0),
-                    Err(error) => return Err(error),
-                }
-            }
-            at = Cursor { group: at.group + 1, ..Cursor::default() };
-        }
-        Ok(LockPage { locks, cursor: None })
+/// One page of the held locks, with or without their leftovers.
+pub(crate) async fn page(
+    groups: &PerGroup<Group>,
+    prefix: &str,
+    cursor: Option<&str>,
+    with_leftovers: bool,
+) -> Result<LockPage, Error> {
+    let start = [groups.first().namespace.prefix(), prefix].concat();
+    let parse = |text| Cursor::parse(text, &start, groups.first().number());
+    let mut at = cursor.map(parse).transpose()?.unwrap_or_default();
+    if at.group >= groups.len() {
+        return Err(unknown().into());
     }
+    let (mut locks, mut steps) = (Vec::new(), 0);
+    while let Some(group) = groups.get(at.group) {
+        open(group, &mut at).await?;
+        while at.pass < if with_leftovers { at.voters.len() } else { group.quorum() } {
+            if locks.len() >= PAGE || steps == MAX_STEPS {
+                let cursor = Some(at.text(&start, group.number()));
+                return Ok(LockPage { locks, cursor });
+            }
+            steps += 1;
+            match next_keys(group, &start, &mut at).await {
+                Ok(keys) => locks.extend(listed(group, keys, &mut at, with_leftovers).await?),
+                // The other nodes only add leftovers.
+                Err(_) if at.pass >= group.quorum() => (at.pass, at.place) = (at.pass + 1, 0),
+                Err(error) => return Err(error),
+            }
+        }
+        at = Cursor { group: at.group + 1, ..Cursor::default() };
+    }
+    Ok(LockPage { locks, cursor: None })
 }
 
 /// A hash that changes if one of these servers restarts, loses its data or is replaced.

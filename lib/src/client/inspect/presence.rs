@@ -4,9 +4,8 @@
 
 use futures_util::future::{join_all, select_ok};
 
-use super::Inspector;
 use crate::client::grant::lock_ref::LockRef;
-use crate::client::group::Group;
+use crate::client::group::{Group, PerGroup};
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::shared::Access;
@@ -26,21 +25,23 @@ pub enum Presence {
     Other,
 }
 
-impl Inspector {
-    /// What the nodes have of all keys of a lock.
-    pub(crate) async fn presence_of(&self, held: &LockRef, is_thorough: bool) -> Presence {
-        let parts: Vec<_> = held.parts().iter().map(|part| &part.held).collect();
-        let parts = if parts.is_empty() { vec![held] } else { parts };
-        let open = parts.into_iter().filter(|part| part.follows != Some(RELEASED));
-        let all = join_all(open.map(async |part| {
-            let Ok(part) = part.clone().with_key(&self.groups.first().namespace) else {
-                return Presence::Other;
-            };
-            presence(self.groups.of(&part.resource), &part, is_thorough).await
-        }));
-        let same = |one, other| if one == other { one } else { Presence::Other };
-        all.await.into_iter().reduce(same).unwrap_or(Presence::Owned)
-    }
+/// What the nodes have of all keys of a lock.
+pub(crate) async fn presence_of(
+    groups: &PerGroup<Group>,
+    held: &LockRef,
+    is_thorough: bool,
+) -> Presence {
+    let parts: Vec<_> = held.parts().iter().map(|part| &part.held).collect();
+    let parts = if parts.is_empty() { vec![held] } else { parts };
+    let open = parts.into_iter().filter(|part| part.follows != Some(RELEASED));
+    let all = join_all(open.map(async |part| {
+        let Ok(part) = part.clone().with_key(&groups.first().namespace) else {
+            return Presence::Other;
+        };
+        presence(groups.of(&part.resource), &part, is_thorough).await
+    }));
+    let same = |one, other| if one == other { one } else { Presence::Other };
+    all.await.into_iter().reduce(same).unwrap_or(Presence::Owned)
 }
 
 async fn presence(group: &Group, held: &LockRef, is_thorough: bool) -> Presence {

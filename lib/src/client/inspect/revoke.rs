@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::Inspector;
+use super::find;
 use super::survey::{ListedHolder, of_lock};
-use crate::client::group::Group;
-use crate::client::hold::Holds;
+use crate::client::group::{Group, PerGroup};
+use crate::client::hold::Releaser;
 use crate::error::{ConfigError, Error};
 use crate::names::Resource;
 use crate::observer::Event;
@@ -63,47 +63,49 @@ struct OnVotingNodes<'a> {
     answers: Vec<Vec<Seen>>,
 }
 
-impl Inspector {
-    /// Revokes the holders of a lock, and the same owners under a `second` name.
-    pub(crate) async fn revoke_names(
-        &self,
-        name: &Resource,
-        second: Option<&Resource>,
-        acquisition: Option<Acquisition>,
-    ) -> Result<Revocation, Error> {
-        let reading = self.read_holders(name).await?;
-        let mut chosen = reading.owners();
-        let (retry_after, report) = (chosen.first().map(Owner::remaining), Report::default());
-        let Some(retry_after) = retry_after else { return Err(Error::NotHeld { report }) };
-        chosen.retain(|owner| acquisition.is_none_or(|it| owner.numbers().any(|one| one == it.0)));
-        if chosen.is_empty() {
-            return Err(Error::HeldByAnother { retry_after, report });
-        }
-        chosen.retain(|owner| owner.numbers().next().is_some());
-        if chosen.is_empty() {
-            return Err(ConfigError::ForeignLock.into());
-        }
-        let second = match second {
-            Some(name) => Some(self.read_holders(name).await?),
-            None => None,
-        };
-        let holders = reading.revoke(&self.holds, &chosen, acquisition.is_some()).await?;
-        if let Some(second) = &second {
-            let mut same = second.owners();
-            let ids: HashSet<_> = chosen.iter().map(|owner| owner.id).collect();
-            same.retain(|owner| ids.contains(owner.id));
-            second.revoke(&self.holds, &same, acquisition.is_some()).await?;
-        }
-        Ok(Revocation { holders })
+/// Revokes the holders of a lock, and the same owners under a `second` name.
+pub(crate) async fn revoke_names(
+    groups: &PerGroup<Group>,
+    releaser: &Releaser,
+    name: &Resource,
+    second: Option<&Resource>,
+    acquisition: Option<Acquisition>,
+) -> Result<Revocation, Error> {
+    let reading = read_holders(groups, name).await?;
+    let mut chosen = reading.owners();
+    let (retry_after, report) = (chosen.first().map(Owner::remaining), Report::default());
+    let Some(retry_after) = retry_after else { return Err(Error::NotHeld { report }) };
+    chosen.retain(|owner| acquisition.is_none_or(|it| owner.numbers().any(|one| one == it.0)));
+    if chosen.is_empty() {
+        return Err(Error::HeldByAnother { retry_after, report });
     }
+    chosen.retain(|owner| owner.numbers().next().is_some());
+    if chosen.is_empty() {
+        return Err(ConfigError::ForeignLock.into());
+    }
+    let second = match second {
+        Some(name) => Some(read_holders(groups, name).await?),
+        None => None,
+    };
+    let holders = reading.revoke(releaser, &chosen, acquisition.is_some()).await?;
+    if let Some(second) = &second {
+        let mut same = second.owners();
+        let ids: HashSet<_> = chosen.iter().map(|owner| owner.id).collect();
+        same.retain(|owner| ids.contains(owner.id));
+        second.revoke(releaser, &same, acquisition.is_some()).await?;
+    }
+    Ok(Revocation { holders })
+}
 
-    async fn read_holders(&self, name: &Resource) -> Result<OnVotingNodes<'_>, Error> {
-        let (group, key) = self.find(name)?;
-        let (voters, markers): (_, Vec<_>) = group.voters().await?.into_iter().unzip();
-        group.learn_time().await?;
-        let longest_validity = minimum::longest_validity(&markers);
-        Ok(OnVotingNodes { longest_validity, ..OnVotingNodes::of(group, key, voters).await? })
-    }
+async fn read_holders<'a>(
+    groups: &'a PerGroup<Group>,
+    name: &Resource,
+) -> Result<OnVotingNodes<'a>, Error> {
+    let (group, key) = find(groups, name)?;
+    let (voters, markers): (_, Vec<_>) = group.voters().await?.into_iter().unzip();
+    group.learn_time().await?;
+    let longest_validity = minimum::longest_validity(&markers);
+    Ok(OnVotingNodes { longest_validity, ..OnVotingNodes::of(group, key, voters).await? })
 }
 
 impl<'a> OnVotingNodes<'a> {
@@ -123,7 +125,7 @@ impl<'a> OnVotingNodes<'a> {
     /// Revokes the acquisitions that this reading has shown of these owners.
     async fn revoke(
         &self,
-        holds: &Holds,
+        releaser: &Releaser,
         owners: &[Owner<'_>],
         is_named: bool,
     ) -> Result<Vec<ListedHolder>, Error> {
@@ -144,7 +146,7 @@ impl<'a> OnVotingNodes<'a> {
             rounds += 1;
         }
         for target in &mut targets {
-            self.end_minimum(holds, target).await?;
+            self.end_minimum(releaser, target).await?;
         }
         let holder = |(owner, target): (&Owner<'_>, &RevokedHolder<'_>)| ListedHolder {
             remaining: Some(target.remaining),

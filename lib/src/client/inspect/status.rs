@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Inspector;
+use super::find;
 use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
-use crate::client::group::Group;
+use crate::client::group::{Group, PerGroup};
 use crate::client::job::records::last_run;
 use crate::error::Error;
 use crate::names::{NodeId, Resource, note};
@@ -71,98 +71,101 @@ pub struct Holder {
     pub is_revoked: bool,
 }
 
-impl Inspector {
-    pub(crate) async fn status_of(&self, name: Resource) -> Result<LockStatus, Error> {
-        let (group, resource) = self.find(&name)?;
-        let inspect = Op::Inspect { lock: resource.clone() };
-        let (nodes, keys): (Vec<_>, _) =
-            ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
-        let (replies, queue_length, (answers, _), paused_for, run) = tokio::join!(
-            group.ask(&inspect),
-            self.count_tickets(&name),
-            group.survey(&nodes, &keys, group.settings.node_timeout),
-            paused_for(group),
-            last_run(group, &resource)
-        );
-        let seen = of_lock(&answers, 0);
-        let possible = owners(&seen, nodes.len());
-        let revoked = possible.iter().filter(|owner| owner.is_revoked());
-        let revoked = revoked.map(|owner| owner.id.to_owned()).collect();
-        let has_placeholders = seen.len() >= group.quorum() && placeholders(&seen).is_some();
-        let votes = || replies.iter().map(|reply| &reply.vote);
-        let report = || group.report(votes().map(Some));
-        if votes().filter(|vote| **vote != Vote::NotALock).count() < group.quorum() {
-            return Err(Error::NotALock { attempts: 0, report: report() });
+pub(crate) async fn status_of(
+    groups: &PerGroup<Group>,
+    name: Resource,
+) -> Result<LockStatus, Error> {
+    let (group, resource) = find(groups, &name)?;
+    let inspect = Op::Inspect { lock: resource.clone() };
+    let (nodes, keys): (Vec<_>, _) =
+        ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
+    let (replies, queue_length, (answers, _), paused_for, run) = tokio::join!(
+        group.ask(&inspect),
+        count_tickets(groups, &name),
+        group.survey(&nodes, &keys, group.settings.node_timeout),
+        paused_for(group),
+        last_run(group, &resource)
+    );
+    let seen = of_lock(&answers, 0);
+    let possible = owners(&seen, nodes.len());
+    let revoked = possible.iter().filter(|owner| owner.is_revoked());
+    let revoked = revoked.map(|owner| owner.id.to_owned()).collect();
+    let has_placeholders = seen.len() >= group.quorum() && placeholders(&seen).is_some();
+    let votes = || replies.iter().map(|reply| &reply.vote);
+    let report = || group.report(votes().map(Some));
+    if votes().filter(|vote| **vote != Vote::NotALock).count() < group.quorum() {
+        return Err(Error::NotALock { attempts: 0, report: report() });
+    }
+    let is_shared = has_placeholders || votes().any(|vote| vote.found() == Some(Blocker::Shares));
+    let (holders, writers_waiting) = if is_shared {
+        tokio::join!(
+            holders_of_shared(group, &resource, &revoked),
+            writers_waiting(group, &resource)
+        )
+    } else {
+        (Ok(Vec::new()), 0)
+    };
+    let mut holders = holders?;
+    let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
+    let holder = match LockState::of(votes()) {
+        LockState::Held { since: Some(acquired_at), .. }
+            if Blocker::of(acquired_at) == Blocker::Shares =>
+        {
+            upgraded
         }
-        let is_shared =
-            has_placeholders || votes().any(|vote| vote.found() == Some(Blocker::Shares));
-        let (holders, writers_waiting) = if is_shared {
-            tokio::join!(
-                holders_of_shared(group, &resource, &revoked),
-                writers_waiting(group, &resource)
-            )
-        } else {
-            (Ok(Vec::new()), 0)
-        };
-        let mut holders = holders?;
-        let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
-        let holder = match LockState::of(votes()) {
-            LockState::Held { since: Some(acquired_at), .. }
-                if Blocker::of(acquired_at) == Blocker::Shares =>
-            {
-                upgraded
-            }
-            _ if has_placeholders => upgraded.or_else(|| beside_placeholders(group, &seen)),
-            LockState::Unknown => return Err(Error::unavailable(report())),
-            state => holder_of(group, state, Vec::new(), &revoked),
-        };
-        holders.sort_by_key(|holder| Reverse(holder.held_for));
-        let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
-        let leftovers = lasting_leftovers(group, &nodes, &keys, &answers).await.concat();
-        let is_held = !possible.is_empty() || !holders.is_empty();
-        // A client listens for a moment after its last waiter has left, and would count as waiting for a free lock.
-        let waiters = seen.iter().map(|node| node.waiters).max().filter(|_| is_held);
-        let last_run = match run {
-            Ok(run) => run,
-            // A quorum answers, so a monitor must not take one slow read for a missing record.
-            Err(_) => Box::pin(last_run(group, &resource)).await.unwrap_or_default(),
-        };
-        Ok(LockStatus {
-            is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
-            leftovers,
-            paused_for,
-            last_run,
-            holder,
-            queue_length: queue_length?,
-            waiters: waiters.unwrap_or_default(),
-            permits_held,
-            holders,
-            writers_waiting,
-        })
-    }
+        _ if has_placeholders => upgraded.or_else(|| beside_placeholders(group, &seen)),
+        LockState::Unknown => return Err(Error::unavailable(report())),
+        state => holder_of(group, state, Vec::new(), &revoked),
+    };
+    holders.sort_by_key(|holder| Reverse(holder.held_for));
+    let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
+    let leftovers = lasting_leftovers(group, &nodes, &keys, &answers).await.concat();
+    let is_held = !possible.is_empty() || !holders.is_empty();
+    // A client listens for a moment after its last waiter has left, and would count as waiting for a free lock.
+    let waiters = seen.iter().map(|node| node.waiters).max().filter(|_| is_held);
+    let last_run = match run {
+        Ok(run) => run,
+        // A quorum answers, so a monitor must not take one slow read for a missing record.
+        Err(_) => Box::pin(last_run(group, &resource)).await.unwrap_or_default(),
+    };
+    Ok(LockStatus {
+        is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
+        leftovers,
+        paused_for,
+        last_run,
+        holder,
+        queue_length: queue_length?,
+        waiters: waiters.unwrap_or_default(),
+        permits_held,
+        holders,
+        writers_waiting,
+    })
+}
 
-    /// The number of tickets in the queue of a lock.
-    pub(crate) async fn count_tickets(&self, name: &Resource) -> Result<u32, Error> {
-        let (group, resource) = self.find(name)?;
-        let replies = group.ask(&Op::CountQueue { lock: resource }).await;
-        let lengths = replies.iter().filter_map(|reply| match reply.vote {
-            Vote::Queue { length } => Some(length),
-            _ => None,
-        });
-        if lengths.clone().count() < group.quorum() {
-            let votes = replies.iter().map(|reply| Some(&reply.vote));
-            let report = group.report(votes);
-            return Err(Error::unavailable(report));
-        }
-        Ok(lengths.max().unwrap_or_default())
+/// The number of tickets in the queue of a lock.
+pub(crate) async fn count_tickets(groups: &PerGroup<Group>, name: &Resource) -> Result<u32, Error> {
+    let (group, resource) = find(groups, name)?;
+    let replies = group.ask(&Op::CountQueue { lock: resource }).await;
+    let lengths = replies.iter().filter_map(|reply| match reply.vote {
+        Vote::Queue { length } => Some(length),
+        _ => None,
+    });
+    if lengths.clone().count() < group.quorum() {
+        let votes = replies.iter().map(|reply| Some(&reply.vote));
+        let report = group.report(votes);
+        return Err(Error::unavailable(report));
     }
+    Ok(lengths.max().unwrap_or_default())
+}
 
-    /// Asks each node for the holder of a lock. A node that does not respond has the vote [`Vote::Failed`].
-    pub(crate) async fn votes_on(&self, name: &Resource) -> Result<Vec<(NodeId, Vote)>, Error> {
-        let (group, lock) = self.find(name)?;
-        let votes = group.ask(&Op::Inspect { lock }).await.into_iter().map(|reply| reply.vote);
-        Ok(group.nodes.iter().map(|node| node.id().clone()).zip(votes).collect())
-    }
+/// Asks each node for the holder of a lock. A node that does not respond has the vote [`Vote::Failed`].
+pub(crate) async fn votes_on(
+    groups: &PerGroup<Group>,
+    name: &Resource,
+) -> Result<Vec<(NodeId, Vote)>, Error> {
+    let (group, lock) = find(groups, name)?;
+    let votes = group.ask(&Op::Inspect { lock }).await.into_iter().map(|reply| reply.vote);
+    Ok(group.nodes.iter().map(|node| node.id().clone()).zip(votes).collect())
 }
 
 /// The rest of the pause. If no client has noticed the loss of data yet, the whole recovery wait is still to come.

@@ -1,10 +1,9 @@
 //! Ends the copies of a lock that another process has released, although some nodes still have it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::HeldLock;
-use crate::client::heal::{Chore, Healer};
+use super::{Copies, HeldLock};
+use crate::client::heal::Chore;
 use crate::protocol::hold::release::wait_for_release;
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
 use crate::protocol::stored::entry::Entry;
@@ -13,10 +12,10 @@ use crate::protocol::stored::entry::Entry;
 /// copying the lock meanwhile.
 const FORWARD_AFTER: Duration = Duration::from_secs(2);
 
-impl Healer {
+impl Copies {
     /// Looks for the lock's tombstone on a node that has refused a copy. If it is there, all nodes get the release
     /// later. Returns whether it is.
-    pub(super) async fn end_if_released(self: &Arc<Self>, lock: &HeldLock, node: usize) -> bool {
+    pub(super) async fn end_if_released(&self, lock: &HeldLock, node: usize) -> bool {
         if !self.takes_copies(node) {
             return false;
         }
@@ -30,12 +29,7 @@ impl Healer {
         {
             return false;
         }
-        self.copies.table.lock().inspected(
-            lock,
-            Some(false),
-            Duration::ZERO,
-            self.group.clock.now(),
-        );
+        self.table.lock().inspected(lock, Some(false), Duration::ZERO, self.group.clock.now());
         let delay = wait_for_release(timeout).max(FORWARD_AFTER);
         self.agenda.add(delay, Chore::Forward(holder.release(&lock.key, lock.number)));
         true

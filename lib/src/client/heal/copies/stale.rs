@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
-use super::HeldLock;
-use crate::client::heal::Healer;
+use super::{Copies, HeldLock};
+use crate::client::heal::confirm_cutoff;
 use crate::protocol::heal::copies::FIRST_BACK_OFF;
 use crate::protocol::heal::stale_writer::Blocked;
 use crate::protocol::hold::release::slow_after;
@@ -19,7 +19,7 @@ use crate::protocol::vote::Vote;
 /// A new holder waits at most this long for the last release, since another fault could cost its lock meanwhile.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
-impl Healer {
+impl Copies {
     /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
         if !blocked.is_empty() {
@@ -70,7 +70,7 @@ impl Healer {
             permits: permits.clone(),
             cutoff: number,
         };
-        if self.confirm_cutoff(&cut_off).await.is_none()
+        if confirm_cutoff(&self.group, &cut_off).await.is_none()
             || lock.remaining(self.group.now()).is_zero()
         {
             return;
@@ -83,7 +83,7 @@ impl Healer {
             acquired_at: lock.acquired_at,
         };
         // The owner may have released the lock meanwhile, also with another grant.
-        let lacking = self.copies.table.lock().lacking(lock);
+        let lacking = self.table.lock().lacking(lock);
         let blocked = blocked.iter().filter(|node| lacking.contains(node));
         join_all(blocked.map(|node| self.replace_stale(lock, *node, (&delete, number)))).await;
     }
@@ -96,7 +96,7 @@ impl Healer {
         (delete, cutoff): (&Op, u64),
     ) {
         // A placeholder becomes a copy with this sequence number, which must be checked like the others.
-        self.copies.table.lock().sending(lock, node, cutoff, self.group.clock.now());
+        self.table.lock().sending(lock, node, cutoff, self.group.clock.now());
         let broadcast = self.group.broadcast();
         broadcast.send_to(&*self.group.nodes[node], 0, delete.clone());
         // The cutoff has shown that the lock is held, as an inspection does.
@@ -129,7 +129,7 @@ impl Healer {
             for end in ends {
                 self.group.broadcast().send_to(&*self.group.nodes[node], node, end);
             }
-            if self.copies.table.lock().lacking(lock).contains(&node) {
+            if self.table.lock().lacking(lock).contains(&node) {
                 self.send_copy(lock, node, lock.number);
             }
             return;

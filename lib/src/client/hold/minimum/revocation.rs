@@ -16,7 +16,7 @@ use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
 use crate::client::group::Group;
 use crate::client::group::broadcast::Broadcast;
-use crate::client::hold::Holds;
+use crate::client::hold::release::Releaser;
 use crate::protocol::op::{ANY_TIME, NewLease};
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::vote::blocker::Blocker;
@@ -24,7 +24,7 @@ use crate::protocol::vote::{Reply, Vote};
 
 /// The question to the nodes. If this is dropped, a revoked holder's locks are released in the background.
 pub(crate) struct RevocationCheck<'a> {
-    holds: &'a Holds,
+    releaser: &'a Releaser,
     asked: Vec<(&'a Group, Broadcast)>,
     /// The locks to release after a refusal, without their minimum.
     unreleased: Arc<Mutex<Vec<LockRef>>>,
@@ -32,24 +32,24 @@ pub(crate) struct RevocationCheck<'a> {
 
 impl<'a> RevocationCheck<'a> {
     /// Asks about a grant that gets no release, since only its lease covers its minimum.
-    pub(crate) fn of(holds: &'a Holds, grant: &Grant) -> Self {
-        Self::before(holds, &LockRef::from(grant).take_apart(), || ())
+    pub(crate) fn of(releaser: &'a Releaser, grant: &Grant) -> Self {
+        Self::before(releaser, &LockRef::from(grant).take_apart(), || ())
     }
 
     /// Asks about these keys. Each node answers before it executes what `finish` sends.
-    pub(super) fn before(holds: &'a Holds, locks: &[LockRef], finish: impl FnOnce()) -> Self {
+    pub(super) fn before(releaser: &'a Releaser, locks: &[LockRef], finish: impl FnOnce()) -> Self {
         let unreleased = Arc::new(Mutex::new(Vec::<LockRef>::new()));
         let ask = |held: &LockRef| {
-            let (releaser, unreleased) = (holds.clone(), Arc::clone(&unreleased));
+            let (late_releaser, unreleased) = (releaser.clone(), Arc::clone(&unreleased));
             let on_late = move |_, reply: Reply| {
                 if is_refusal(&reply.vote) {
                     let locks = std::mem::take(&mut *unreleased.lock());
                     for held in locks {
-                        releaser.keeper(&held.resource).release_in_background(&held);
+                        late_releaser.release_key_in_background(&held);
                     }
                 }
             };
-            let group = holds.group(&held.resource);
+            let group = releaser.resolver.group(&held.resource);
             let broadcast =
                 Broadcast::with_late(group.clock.now() + group.settings.node_timeout, on_late);
             // With a higher sequence number, the lock would outlast a release that names its step.
@@ -67,7 +67,7 @@ impl<'a> RevocationCheck<'a> {
             LockRef { min_hold: Duration::ZERO, ..held.clone().up_to(number) }
         });
         *unreleased.lock() = bounded.collect();
-        Self { holds, asked, unreleased }
+        Self { releaser, asked, unreleased }
     }
 
     /// Waits for the answers of a quorum, and for the release if one is a refusal.
@@ -84,7 +84,7 @@ impl<'a> RevocationCheck<'a> {
             if broadcast.outcome(&*group.clock, &mut replies, verdict).await == Some(true) {
                 let locks = std::mem::take(&mut *self.unreleased.lock());
                 // A release that fails is repeated in the background.
-                join_all(locks.into_iter().map(|held| self.holds.release_with_age(held, None)))
+                join_all(locks.into_iter().map(|held| self.releaser.release_with_age(held, None)))
                     .await;
                 return;
             }

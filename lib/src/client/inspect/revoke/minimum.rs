@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use super::{OnVotingNodes, RevokedHolder};
 use crate::client::grant::lock_ref::LockRef;
-use crate::client::hold::Holds;
+use crate::client::hold::Releaser;
 use crate::error::Error;
 use crate::protocol::inspect::survey::ListedKind;
 use crate::protocol::members::marker::stored::Marked;
@@ -25,7 +25,7 @@ pub(super) fn longest_validity(markers: &[Marked]) -> Option<Duration> {
 impl OnVotingNodes<'_> {
     pub(super) async fn end_minimum(
         &self,
-        holds: &Holds,
+        releaser: &Releaser,
         target: &mut RevokedHolder<'_>,
     ) -> Result<(), Error> {
         let Some(most) = self.longest_validity else { return Ok(()) };
@@ -34,11 +34,11 @@ impl OnVotingNodes<'_> {
                 target.remaining = Duration::ZERO;
                 // The nodes log it.
                 self.group.ask(&target.op(&self.key)).await;
-                self.delete_finished(holds, target).await
+                self.delete_finished(releaser, target).await
             }
             // The job may have finished just before the revocation.
             ListedKind::Exclusive if target.remaining.is_zero() => {
-                self.delete_finished(holds, target).await
+                self.delete_finished(releaser, target).await
             }
             // A downgrade passes the minimum on to the reader.
             _ if target.remaining > most => self.shorten(target, most).await,
@@ -50,7 +50,7 @@ impl OnVotingNodes<'_> {
     /// revoked acquisition, since the owner's next job may have finished by now.
     async fn delete_finished(
         &self,
-        holds: &Holds,
+        releaser: &Releaser,
         target: &RevokedHolder<'_>,
     ) -> Result<(), Error> {
         let owner = match StoredOwner::of(target.owner) {
@@ -59,13 +59,13 @@ impl OnVotingNodes<'_> {
         };
         let finished = LockRef::by_key(self.key.clone(), owner);
         let named = finished.clone().following(Some(target.number));
-        let released = match holds.release_with_age(named, None).await.map(|ended| ended.rest) {
+        let outcome = match releaser.release_with_age(named, None).await.map(|ended| ended.rest) {
             Ok(Some(step)) | Err(Error::StepOutdated { step }) => {
-                holds.release_with_age(finished.after(&step), None).await.map(drop)
+                releaser.release_with_age(finished.after(&step), None).await.map(drop)
             }
-            released => released.map(drop),
+            outcome => outcome.map(drop),
         };
-        match released {
+        match outcome {
             Ok(()) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
             Err(Error::StepOutdated { .. }) => Err(Error::lost_early()),
             Err(error) => Err(error),
