@@ -4,7 +4,8 @@ use redis::{Pipeline, Value};
 
 use super::{format1, format2};
 use crate::node::redis::codec::values;
-use crate::node::redis::format::{FORMAT, damaged, format_of, refusal, unreadable};
+use crate::node::redis::format;
+use crate::node::redis::format::{damaged, format_of, unreadable};
 use crate::node::redis::server::Connection;
 use crate::protocol::members::marker::Marker;
 use crate::protocol::members::marker::stored::StoredMarker;
@@ -34,14 +35,14 @@ impl Stored {
         let marked = |format, marker| Self::Marked(format, Box::new(marker));
         let stored = match format_of(text) {
             Some((_, Some(1))) => format1::parse_stopped(text).map(|it| marked(1, it)),
-            Some((format, _)) if format > FORMAT => Some(Self::Newer(format)),
+            Some((format, _)) if format > format::FORMAT => Some(Self::Newer(format)),
             Some((2, None)) => format2::parse(text).map(|it| marked(2, it)),
             _ => match format2::parse_unfinished(text) {
                 Some(stored) => Some(marked(2, stored.marker)),
                 None => StoredMarker::parse(text).map(Self::current),
             },
         };
-        stored.ok_or_else(|| refusal(text))
+        stored.ok_or_else(|| format::refusal(text))
     }
 
     pub(super) async fn read(connection: &mut Connection) -> Result<Self, Fault> {
