@@ -10,9 +10,9 @@
 //! | `acquire` | `Acquirer` | the entrance of each request, and requests for several keys |
 //! | `hold` | `Holds`, `Keeper` | extensions and releases |
 //! | `wait` | `Waiters` | the retries of a request, and the queue of each contended lock |
-//! | `attempt` | `Proposer` | one attempt to acquire a key |
+//! | `attempt` | `AttemptContext` | one attempt to acquire a key |
 //! | `heal` | `Healer` | undos, copies and dead values |
-//! | `group` | `Group` | the nodes, the token clock and the gates |
+//! | `group` | `Group` | the nodes, the token clock and the concurrency limits |
 //!
 //! `grant` and `spec` have the values that they pass to each other.
 
@@ -34,7 +34,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use self::acquire::Acquirer;
-use self::attempt::Proposer;
+use self::attempt::AttemptContext;
 use self::group::{Group, PerGroup};
 use self::guard::Renewer;
 use self::heal::Healer;
@@ -61,9 +61,9 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(groups: PerGroup<Group>) -> Arc<Self> {
-        let waiters =
-            groups.map(|group| Waiters::new(|waiters| Proposer::new(Healer::new(group, waiters))));
-        let healers = waiters.map(|waiters| Arc::clone(&waiters.proposer.healer));
+        let waiters = groups
+            .map(|group| Waiters::new(|waiters| AttemptContext::new(Healer::new(group, waiters))));
+        let healers = waiters.map(|waiters| Arc::clone(&waiters.context.healer));
         let holds = Holds::new(&waiters);
         let acquirer = Acquirer::new(waiters.clone(), holds.clone());
         let jobs = Jobs::new(groups.clone(), acquirer.clone());

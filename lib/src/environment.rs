@@ -1,4 +1,5 @@
-//! The environment of a client, which all of its parts share.
+//! What all parts of a client share, from its connections to its guards: the settings, the clock, the random numbers, the
+//! observer, the runner of its background tasks, and a few facts that one part learns for the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,6 +24,7 @@ use crate::protocol::wait::outage_retry::Freezes;
 use crate::runtime::Background;
 use crate::time::micros;
 
+/// Clones share all that changes.
 #[derive(Clone)]
 pub(crate) struct Environment {
     pub(crate) settings: Settings,

@@ -54,7 +54,7 @@ impl Acquirer {
         mut state: CallState,
     ) -> Result<Tentative, Error> {
         let locks = self.with_keys(locks, &spec)?;
-        let reported = Reported::begin(self.first(), &mut state);
+        let reported = Reported::begin(&self.first().env, &mut state);
         if !matches!((&locks, spec.want), (Locks::One(_), Want::Whole)) {
             // The other ways may need several requests.
             state.has_waited.get_or_insert_default();

@@ -4,8 +4,8 @@
 //! This is the lowest part of the client. It sends commands and collects replies, and keeps no state about any lock.
 
 pub(crate) mod broadcast;
+pub(crate) mod concurrency;
 pub(crate) mod driver;
-pub(crate) mod gate;
 mod leases;
 mod look_ups;
 mod maintenance;
@@ -15,14 +15,13 @@ mod reading;
 mod repeat;
 mod time;
 
-use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use self::broadcast::Broadcast;
-use self::gate::Gates;
+use self::concurrency::ConcurrencyLimits;
 pub(crate) use self::per_group::PerGroup;
 pub use self::readiness::Readiness;
 use crate::clock::Moment;
@@ -39,48 +38,36 @@ use crate::protocol::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
 
 /// The nodes of one quorum, with the clock that numbers the commands for them.
 pub(crate) struct Group {
-    environment: Arc<Environment>,
+    /// The settings, the clock and the observer, which all groups of a client share. It does not keep the nodes alive.
+    pub(crate) env: Arc<Environment>,
     pub(crate) nodes: Vec<Arc<dyn Node>>,
     pub(crate) namespace: Arc<Namespace>,
     pub(crate) tokens: Arc<Mutex<TokenClock>>,
     pub(crate) maintenance: Arc<Maintenance>,
-    pub(crate) gates: Gates,
-}
-
-impl Deref for Group {
-    type Target = Environment;
-
-    fn deref(&self) -> &Environment {
-        &self.environment
-    }
+    pub(crate) concurrency: ConcurrencyLimits,
 }
 
 impl Group {
     /// Takes a first look at the nodes, and begins to look after them. Fails if the client's maximum lease is above
     /// theirs.
     pub(crate) async fn start(
-        environment: Arc<Environment>,
+        env: Arc<Environment>,
         nodes: Vec<Arc<dyn Node>>,
         tokens: Arc<Mutex<TokenClock>>,
         maintenance: Maintenance,
         namespace: Arc<Namespace>,
     ) -> Result<Arc<Self>, ConfigError> {
-        let (gates, maintenance) = (Gates::new(&environment), Arc::new(maintenance));
-        let group = Arc::new(Self { environment, nodes, namespace, tokens, maintenance, gates });
+        let (concurrency, maintenance) = (ConcurrencyLimits::new(&env), Arc::new(maintenance));
+        let group = Arc::new(Self { env, nodes, namespace, tokens, maintenance, concurrency });
         let markers = Box::pin(group.first_round()).await;
-        let max_lease = group.settings.max_lease.unwrap_or(MIN_LEASE);
+        let max_lease = group.env.settings.max_lease.unwrap_or(MIN_LEASE);
         ConfigError::check("maximum lease", max_lease, MIN_LEASE..=group.cluster_max_lease())?;
         if Markers(&markers).is_recovering() {
-            group.maintenance_due.notify_one();
+            group.env.maintenance_due.notify_one();
         }
         let weak = Arc::downgrade(&group);
-        group.background.spawn(move || maintenance::run(Weak::clone(&weak)));
+        group.env.background.spawn(move || maintenance::run(Weak::clone(&weak)));
         Ok(group)
-    }
-
-    /// The settings and the clock, for work that must not keep the nodes alive.
-    pub(crate) const fn environment(&self) -> &Arc<Environment> {
-        &self.environment
     }
 
     pub(crate) fn quorum(&self) -> usize {
@@ -88,16 +75,16 @@ impl Group {
     }
 
     pub(crate) fn now(&self) -> Moment {
-        self.clock.now()
+        self.env.clock.now()
     }
 
     pub(crate) fn remaining(&self, until: Moment) -> Duration {
-        until.saturating_since(self.clock.now())
+        until.saturating_since(self.now())
     }
 
     /// A broadcast that begins now, and whose late replies don't matter.
     pub(crate) fn broadcast(&self) -> Broadcast {
-        Broadcast::new(self.clock.now() + self.settings.node_timeout)
+        Broadcast::new(self.now() + self.env.settings.node_timeout)
     }
 
     /// Sends a command to all nodes and waits for their responses, up to the node timeout. Nodes that this client
@@ -108,7 +95,7 @@ impl Group {
 
     pub(crate) async fn ask_with(&self, broadcast: Broadcast, op: &Op) -> Vec<Reply> {
         self.send_to_known(&broadcast, op);
-        broadcast.all(&*self.clock, self.nodes.len()).await
+        broadcast.all(&*self.env.clock, self.nodes.len()).await
     }
 
     fn send_to_known(&self, broadcast: &Broadcast, op: &Op) {
@@ -132,7 +119,7 @@ impl Group {
         let (mut replies, mut broadcast) =
             (Replies::new(self.nodes.len(), self.now()), self.broadcast());
         broadcast.send(&self.nodes, op);
-        (broadcast.outcome(&*self.clock, &mut replies, verdict).await, replies)
+        (broadcast.outcome(&*self.env.clock, &mut replies, verdict).await, replies)
     }
 
     /// Sends a command to all nodes, and waits until their replies are `enough`, or until all have replied.

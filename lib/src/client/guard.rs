@@ -153,7 +153,7 @@ impl Renewer {
         holds: Holds,
         jobs: Jobs,
     ) -> Arc<Self> {
-        let alarms = Alarms::new(&group.clock, &group.background);
+        let alarms = Alarms::new(&group.env.clock, &group.env.background);
         Arc::new(Self { group, acquirer, holds, jobs, alarms, owners: Owners::default() })
     }
 
@@ -175,10 +175,10 @@ impl Renewer {
         place: Option<QueuePlace>,
     ) -> Result<Guard, Error> {
         let mut tenure = self.prepare_guard(&mut spec)?;
-        let (on_event, name) = (self.group.on_event.as_ref(), locks.names().first());
+        let (on_event, name) = (self.group.env.on_event.as_ref(), locks.names().first());
         let stopwatch = on_event
             .zip(name)
-            .map(|(it, name)| Box::new(Stopwatch::start(it, &self.group.clock, name)));
+            .map(|(it, name)| Box::new(Stopwatch::start(it, &self.group.env.clock, name)));
         let refused = |error: Error| {
             if let Some(stopwatch) = &stopwatch {
                 stopwatch.refused(&error);

@@ -98,10 +98,10 @@ pub(crate) trait ReleaseListener: Send + Sync {
 impl Healer {
     pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
         Arc::new_cyclic(|healer| {
-            let agenda = Agenda::new(group.environment(), healer);
+            let agenda = Agenda::new(&group.env, healer);
             Self {
                 group: Arc::clone(group),
-                cleanup: Cleanup::new(&group.nodes, group.environment(), healer, &agenda),
+                cleanup: Cleanup::new(&group.nodes, &group.env, healer, &agenda),
                 copies: Copies::default(),
                 leftovers: Leftovers::default(),
                 overdue: Overdue::default(),

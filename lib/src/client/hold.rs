@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub use self::extend::Extension;
 pub(crate) use self::minimum::RevocationCheck;
 pub use self::release::Released;
-use super::attempt::Proposer;
+use super::attempt::AttemptContext;
 use super::attempt::freed_permits::FreedPermits;
 use super::group::{Group, PerGroup};
 use super::heal::Healer;
@@ -36,7 +36,7 @@ pub(crate) struct Keeper {
 impl Holds {
     pub(crate) fn new(waiters: &PerGroup<Waiters>) -> Self {
         Self(waiters.map(|waiters| {
-            let Proposer { group, healer, freed_permits, .. } = &*waiters.proposer;
+            let AttemptContext { group, healer, freed_permits, .. } = &*waiters.context;
             Arc::new(Keeper {
                 group: Arc::clone(group),
                 healer: Arc::clone(healer),

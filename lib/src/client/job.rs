@@ -61,7 +61,7 @@ impl Jobs {
         };
         let first = self.groups.first();
         // What an attempt has left in an outage must not look like the run of another machine.
-        spec.owner = Some(spec.owner_id(first));
+        spec.owner = Some(spec.owner_id(&first.env));
         if job != Schedule::UNKNOWN {
             // With the client's patience, too, a start could outlast the minimum hold of another machine.
             spec.caller = Caller::Repeater;

@@ -21,7 +21,6 @@ mod task;
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ use self::queue::{Action, Event, LockQueue};
 use self::reservation::SentReservation;
 use super::attempt::request::Request;
 use super::attempt::ticket::Ticket;
-use super::attempt::{Acquired, Proposer, Tried};
+use super::attempt::{Acquired, AttemptContext, AttemptResult};
 use super::group::Group;
 use super::heal::ReleaseListener;
 use crate::error::Error;
@@ -44,7 +43,7 @@ use crate::protocol::wait::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position,
 
 /// The requests for locks on one group of nodes, from their first attempt to their last.
 pub(crate) struct Waiters {
-    pub(crate) proposer: Arc<Proposer>,
+    pub(crate) context: Arc<AttemptContext>,
     queues: Mutex<HashMap<Resource, Arc<LockQueue>>>,
     ways: OnceLock<Vec<Arc<Way>>>,
     /// When the client has last been without requests for long.
@@ -66,19 +65,19 @@ impl ReleaseListener for Waiters {
 }
 
 impl Waiters {
-    /// `proposer` gets a reference to the result, which the healer reports to.
-    pub(crate) fn new(proposer: impl FnOnce(Weak<Self>) -> Arc<Proposer>) -> Arc<Self> {
+    /// `context` gets a reference to the result, which the healer reports to.
+    pub(crate) fn new(context: impl FnOnce(Weak<Self>) -> Arc<AttemptContext>) -> Arc<Self> {
         Arc::new_cyclic(|waiters: &Weak<Self>| {
-            let (proposer, waiters) = (proposer(waiters.clone()), waiters.clone());
+            let (context, waiters) = (context(waiters.clone()), waiters.clone());
             let is_cancelling = move || waiters.upgrade().is_some_and(|it| it.is_cancelling());
-            proposer.group.background.wait_while(is_cancelling);
-            let rests = Rests::new(proposer.group.now()).into();
-            Self { proposer, queues: Mutex::default(), ways: OnceLock::new(), rests }
+            context.group.env.background.wait_while(is_cancelling);
+            let rests = Rests::new(context.group.now()).into();
+            Self { context, queues: Mutex::default(), ways: OnceLock::new(), rests }
         })
     }
 
     pub(crate) fn group(&self) -> &Group {
-        &self.proposer.group
+        &self.context.group
     }
 
     fn ways(&self) -> &[Arc<Way>] {
@@ -98,17 +97,18 @@ impl Waiters {
     /// How long a new request must leave the lock to other processes, and whether it must then ask the waiting list.
     fn before_request(&self, request: &Request) -> (Duration, bool) {
         let Some(queue) = self.queue(&request.goal.key) else { return (Duration::ZERO, false) };
-        let (state, now) = (queue.state.lock(), request.group().clock.now());
+        let (state, now) = (queue.state.lock(), request.group().now());
         // Tickets have their own order. But a lone waiter with `fifo` would always overtake those without one.
         let backs_off = !request.spec.fifo || state.has_rivals(now) && !state.has_waiters();
         let until = if backs_off { state.backs_off_until(request.spec.want) } else { now };
-        (until.saturating_since(now), state.gives_way(now) && request.may_give_way())
+        (until.saturating_since(now), state.must_yield(now) && request.may_yield())
     }
 
     /// Records an attempt that was made without the queue's task.
-    fn tried(&self, request: &Request, tried: &Tried) {
+    fn tried(&self, request: &Request, tried: &AttemptResult) {
         if let Some(queue) = self.queue(&request.goal.key) {
-            let acquired = if let Tried::Acquired(lock) = tried { Some(lock) } else { None };
+            let acquired =
+                if let AttemptResult::Acquired(lock) = tried { Some(lock) } else { None };
             acquired.inspect(|lock| queue.note_holder(lock));
             queue.handle(Event::TriedAlone {
                 want: request.spec.want,
@@ -170,7 +170,7 @@ struct Leaving<'a>(&'a Request);
 
 impl Drop for Leaving<'_> {
     fn drop(&mut self) {
-        self.0.group().background.wait_at_end_for_attempts();
+        self.0.group().env.background.wait_at_end_for_attempts();
     }
 }
 
@@ -186,15 +186,16 @@ async fn wait(
     let group = request.group();
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
     let longest =
-        request.spec.wait.jitter + group.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
+        request.spec.wait.jitter + group.env.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
     // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
-    let quiet = group.settings.node_timeout.min(RENEW_EVERY / 2);
-    let is_ending = || request.state.place.is_some() && group.remaining(request.end()) <= quiet;
+    let quiet = group.env.settings.node_timeout.min(RENEW_EVERY / 2);
+    let is_ending =
+        || request.state.place.is_some() && group.remaining(request.history.end()) <= quiet;
     let (mut overdue, mut reservation) = (None, None);
     loop {
-        let left = group.remaining(request.end());
+        let left = group.remaining(request.history.end());
         // That time begins when the request sees the end of its plan: the process may have been suspended.
-        overdue = left.is_zero().then(|| overdue.unwrap_or_else(|| group.clock.now() + longest));
+        overdue = left.is_zero().then(|| overdue.unwrap_or_else(|| group.now() + longest));
         let deadline = match overdue {
             None => Deadline::Ahead,
             Some(overdue) if group.remaining(overdue).is_zero() => Deadline::Overdue,
@@ -210,7 +211,7 @@ async fn wait(
             place = PlaceInQueue::join(waiters, request, ticket);
             continue;
         }
-        if request.is_revoked.load(Ordering::Relaxed) {
+        if request.history.is_revoked() {
             // No later attempt can succeed.
             return Some(Err(request.give_up()));
         }
@@ -222,16 +223,19 @@ async fn wait(
         reservation = reservation.or_else(|| SentReservation::of(request, place.position.0));
         if let Some(reservation) = &mut reservation {
             reservation.keep().await;
-            let due =
-                if left.is_zero() { reservation.due } else { reservation.due.min(request.end()) };
+            let due = if left.is_zero() {
+                reservation.due
+            } else {
+                reservation.due.min(request.history.end())
+            };
             time = time.min(group.remaining(due));
         }
-        let changed = tokio::time::timeout(time, request.changed.notified()).await;
+        let changed = tokio::time::timeout(time, request.waiting.woken()).await;
         if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending())
-            && let Some(pass) = request.pass_to_remind().await
+            && let Some(slot) = request.slot_for_renewal().await
             && !is_ending()
         {
-            ticket.renew(pass);
+            ticket.renew(slot);
             place.queue.handle(Event::TicketRenewed);
         }
     }
@@ -242,19 +246,18 @@ fn result_of(
     exit: Exit<Acquired>,
     request: &Request,
 ) -> ControlFlow<Option<Result<Acquired, Error>>> {
-    let is_refused =
-        matches!(exit, Exit::Refused(_)) || request.has_missed_turn.load(Ordering::Relaxed);
+    let is_refused = matches!(exit, Exit::Refused(_)) || request.history.has_missed_slot();
     ControlFlow::Break(match exit {
         Exit::Rejoin(progress) => {
-            *request.progress.lock() = progress;
+            request.history.set_progress(progress);
             return ControlFlow::Continue(());
         }
         Exit::Acquired(acquired) => Some(acquired).filter(Acquired::is_valid).map(Ok),
         Exit::Refused(progress) | Exit::Dismissed(progress) => {
             if let Some(progress) = progress {
-                *request.progress.lock() = progress;
+                request.history.set_progress(progress);
             }
-            (is_refused || request.next_attempt().is_none()).then(|| Err(request.give_up()))
+            (is_refused || request.history.next_attempt().is_none()).then(|| Err(request.give_up()))
         }
     })
 }

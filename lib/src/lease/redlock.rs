@@ -52,7 +52,7 @@ pub(crate) fn lease_on(
     let has_default_ttl = options.0.ttl.is_none();
     options.0.ttl.get_or_insert_with(|| default_ttl(client));
     let backend = RedlockBackend { has_default_ttl, ..RedlockBackend::new(client, &options)? };
-    Ok(RedlockLease::with_client(backend, options, Some(&client.group().background)))
+    Ok(RedlockLease::with_client(backend, options, Some(&client.group().env.background)))
 }
 
 /// One lease over a quorum for one owner.
@@ -87,8 +87,8 @@ impl RedlockBackend {
 
     async fn try_acquire(&self) -> Result<AcquireResult<Grant>, Error> {
         let resource = Resource::new(self.options.name())?;
-        let random = &*self.client.group().entropy;
-        let id = OwnerId::random(random, self.client.group().clock.wall());
+        let random = &*self.client.group().env.entropy;
+        let id = OwnerId::random(random, self.client.group().env.clock.wall());
         let id = id.with_note(self.options.owner())?;
         let earlier = std::mem::take(&mut *self.earlier.lock());
         for round in 0..MAX_ROUNDS {
@@ -178,7 +178,7 @@ impl Backend for RedlockBackend {
     type Hold = Grant;
 
     fn clock(&self) -> Arc<dyn Clock> {
-        Arc::clone(&self.client.group().clock)
+        Arc::clone(&self.client.group().env.clock)
     }
 
     async fn acquire(&self) -> AcquireResult<Grant> {
@@ -221,7 +221,7 @@ impl Backend for RedlockBackend {
 
     fn report_loss(&self, reason: LossReason, held: Duration) {
         self.is_lost.store(true, Ordering::Relaxed);
-        self.client.group().report_loss(self.options.name(), reason, held);
+        self.client.group().env.report_loss(self.options.name(), reason, held);
     }
 }
 

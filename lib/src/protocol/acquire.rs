@@ -1,14 +1,31 @@
-//! One attempt to acquire a lock or an entry of it, as a [state machine](super::machine). This is the Redlock algorithm:
+//! One attempt to acquire a lock, as a [state machine](super::machine). This is the Redlock algorithm.
 //!
-//! 1. Read the clock.
-//! 2. Propose a token, and ask all nodes for the lock (`acquire/proposal.rs`).
-//! 3. Count the votes, until a majority of the nodes has granted the lock, or can't (`acquire/round.rs`).
-//! 4. The validity is the lease, less the time since step 1 and a margin for clock drift. If enough is left, the attempt has
-//!    won (`acquire/winner.rs`).
-//! 5. Otherwise, undo the round on each node that may have taken the lock.
+//! # A plain acquire
 //!
-//! Another round follows at once if plain commands were not enough, if the token or the ticket was too low, or if the owner
-//! has the lock already. Further attempts are the task of `wait/schedule.rs`.
+//! Suppose that a client asks three nodes for a lock with a lease of 10 s.
+//!
+//! 1. It notes the time.
+//! 2. It proposes a fencing token, and sends each node the command to store the lock, unless the node has it already. This
+//!    is one *round* ([`Proposal::into_round`]).
+//! 3. It counts the votes, until a majority of the nodes has granted the lock, or no longer can ([`Round::reply`]). A node
+//!    grants the lock only if the token is higher than those that it has seen before.
+//! 4. Two nodes have granted the lock after 2 ms. The validity is then 10 s, less these 2 ms and a margin for clock drift.
+//!    If enough is left, the attempt has won ([`Acquire::after_win`]).
+//! 5. Otherwise, the client undoes the round on each node that may have stored the lock ([`Round::undo`]).
+//!
+//! Any two majorities share a node, and that node keeps the first lock for its whole lease. So no other owner can win within
+//! the validity. If the attempt has failed, `wait/schedule.rs` decides when the request makes the next one.
+//!
+//! # Beyond the plain case
+//!
+//! Another round follows at once in the same attempt if:
+//!
+//! - the first round, which uses `SET` and no script, has found the key, but not who holds it;
+//! - the token was too low, or with FIFO, the [ticket](TicketState);
+//! - the owner has the lock already, so that the next round must [adopt](adoption) it;
+//! - the round has asked only the nodes of the last quorum at once, and one of them has not granted the lock.
+//!
+//! Readers and the holders of permits ask for an entry of the lock instead of all of it, in the same rounds.
 //!
 //! ```text
 //! Proposing ─▶ Voting ─┬─▶ Won
@@ -22,6 +39,7 @@
 //! - A round that was undone acquires no lock.
 //! - No undo reverses an adoption or a downgrade. So no round adopts a value after its caller has left.
 
+pub(crate) mod input;
 pub(crate) mod proposal;
 mod round;
 pub(crate) mod ticket;
@@ -37,13 +55,14 @@ use std::collections::VecDeque;
 use std::mem::{replace, take};
 use std::sync::Arc;
 
+use self::input::{Input, Needs};
 use self::proposal::Proposal;
 use self::round::{Round, Undoing};
 use self::ticket::TicketState;
-use self::view::{Effect, ProposerView, Summary};
+use self::view::{AttemptView, Effect, Summary};
 use self::winner::Winner;
 use super::heal::missed::Missed;
-use super::machine::{Late, Machine, RoundWait, Work};
+use super::machine::{ClockUpdate, Late, Machine, RoundWait, Work};
 use super::quorum::adoption;
 use super::quorum::adoption::{Adoption, Wanted};
 use super::quorum::replies::Details;
@@ -127,10 +146,11 @@ pub(crate) struct Acquire {
     keep: Keep,
     /// The rounds that count towards [`MAX_ROUNDS`].
     rounds: u32,
-    /// Rounds whose permits the present one asks for. If they were undone, others could hold these in between.
+    /// Earlier rounds that have got the permits which the present one asks for. They are undone only at the end, so that
+    /// nobody else gets these permits in between.
     kept: Vec<Lost>,
     wanted: Wanted,
-    /// Late replies to a round that has won, until it has ended.
+    /// Replies that arrive after a round has won, and before `end_round`.
     unread: VecDeque<(usize, Vote, Details)>,
     effects: Vec<Effect>,
 }
@@ -155,15 +175,17 @@ impl Acquire {
         }
     }
 
-    /// The caller takes the lock that the attempt has won, so its copies begin. No undo would delete them.
+    /// The caller takes the lock that the attempt has won. Only now is it copied to the nodes that lack it, since no undo
+    /// would delete a copy.
     pub(crate) fn take(&mut self) {
         if let State::Won(winner) = &mut self.state {
             winner.take(&mut self.effects);
         }
     }
 
-    /// The caller does not take the lock. A release would also end the lock of other requests with the same owner id.
-    pub(crate) fn give_back(&mut self, client: &impl ProposerView, now: Moment) {
+    /// The caller does not take the lock, so the round is undone. A release would also end the lock of other requests with
+    /// the same owner id.
+    pub(crate) fn give_back(&mut self, client: &impl AttemptView, now: Moment) {
         if let State::Won(winner) = &self.state {
             self.effects.push(winner.undo(client, true, now));
         }
@@ -173,7 +195,7 @@ impl Acquire {
     #[inline]
     fn after_win(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         round: Round,
         votes: VoteCount,
         won: Won,
@@ -187,7 +209,7 @@ impl Acquire {
         let is_in_time = is_unbroken && won.valid_until > now + client.goal().min_validity;
         if !is_in_time {
             // If nodes published this undo, it would wake the request itself.
-            self.effects.extend([Effect::Counted(summary), winner.undo(client, false, now)]);
+            self.effects.extend([Effect::RoundEnded(summary), winner.undo(client, false, now)]);
             return self.after_loss(client, round, votes, Failure::Late, now);
         }
         self.undo_kept(client);
@@ -202,7 +224,7 @@ impl Acquire {
     /// Learns from a round that has not acquired the lock.
     fn after_loss(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         round: Round,
         votes: VoteCount,
         reason: Failure,
@@ -211,7 +233,7 @@ impl Acquire {
         let (goal, replies) = (client.goal(), votes.replies());
         let mut has_low_ticket = false;
         if let Some(ticket) = &mut self.ticket {
-            has_low_ticket = ticket.record(client, &votes, now);
+            has_low_ticket = ticket.record(client, &votes);
             self.effects.push(Effect::NoteTicket(ticket.turn));
         }
         if goal.is_downgrade() && !replies.votes().any(|it| it.is_none_or(Vote::may_be_taken)) {
@@ -226,11 +248,16 @@ impl Acquire {
             self.state = State::ReadingTombstones(lost.into());
             return None;
         }
-        self.go_on(client, lost, now)
+        self.undo_and_continue(client, lost, now)
     }
 
     /// Step 5: undoes a round, and begins the next one if that can help.
-    fn go_on(&mut self, client: &impl ProposerView, lost: Lost, now: Moment) -> Option<Outcome> {
+    fn undo_and_continue(
+        &mut self,
+        client: &impl AttemptView,
+        lost: Lost,
+        now: Moment,
+    ) -> Option<Outcome> {
         let outcome = if lost.must_adopt && client.goal().adoption == Adoption::Deferred {
             Some(Outcome::Adoptable(lost.round.granted(&lost.votes, FencingToken::ZERO)))
         } else {
@@ -255,7 +282,7 @@ impl Acquire {
     }
 
     /// The round that follows one that is `lost`. `None` if the attempt has failed.
-    fn next_proposal(&mut self, client: &impl ProposerView, lost: &Lost) -> Option<Proposal> {
+    fn next_proposal(&mut self, client: &impl AttemptView, lost: &Lost) -> Option<Proposal> {
         let Lost { round, votes, reason, has_low_ticket, must_adopt } = lost;
         let wants_others =
             self.wanted.follow(votes.replies(), matches!(reason, Failure::Contended { .. }));
@@ -281,7 +308,7 @@ impl Acquire {
     }
 
     /// For readers and permits: the round for the permits that a quorum has given the `lost` one, whose token was too low.
-    fn for_same_permits(&self, client: &impl ProposerView, lost: &Lost) -> Option<Proposal> {
+    fn for_same_permits(&self, client: &impl AttemptView, lost: &Lost) -> Option<Proposal> {
         // After an undo, others may have held the permits.
         let floor = lost.votes.floor_of_takers().filter(|_| !lost.round.is_undone)?;
         // Others may have seen the same floor. A wider spread would push all tokens ahead of the clocks.
@@ -296,7 +323,7 @@ impl Acquire {
     }
 
     /// Ends the attempt after its last round.
-    fn fail(&mut self, client: &impl ProposerView, lost: Lost, now: Moment) -> Outcome {
+    fn fail(&mut self, client: &impl AttemptView, lost: Lost, now: Moment) -> Outcome {
         let Lost { round, votes, reason, .. } = lost;
         let is_refused = self.ticket.as_ref().is_some_and(|ticket| !ticket.turn.accepted);
         // Other clients try at the same time: all tokens were too low, or no quorum accepted the ticket.
@@ -316,33 +343,44 @@ impl Acquire {
         Outcome::Failed(missed)
     }
 
-    fn undo_kept(&mut self, client: &impl ProposerView) {
+    fn undo_kept(&mut self, client: &impl AttemptView) {
         for Lost { round, votes, .. } in take(&mut self.kept) {
             self.effects.extend(round.undo(client, &votes, Undoing::Replaced));
         }
     }
 }
 
-impl<C: ProposerView> Machine<C> for Acquire {
+impl<C: AttemptView> Machine<C> for Acquire {
     type Count = VoteCount;
+    type Needs = Needs;
+    type Input = Input;
     type Effect = Effect;
     type Outcome = Outcome;
 
     #[inline]
-    fn begin_round(&mut self, client: &C, now: Moment) -> (Work, VoteCount) {
-        let proposal = match &mut self.state {
-            State::ReadingTombstones(lost) => return (Work::Read, lost.votes.clone()),
-            State::Proposing(proposal) => take(proposal),
-            State::Voting(_) | State::Won(_) | State::Ended => {
-                unreachable!("a round begins only after `end_round` has asked for it")
-            }
+    fn needs(&self, client: &C) -> Option<Needs> {
+        let State::Proposing(proposal) = &self.state else { return None };
+        Some(proposal.needs(client.goal(), self.ticket.as_ref()))
+    }
+
+    #[inline]
+    fn begin_round(&mut self, client: &C, input: Option<Input>, now: Moment) -> (Work, VoteCount) {
+        let (proposal, input) = match (&mut self.state, input) {
+            (State::ReadingTombstones(lost), _) => return (Work::Read, lost.votes.clone()),
+            (State::Proposing(proposal), Some(input)) => (take(proposal), input),
+            _ => unreachable!(
+                "a round begins only after `end_round` has asked for it, and with its input"
+            ),
         };
-        let turn = self.ticket.as_mut().map(|ticket| ticket.propose(client, proposal.above, now));
+        let turn = self
+            .ticket
+            .as_mut()
+            .map(|ticket| ticket.propose(input.ticket_number, proposal.above, now));
         self.effects.extend(turn.map(Effect::NoteTicket));
         if client.goal().is_downgrade() {
             self.effects.push(Effect::MayConvert);
         }
-        let (round, op, votes) = proposal.into_round(client, turn, self.keep, now);
+        let (round, op, votes) = proposal.into_round(client, &input, turn, self.keep, now);
         let work = Work::Change { op, round: round.id.number(), route: round.route };
         self.state = State::Voting(round);
         (work, votes)
@@ -362,19 +400,36 @@ impl<C: ProposerView> Machine<C> for Acquire {
     }
 
     #[inline]
+    fn clock_update(&self, client: &C, votes: &VoteCount, now: Moment) -> Option<ClockUpdate> {
+        let State::Voting(round) = &self.state else { return None };
+        let median = votes.replies().median_time();
+        // The token clock bounds the ticket that follows one that was too low.
+        let draws_number = self
+            .ticket
+            .as_ref()
+            .is_some_and(|ticket| ticket.higher_ticket(client.nodes(), votes).is_some());
+        (median.is_some() || draws_number).then(|| ClockUpdate {
+            median,
+            took: now.saturating_since(round.started),
+            was_cut_off: round.was_cut_off(votes.replies()),
+            draws_number,
+        })
+    }
+
+    #[inline]
     fn end_round(&mut self, client: &C, votes: VoteCount, now: Moment) -> Option<Outcome> {
         match replace(&mut self.state, State::Ended) {
             State::Voting(round) => {
-                round.learn(client, votes.replies(), now, &mut self.effects);
+                round.report_health(votes.replies(), &mut self.effects);
                 match round.result().unwrap_or(Err(Failure::Unavailable)) {
                     Ok(won) => self.after_win(client, round, votes, won, now),
                     Err(reason) => {
-                        self.effects.push(Effect::Counted(round.summary(0)));
+                        self.effects.push(Effect::RoundEnded(round.summary(0)));
                         self.after_loss(client, round, votes, reason, now)
                     }
                 }
             }
-            State::ReadingTombstones(lost) => self.go_on(client, *lost, now),
+            State::ReadingTombstones(lost) => self.undo_and_continue(client, *lost, now),
             State::Proposing(_) | State::Won(_) | State::Ended => Some(Outcome::Abandoned),
         }
     }
@@ -397,7 +452,7 @@ impl<C: ProposerView> Machine<C> for Acquire {
         self.undo_kept(client);
         match replace(&mut self.state, State::Ended) {
             State::Voting(round) => {
-                self.effects.push(Effect::Counted(Summary { result: None, ..round.summary(0) }));
+                self.effects.push(Effect::RoundEnded(Summary { result: None, ..round.summary(0) }));
                 self.effects.extend(round.undo(client, votes, Undoing::Cancelled(now)));
             }
             State::ReadingTombstones(lost) => {

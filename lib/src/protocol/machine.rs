@@ -4,12 +4,18 @@
 //! A machine works in rounds. Each round is one command to all nodes:
 //!
 //! ```text
-//! begin_round → reply, reply, … → (time_out) → end_round → an outcome, or the next round
+//! needs → begin_round → reply, reply, … → (time_out) → clock_update → end_round → an outcome, or the next round
 //! ```
 //!
-//! Replies after the end of their round go to `late_reply`, also after the outcome. Each call may leave effects, which the
-//! caller performs before it goes on. `client/group/driver.rs` does that on real nodes, and `machine/scripted.rs` for
-//! stories and for the model checker.
+//! Replies after the end of their round go to `late_reply`, also after the outcome.
+//!
+//! A machine only reads its client, and takes random numbers from it. The client makes all changes itself:
+//!
+//! - Before a round, it draws what the machine `needs`, such as a sequence number, and passes that to `begin_round`.
+//! - After a round, it applies the machine's `clock_update` to its token clock.
+//! - After each call, it performs the `effects` that the call has left, such as an undo.
+//!
+//! `client/group/driver.rs` does that on real nodes, and `machine/scripted.rs` for stories and for the model checker.
 
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) mod scripted;
@@ -19,18 +25,31 @@ use std::time::Duration;
 use super::op::Op;
 use super::quorum::replies::{Details, Replies};
 use super::quorum::vote_count::VoteCount;
+use super::token::TokenClock;
 use super::vote::Vote;
-use crate::time::Moment;
+use crate::time::{Moment, WallTime};
 
-/// An operation on a quorum, for a client of which it reads a `C`.
+/// An operation on a quorum. `C` is its read-only view of the client.
 pub(crate) trait Machine<C> {
     type Count: Count;
+    /// What it asks the client to draw for a round, and what the client then hands to it.
+    type Needs;
+    type Input;
     /// What the client does for it beside its rounds. It waits for none of these.
     type Effect;
     type Outcome;
 
-    /// The work of the present state, and the empty count for its replies.
-    fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Self::Count);
+    /// What the client must draw for the next round. `None` if that round needs nothing.
+    fn needs(&self, client: &C) -> Option<Self::Needs>;
+
+    /// Returns the work of the present state, and the empty count for its replies. It gets an `input` if it has
+    /// [asked](Self::needs) for one.
+    fn begin_round(
+        &mut self,
+        client: &C,
+        input: Option<Self::Input>,
+        now: Moment,
+    ) -> (Work, Self::Count);
 
     /// The reply of this `node` was just added to the `count`.
     fn reply(&mut self, client: &C, count: &mut Self::Count, node: usize, now: Moment)
@@ -38,6 +57,12 @@ pub(crate) trait Machine<C> {
 
     /// The time for replies is over. Returns a later time if the round goes on.
     fn time_out(&mut self, client: &C, count: &mut Self::Count, now: Moment) -> Option<Moment>;
+
+    /// How the client must change its token clock before it ends the round. This is no ordinary effect, since
+    /// [`Self::end_round`] reads the changed clock.
+    fn clock_update(&self, _client: &C, _count: &Self::Count, _now: Moment) -> Option<ClockUpdate> {
+        None
+    }
 
     /// Goes to the next state. Returns the outcome, or `None` if another round follows.
     fn end_round(&mut self, client: &C, count: Self::Count, now: Moment) -> Option<Self::Outcome>;
@@ -104,6 +129,32 @@ impl Route {
 
     pub(crate) fn defers(&self, node: usize) -> bool {
         self.first.is_some_and(|first| first >> node & 1 == 0)
+    }
+}
+
+/// A change of the token clock at the end of a round.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClockUpdate {
+    /// The median of the nodes' clocks, if the replies show it. The token clock is set to it.
+    pub(crate) median: Option<WallTime>,
+    /// How long the round has taken.
+    pub(crate) took: Duration,
+    /// Whether the round has met a cutoff, which the next sequence numbers must exceed.
+    pub(crate) was_cut_off: bool,
+    /// Whether the clock then draws a number, so that its [last one](TokenClock::last_number) is up to date.
+    pub(crate) draws_number: bool,
+}
+
+impl ClockUpdate {
+    pub(crate) fn apply(self, clock: &mut TokenClock, now: Moment) {
+        match self.median {
+            Some(median) if self.was_cut_off => clock.pass_cutoffs(self.took, now, median),
+            Some(median) => clock.align_after(self.took, now, median),
+            None => {}
+        }
+        if self.draws_number {
+            clock.number(now);
+        }
     }
 }
 

@@ -168,9 +168,13 @@ pub struct Take {
 impl Take {
     /// The token for a round with this sequence number. It is above `floor`. No section gets the lock from a reader or
     /// a permit, so no tokens are left out for that.
-    pub(crate) fn token(&self, number: u64, floor: Option<FencingToken>) -> FencingToken {
+    pub(crate) fn token(
+        number: u64,
+        floor: Option<FencingToken>,
+        is_above_floors: bool,
+    ) -> FencingToken {
         let least = FencingToken::new(number).max(floor.unwrap_or_default().next());
-        if is_recorded(least) == self.is_above_floors { least } else { least.next() }
+        if is_recorded(least) == is_above_floors { least } else { least.next() }
     }
 }
 
@@ -201,24 +205,15 @@ mod tests {
     #[test]
     fn only_rounds_for_taken_permits_propose_tokens_that_are_recorded() {
         let cases = [
-            (None, 10, None, 10),
-            (None, 11, None, 12),
-            (None, 10, Some(20), 22),
-            (Some(vec![1]), 10, Some(20), 21),
-            (Some(vec![1]), 30, Some(20), 31),
+            (false, 10, None, 10),
+            (false, 11, None, 12),
+            (false, 10, Some(20), 22),
+            (true, 10, Some(20), 21),
+            (true, 30, Some(20), 31),
         ];
-        for (taken, number, floor, token) in cases {
-            let take = Take {
-                access: Access::Read,
-                start: 1,
-                is_above_floors: taken.is_some(),
-                taken,
-                priority: 0,
-                is_downgrade: false,
-                adopts: false,
-                follows: None,
-            };
-            assert_eq!(take.token(number, floor.map(FencingToken::new)).as_u64(), token);
+        for (is_above_floors, number, floor, token) in cases {
+            let floor = floor.map(FencingToken::new);
+            assert_eq!(Take::token(number, floor, is_above_floors).as_u64(), token);
         }
     }
 

@@ -114,6 +114,11 @@ impl TokenClock {
         self.last
     }
 
+    /// The sequence number that was drawn last, or that the clock has [passed](Self::pass) since.
+    pub(crate) const fn last_number(&self) -> u64 {
+        self.last
+    }
+
     /// The next sequence number, for a release that nobody waits for. The nodes record it as the lock's highest token,
     /// and a request may follow at once. They refuse its token unless that is beyond the next multiple of 64.
     pub(crate) fn number_of_release(&mut self, now: Moment) -> u64 {

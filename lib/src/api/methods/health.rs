@@ -32,7 +32,7 @@ impl Redlock {
             self.client.groups.iter().flat_map(|group| Admissions::last(&group.nodes).unusable());
         let unfit = unfit.map(|(node, problem)| format!("node {node} is not used: {problem}"));
         let (own, of_nodes) =
-            (&self.client.group().settings, self.client.group().maintenance.settings());
+            (&self.client.group().env.settings, self.client.group().maintenance.settings());
         let has_short_wait = of_nodes.as_ref().is_some_and(ClusterSettings::is_opt_out);
         let first = self.client.group().nodes[0].data();
         let sentinels = first.and_then(|it| it.sentinel_warning(has_short_wait));
@@ -62,7 +62,7 @@ impl Redlock {
     /// response. This asks more of the nodes than [`Redlock::readiness`].
     pub(crate) async fn node_status(&self, time: Duration) -> Vec<NodeStatus> {
         let all = self.client.groups.iter().map(async |group| {
-            let (clock, entropy) = (Arc::clone(&group.clock), Arc::clone(&group.entropy));
+            let (clock, entropy) = (Arc::clone(&group.env.clock), Arc::clone(&group.env.entropy));
             Cluster::of(group.nodes.clone(), clock, entropy).status_within(time).await
         });
         join_all(all).await.concat()

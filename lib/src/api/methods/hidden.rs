@@ -157,7 +157,7 @@ impl Redlock {
 
     /// The number of attempts that wait for their turn on the nodes. This is for the proxy.
     pub(crate) fn queued_attempts(&self) -> usize {
-        self.client.groups.iter().map(|group| group.gates.attempts.waiting()).sum()
+        self.client.groups.iter().map(|group| group.concurrency.attempts.waiting()).sum()
     }
 
     /// The lowest `maxmemory` of the nodes in bytes, if any has one. This is for the proxy.
@@ -178,12 +178,12 @@ impl Redlock {
 
     /// The time of day on this client's clock, for the proxy.
     pub(crate) fn wall_time(&self) -> WallTime {
-        self.client.group().clock.wall()
+        self.client.group().env.clock.wall()
     }
 
     /// Makes the next round due, as a connection does that finds a guarded or a new server.
     #[cfg(feature = "test-util")]
     pub(crate) fn check_nodes_soon(&self) {
-        self.client.groups.iter().for_each(|group| group.maintenance_due.notify_one());
+        self.client.groups.iter().for_each(|group| group.env.maintenance_due.notify_one());
     }
 }

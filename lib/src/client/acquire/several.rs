@@ -50,9 +50,10 @@ impl Acquirer {
         spec: Box<Spec>,
         state: CallState,
     ) -> Result<Tentative, Error> {
-        let clock = &self.first().clock;
+        let clock = &self.first().env.clock;
         let deadline = clock.now() + spec.wait.longest();
-        let (owner, role) = (Some(spec.owner_id(self.first())), part(false, Adoption::Deferred));
+        let (owner, role) =
+            (Some(spec.owner_id(&self.first().env)), part(false, Adoption::Deferred));
         let spec = Spec { owner, role, ..*spec };
         // The lock that the request has waited for, by its index.
         let mut awaited: Option<(usize, Acquired)> = None;
@@ -77,7 +78,7 @@ impl Acquirer {
             drop(held);
             if has_waited {
                 let longest = clock.now().saturating_since(started).mul_f64(LONGEST_BACK_OFF);
-                let back_off = longest.mul_f64(entropy::roll(&*self.first().entropy));
+                let back_off = longest.mul_f64(entropy::roll(&*self.first().env.entropy));
                 tokio::time::sleep(back_off.min(self.first().remaining(deadline))).await;
             }
             let left = self.first().remaining(deadline);
@@ -139,7 +140,7 @@ impl Acquirer {
             let role = part(index > 0, Adoption::Deferred);
             let waiting = Box::new(Spec { role, ..spec.within(self.first().remaining(deadline)) });
             *lock = Some(self.acquire_key(names.clone(), waiting, state.clone()).await.ok()?);
-            deadline = deadline.min(self.first().clock.now() + LONGEST_KEEP.min(spec.lease / 2));
+            deadline = deadline.min(self.first().now() + LONGEST_KEEP.min(spec.lease / 2));
         }
         // The first locks have used up a part of their lease. After an extension, no undo would delete them.
         let again = locks.iter().zip(&held).map(async |(names, lock)| {

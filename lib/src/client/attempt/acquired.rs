@@ -62,7 +62,7 @@ impl Acquired {
             number: round_id.number(),
             validity: Validity::new(valid_until, round_id.number()),
             attempts: request.attempts(),
-            clock: Arc::clone(&request.group().clock),
+            clock: Arc::clone(&request.group().env.clock),
             parts: Arc::default(),
             tokens: Arc::default(),
             next_tokens: request

@@ -1,7 +1,7 @@
 //! The permit that this client has released last, for each of some semaphores.
 //!
 //! Its next request proposes that one. This spares the nodes a search, and clients seldom propose the same permit. A
-//! wrong permit does no harm, so locks may share a place here.
+//! wrong permit does no harm, so several locks may share an element of the table.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::request::Request;
-use crate::client::group::gate::Pass;
+use crate::client::group::concurrency::Slot;
 use crate::client::heal::cleanup::RETRY_FOR;
 use crate::clock::Moment;
 use crate::config::QueuePlace;
@@ -29,10 +29,10 @@ impl Ticket {
         let group = request.group();
         let ticket = FencingToken::new(group.number());
         let earlier = request.state.place.as_ref().and_then(QueuePlace::turn);
-        let new = || Turn { request: group.entropy.bits(), ticket, accepted: false };
+        let new = || Turn { request: group.env.entropy.bits(), ticket, accepted: false };
         Arc::new(Self {
             request: Arc::clone(request),
-            asked: group.clock.now(),
+            asked: group.now(),
             turn: Mutex::new(earlier.unwrap_or_else(new)),
         })
     }
@@ -54,14 +54,14 @@ impl Ticket {
                 place.accept(turn);
             }
             let group = self.request.group();
-            group.event(&Event::Queued { took: group.now().saturating_since(self.asked) });
+            group.env.event(&Event::Queued { took: group.now().saturating_since(self.asked) });
         }
     }
 
     /// Renews the ticket on all nodes.
-    pub(crate) fn renew(&self, pass: Pass) {
+    pub(crate) fn renew(&self, slot: Slot) {
         let (Some(turn), request) = (self.accepted(), &self.request) else { return };
-        request.remind(&Op::RenewTicket { lock: request.goal.key.clone(), turn }, pass);
+        request.send_renewal(&Op::RenewTicket { lock: request.goal.key.clone(), turn }, slot);
     }
 }
 

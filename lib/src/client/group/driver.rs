@@ -1,5 +1,5 @@
 //! The one driver of the [machines](crate::protocol::machine): it sends their rounds, passes on the replies and the
-//! timeouts, and has their effects performed. It runs in the future of its caller.
+//! timeouts, and has a [`Host`] perform their effects. It runs in the future of its caller.
 //!
 //! Invariants:
 //! - Each reply reaches the machine, in time or late, also if the future is dropped. The machine then learns of the drop first.
@@ -19,11 +19,14 @@ use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::vote::Vote;
 
-/// The part of the client that a machine reads, and that performs its effects.
+/// The part of the client that a machine reads. It also draws the inputs of the rounds, and performs the effects.
 pub(crate) trait Host<M: Machine<Self>>: Sized + Send + Sync + 'static {
     fn group(&self) -> &Group;
 
     fn trace(&self) -> Option<&Arc<dyn Trace>>;
+
+    /// Draws what the machine needs for a round that begins `now`.
+    fn draw(&self, needs: M::Needs, now: Moment) -> M::Input;
 
     /// A command that changes the nodes is about to be sent.
     fn before_change(&self, _op: &Op) {}
@@ -62,7 +65,8 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Operation<H, M> {
 
     /// Sends the command of a round that begins `now`, unless the round has none.
     fn send(self: &Arc<Self>, work: &Work, now: Moment) -> Option<Broadcast> {
-        let (nodes, timeout) = (&self.host.group().nodes, self.host.group().settings.node_timeout);
+        let (nodes, timeout) =
+            (&self.host.group().nodes, self.host.group().env.settings.node_timeout);
         match work {
             Work::Change { op, round, route } => {
                 let (this, round) = (Arc::clone(self), *round);
@@ -87,7 +91,7 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Operation<H, M> {
 
     /// Passes replies and timeouts to the machine until its round is over. Returns the time of that.
     async fn collect(self: &Arc<Self>, broadcast: &mut Broadcast, count: &mut M::Count) -> Moment {
-        let clock = &*self.host.group().clock;
+        let clock = &*self.host.group().env.clock;
         let change = |count: &mut M::Count, node, now| match self
             .step(|machine, host| machine.reply(host, count, node, now))
         {
@@ -127,8 +131,9 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Driver<H, M> {
 
     /// Sends a round that begins `now`. The caller does that for the first one.
     pub(crate) fn begin_round(&mut self, now: Moment) {
-        let mut machine = self.operation.machine.lock();
-        let (work, count) = machine.begin_round(&self.operation.host, now);
+        let (host, mut machine) = (&self.operation.host, self.operation.machine.lock());
+        let input = machine.needs(host).map(|needs| host.draw(needs, now));
+        let (work, count) = machine.begin_round(host, input, now);
         self.count = Some(count);
         self.operation.perform_effects(machine);
         self.broadcast = self.operation.send(&work, now);
@@ -146,7 +151,13 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Driver<H, M> {
                 operation.host.group().now()
             };
             self.broadcast = None;
-            let end = |machine: &mut M, host: &H| machine.end_round(host, self.count.take()?, now);
+            let end = |machine: &mut M, host: &H| {
+                let count = self.count.take()?;
+                if let Some(update) = machine.clock_update(host, &count, now) {
+                    update.apply(&mut host.group().tokens.lock(), now);
+                }
+                machine.end_round(host, count, now)
+            };
             if let Some(outcome) = operation.step(end) {
                 return (outcome, now);
             }

@@ -1,4 +1,4 @@
-//! Lets the first request after a rest wait for its look-ups before its round begins.
+//! Lets the first request after an idle time wait for its look-ups before its round begins.
 //!
 //! A look-up opens a connection, which takes 0.4 s with slow DNS. Inside the round, that would use up the node timeout
 //! of 0.3 s, and a healthy server would count as dead.
@@ -16,7 +16,7 @@ impl Group {
     /// The wait until a quorum of nodes can vote on an acquire, or on a renewal for this lease. `None` if no node needs a
     /// look-up. The wait also ends if the look-ups fail: the round then reports that.
     pub(crate) fn due_look_ups(&self, renews_for: Option<Duration>) -> Option<BoxFuture<'_, ()>> {
-        let now = self.clock.now();
+        let now = self.now();
         if self.nodes.iter().all(|node| node.due_look_up(now, renews_for).is_none()) {
             return None;
         }

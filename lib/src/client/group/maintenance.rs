@@ -25,7 +25,7 @@ pub(crate) async fn run(group: Weak<Group>) {
     let mut rebuild = Box::pin(Fuse::terminated());
     let (mut interval, mut backoff) = (LONGEST_INTERVAL, SHORTEST_BACK_OFF);
     // While the task sleeps, it must not keep the client or its nodes alive.
-    while let Some(due) = group.upgrade().map(|group| Arc::clone(&group.maintenance_due)) {
+    while let Some(due) = group.upgrade().map(|group| Arc::clone(&group.env.maintenance_due)) {
         let (group, longest) = (&group, interval);
         let mut round = std::pin::pin!(async move {
             tokio::time::sleep(SHORTEST_INTERVAL).await;

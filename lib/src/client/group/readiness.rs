@@ -44,7 +44,7 @@ impl Readiness {
 
 impl Group {
     pub(crate) async fn readiness(&self) -> Readiness {
-        self.readiness_by(self.ask(&Op::Ping).await, self.settings.node_timeout).await
+        self.readiness_by(self.ask(&Op::Ping).await, self.env.settings.node_timeout).await
     }
 
     /// Like [`Group::readiness`], but in time for a health check. A node that hangs does not hide the answers of the others.
@@ -59,11 +59,13 @@ impl Group {
         };
         let end = started + PROBE_TIME;
         broadcast.wait_until(end);
-        broadcast.decide(&*self.clock, &mut replies, |all, _, _| is_decided(all)).await;
+        broadcast.decide(&*self.env.clock, &mut replies, |all, _, _| is_decided(all)).await;
         broadcast.wait_until(end.min(self.now() + PROBE_GRACE));
-        broadcast.outcome(&*self.clock, &mut replies, |all| is_complete(all).then_some(())).await;
+        broadcast
+            .outcome(&*self.env.clock, &mut replies, |all| is_complete(all).then_some(()))
+            .await;
         let replies = replies.iter().flatten().cloned().collect();
-        self.readiness_by(replies, self.settings.node_timeout.min(PROBE_GRACE)).await
+        self.readiness_by(replies, self.env.settings.node_timeout.min(PROBE_GRACE)).await
     }
 
     /// Guarded nodes have this `time` to name the cause.

@@ -49,7 +49,8 @@ impl Group {
 
     /// The nodes that vote, with their markers. Fails unless they are a quorum.
     pub(crate) async fn voters(&self) -> Result<Vec<(usize, Marked)>, Error> {
-        let all = (0..self.nodes.len()).map(|node| self.voter(node, self.settings.node_timeout));
+        let all =
+            (0..self.nodes.len()).map(|node| self.voter(node, self.env.settings.node_timeout));
         let all = join_all(all).await;
         if all.iter().flatten().count() < self.quorum() {
             let failures = all.into_iter().enumerate();
@@ -60,10 +61,11 @@ impl Group {
 
     /// Adds the vote that each node's marker allows to the `replies`.
     pub(crate) async fn ask_markers(&self, replies: &mut Replies) {
-        let all = (0..self.nodes.len()).map(|node| self.voter(node, self.settings.node_timeout));
+        let all =
+            (0..self.nodes.len()).map(|node| self.voter(node, self.env.settings.node_timeout));
         for (node, voter) in join_all(all).await.into_iter().enumerate() {
             let vote = voter.err().unwrap_or(Vote::Pong);
-            replies.record(node, Reply::without_clock(vote), self.clock.now());
+            replies.record(node, Reply::without_clock(vote), self.now());
         }
     }
 
@@ -96,7 +98,7 @@ impl Group {
 
     /// The owners whose entries are on a quorum of nodes. Fails unless a quorum answers.
     pub(crate) async fn share_holders(&self, key: &Resource) -> Result<Vec<ShareHolder>, Error> {
-        let (names, timeout) = (std::slice::from_ref(key), self.settings.node_timeout);
+        let (names, timeout) = (std::slice::from_ref(key), self.env.settings.node_timeout);
         let read = (0..self.nodes.len()).map(async |node| {
             let locks = self.reader(node, timeout).read(names).await;
             let mut locks = locks.map_err(|fault| (node, Vote::Failed(fault)))?;

@@ -12,16 +12,16 @@ use crate::error::Error;
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 use crate::protocol::wait::outage_retry::Obstacle;
 
-/// Together, these give the shared thread a second.
+/// Together, these give the shared thread a second to connect again.
 const MAX_REPETITIONS: u32 = 40;
 const INTERVAL: Duration = Duration::from_millis(25);
-/// A backlog gives a request so many further node timeouts.
+/// How often a request is repeated if the client's own backlog has made it time out.
 const MAX_REPETITIONS_IN_BACKLOG: u32 = 5;
 
 impl Group {
     /// Fails if a fork has left the client's thread behind. A waiter would wait for that for ever.
     pub(crate) fn require_thread(&self) -> Result<(), Error> {
-        let Some(advice) = self.background.origin().advice() else { return Ok(()) };
+        let Some(advice) = self.env.background.origin().advice() else { return Ok(()) };
         let detail = format!("no request was sent; {advice}");
         let vote = Vote::Failed(Fault::unsent(FaultKind::Unreachable, detail));
         Err(self.unavailable(repeat(Some(&vote))))
@@ -30,7 +30,7 @@ impl Group {
     /// Whether the end of the client's runtime may have caused this error.
     pub(crate) fn is_cut_off(&self, error: &Error) -> bool {
         let Error::Unavailable { report, .. } = error else { return false };
-        Obstacle::of(report) == Obstacle::Disconnected && self.background.has_outlived_runtime()
+        Obstacle::of(report) == Obstacle::Disconnected && self.env.background.has_outlived_runtime()
     }
 
     /// Makes a request, and repeats it while it [is cut off](Self::is_cut_off).
@@ -59,9 +59,9 @@ impl Group {
         F: Future<Output = Result<(), Error>>,
     {
         for _ in 0..MAX_REPETITIONS_IN_BACKLOG {
-            let now = self.clock.now();
-            let has_timed_out = started + self.settings.node_timeout <= now;
-            if !has_timed_out || !self.backlog.lock().has_delayed_tasks(started, now) {
+            let now = self.now();
+            let has_timed_out = started + self.env.settings.node_timeout <= now;
+            if !has_timed_out || !self.env.backlog.lock().has_delayed_tasks(started, now) {
                 break;
             }
             started = now;

@@ -19,7 +19,7 @@ use crate::time::{WallTime, median};
 impl Group {
     /// The next sequence number of the token clock, for a round, a release or an extension.
     pub(crate) fn number(&self) -> u64 {
-        self.tokens.lock().number(self.clock.now())
+        self.tokens.lock().number(self.now())
     }
 
     /// The time since a lock was acquired with this sequence number.
@@ -29,7 +29,7 @@ impl Group {
 
     /// Aligns the token clock with the replies to a command that was sent at `started`.
     fn align(&self, started: Moment, median: WallTime) {
-        let (mut tokens, now) = (self.tokens.lock(), self.clock.now());
+        let (mut tokens, now) = (self.tokens.lock(), self.now());
         tokens.align_after(now.saturating_since(started), now, median);
     }
 
@@ -40,7 +40,7 @@ impl Group {
     pub(super) fn catch_up_with(&self, all: Markers<'_>) {
         let voting = all.0.iter().enumerate().filter(|(node, _)| all.votes(*node));
         let times: Vec<_> = voting.filter_map(|(_, it)| Some(it.as_ref()?.time)).collect();
-        let (mut tokens, now) = (self.tokens.lock(), self.clock.now());
+        let (mut tokens, now) = (self.tokens.lock(), self.now());
         if times.len() >= self.quorum()
             && let Some(median) = median(times)
             && tokens.nodes_time(now).is_some_and(|own| own.plus(SHIFT_ALLOWANCE) < median)
@@ -51,7 +51,7 @@ impl Group {
 
     /// Returns the markers. If all nodes vote, it uses the answers to their checks.
     pub(super) async fn first_round(&self) -> Vec<Option<Marked>> {
-        let (now, timeout) = (self.clock.now(), self.settings.node_timeout);
+        let (now, timeout) = (self.now(), self.env.settings.node_timeout);
         let is_usable = |it: &Checked| it.marked.not_voting().is_none() && now < it.sent + timeout;
         let checked = self.nodes.iter().map(|node| node.take_checked().filter(is_usable));
         let Some(checked) = checked.collect::<Option<Vec<_>>>() else {
@@ -85,10 +85,10 @@ impl Group {
     }
 
     async fn ping(&self) -> Vec<Reply> {
-        let started = self.clock.now();
+        let started = self.now();
         let replies = self.ask(&Op::Ping).await;
         let is_complete = !replies.iter().any(|reply| reply.vote.is_timeout());
-        let distance = is_complete.then(|| self.clock.now().saturating_since(started));
+        let distance = is_complete.then(|| self.now().saturating_since(started));
         let times = replies.iter().filter_map(|reply| Some(reply.clock?.time));
         self.learn(started, distance, times.collect());
         replies
@@ -96,7 +96,7 @@ impl Group {
 
     fn learn(&self, started: Moment, distance: Option<Duration>, times: Vec<WallTime>) {
         if let Some(distance) = distance {
-            self.gates.start_at(distance);
+            self.concurrency.start_at(distance);
         }
         if let Some(median) = median(times) {
             self.align(started, median);

@@ -105,13 +105,13 @@ impl Guard {
         let writer = hold.term().ok_or(Error::Lost)?;
         hold.begin_conversion(&writer)?;
         // The sequence number of the lock may be ahead of the clock, which numbers the releases after a failure.
-        group.tokens.lock().pass(group.clock.now(), writer.grant.validity.number());
+        group.tokens.lock().pass(group.now(), writer.grant.validity.number());
         let valid_until = writer.grant.valid_until();
         // Readers may get the lock as soon as the request is sent.
         writer.grant.expire();
         let granted = tokio::select! {
             biased;
-            () = sleep_until(&*group.clock, valid_until) => None,
+            () = sleep_until(&*group.env.clock, valid_until) => None,
             granted = self.request(Want::Downgrade { follows: None }, Wait::DEFAULT, valid_until) => Some(granted),
         };
         // After the validity, the nodes may have converted keys that were left of a lock that has expired.

@@ -74,7 +74,7 @@ pub(super) struct Term {
 impl Sleeper for Term {
     fn wake(self: Arc<Self>) {
         let Some(hold) = self.hold.upgrade() else { return };
-        let background = Arc::clone(&hold.renewer.group.background);
+        let background = Arc::clone(&hold.renewer.group.env.background);
         background.spawn(move || {
             let (hold, term) = (Arc::clone(&hold), Arc::clone(&self));
             async move { term.scope.poll(hold.renew(Arc::clone(&term))).await }
@@ -109,7 +109,7 @@ impl Holding {
         let (since, state) = (renewer.group.now(), Mutex::new(State::Ended));
         let hold = Self {
             renewer: Arc::clone(renewer),
-            limit: SharedLimit::of_grant(renewer.group.settings.drift, &grant, &tenure, since),
+            limit: SharedLimit::of_grant(renewer.group.env.settings.drift, &grant, &tenure, since),
             tenure,
             since,
             signal: Arc::default(),
@@ -161,7 +161,7 @@ impl Holding {
         };
         self.call_handlers(term);
         let term = Arc::clone(term);
-        call_observer(self.renewer.group.background.runtime_for_callbacks(), move || {
+        call_observer(self.renewer.group.env.background.runtime_for_callbacks(), move || {
             term.scope.run(|| report(&self, &term, loss));
         });
     }
@@ -279,14 +279,14 @@ impl Holding {
             self.signal.notify();
         } else if self.signal.has_handlers() {
             let (signal, term) = (Arc::clone(&self.signal), Arc::clone(term));
-            let runtime = self.renewer.group.background.runtime_for_callbacks();
+            let runtime = self.renewer.group.env.background.runtime_for_callbacks();
             call_handlers(runtime, move || term.scope.run(|| signal.notify()));
         }
     }
 
     /// Tells the observer.
     fn report_loss(&self, term: &Term, loss: Loss) {
-        self.renewer.group.report_loss(
+        self.renewer.group.env.report_loss(
             term.grant.resource().as_str(),
             loss.reason,
             self.age(term.since),
@@ -356,7 +356,7 @@ impl Holding {
             alarm: Mutex::default(),
             promised: OnceLock::new(),
             over: Notify::new(),
-            scope: Scope::with_span_if(self.renewer.group.observer.is_some()),
+            scope: Scope::with_span_if(self.renewer.group.env.observer.is_some()),
         });
         *self.state.lock() = State::Held(Arc::clone(&term));
         self.renew_at(&term, now, first);
@@ -470,9 +470,9 @@ impl Holding {
     /// Reports a release without the nodes' responses.
     fn report_released(&self, term: &Term, outcome: Option<HoldOutcome>) {
         let group = &self.renewer.group;
-        if group.observer.is_some() {
+        if group.env.observer.is_some() {
             let held = Some(self.age(term.since));
-            group.event(&Event::Released { outcome, held, took: Duration::ZERO });
+            group.env.event(&Event::Released { outcome, held, took: Duration::ZERO });
         }
     }
 }

@@ -77,7 +77,7 @@ impl Renewals {
         if !self.is_renewed {
             return if grant.is_valid() { Ok(grant.valid_until()) } else { Err(Loss::EXPIRED) };
         }
-        let (clock, is_revoked) = (&*renewer.group.clock, AtomicBool::new(false));
+        let (clock, is_revoked) = (&*renewer.group.env.clock, AtomicBool::new(false));
         let renew = async {
             let (started, limit) = (clock.now(), limit.get());
             if let Some(due) = limit
@@ -87,7 +87,7 @@ impl Renewals {
                 self.renewal.again_by(Some(due));
                 return Renewed::Until(grant.valid_until());
             }
-            let application = renewer.group.background.application();
+            let application = renewer.group.env.background.application();
             // The lock is not released: the work may still run, and rely on the validity that it has read.
             let result = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
                 Renewed::Unknown

@@ -57,7 +57,7 @@ impl Guard {
         let (renewer, grant) = (&self.hold.renewer, &self.held.grant);
         let end = End { lock: &grant.key, owner: &grant.owner, job, outcome, grant: Some(grant) };
         if !matches!(renewer.jobs.end(end, KEEP_WITHIN.min(grant.remaining())).await, Ok(true)) {
-            renewer.group.event(&Event::MinHoldLost);
+            renewer.group.env.event(&Event::MinHoldLost);
         }
         self.run = None;
         job.keeps_lock_after(outcome).then(|| job.min_hold_after(outcome))
@@ -70,7 +70,7 @@ impl Guard {
         let (job, outcome) = (run.job, self.outcome(run.outcome.unwrap_or(unsaid)));
         let (renewer, grant) = (&self.hold.renewer, &self.held.grant);
         let (jobs, lock, owner) = (renewer.jobs.clone(), grant.key.clone(), grant.owner.clone());
-        renewer.group.background.spawn(move || {
+        renewer.group.env.background.spawn(move || {
             let (jobs, lock, owner) = (jobs.clone(), lock.clone(), owner.clone());
             async move {
                 // If this fails, the run counts as abandoned.

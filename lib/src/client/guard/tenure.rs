@@ -58,7 +58,7 @@ impl Renewer {
         spec.lease = tenure.lease;
         if spec.owner.is_none() && spec.note.is_none() {
             spec.note =
-                self.group.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));
+                self.group.env.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));
         }
         self.secure_minimum(spec)?;
         if let Some(time) = spec.time_limit {

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::agenda::Agenda;
 use super::{Chore, Healer};
 use crate::client::group::broadcast::Broadcast;
-use crate::client::group::gate::DetachedPass;
+use crate::client::group::concurrency::DetachedSlot;
 use crate::clock::Moment;
 use crate::entropy::roll;
 use crate::environment::Environment;
@@ -163,16 +163,16 @@ impl Cleanup {
         self.queues[node].send(op, retry_for, trace, Undone::default(), None);
     }
 
-    /// Sends the undo of a round to a node, and repeats it for `retry_for` if it fails. The `pass` counts the node's first reply.
+    /// Sends the undo of a round to a node, and repeats it for `retry_for` if it fails. The `slot` counts the node's first reply.
     pub(crate) fn undo(
         &self,
         (node, undone): (usize, Undone),
         op: Op,
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
-        pass: Option<Arc<DetachedPass>>,
+        slot: Option<Arc<DetachedSlot>>,
     ) {
-        self.queues[node].send(op, retry_for, trace, undone, pass);
+        self.queues[node].send(op, retry_for, trace, undone, slot);
     }
 
     /// Sends a release, or the undo of a round's copies, to all nodes.
@@ -184,11 +184,11 @@ impl Cleanup {
     }
 
     /// Stores the tombstone of a release on all nodes that are up.
-    pub(crate) fn store_tombstone(&self, release: &Op, pass: &Arc<DetachedPass>) {
+    pub(crate) fn store_tombstone(&self, release: &Op, slot: &Arc<DetachedSlot>) {
         let Some(tombstone) = tombstone_for(release) else { return };
         for queue in self.queues.iter().filter(|queue| queue.node.serves()) {
-            let pass = Some(Arc::clone(pass));
-            queue.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), pass);
+            let slot = Some(Arc::clone(slot));
+            queue.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), slot);
         }
     }
 
@@ -233,7 +233,7 @@ impl CleanupQueue {
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
         undone: Undone,
-        pass: Option<Arc<DetachedPass>>,
+        slot: Option<Arc<DetachedSlot>>,
     ) {
         let now = self.environment.clock.now();
         let pending = PendingCommand {
@@ -248,8 +248,8 @@ impl CleanupQueue {
         let replied = Arc::clone(self);
         let on_reply = move |_, reply| {
             replied.replied(number, &reply);
-            if let Some(pass) = &pass {
-                pass.count(&reply.vote);
+            if let Some(slot) = &slot {
+                slot.count(&reply.vote);
             }
         };
         // The broadcast is dropped here, so the reply goes to the closure.

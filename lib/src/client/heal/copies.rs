@@ -145,7 +145,7 @@ impl Copies {
 impl Healer {
     /// Copies the lock to a node soon.
     pub(crate) fn copy_later(self: &Arc<Self>, lock: HeldLock, gap: Gap) {
-        let (now, is_up) = (self.group.clock.now(), self.takes_copies(gap.node));
+        let (now, is_up) = (self.group.now(), self.takes_copies(gap.node));
         let mut table = self.copies.table.lock();
         if table.is_outdated(&lock) {
             return;
@@ -164,11 +164,11 @@ impl Healer {
 
     /// Sends a copy to a node. `number` must be from before the nodes last showed that the lock is held.
     pub(crate) fn send_copy(self: &Arc<Self>, lock: &HeldLock, node: usize, number: u64) {
-        let now = self.group.clock.now();
+        let now = self.group.now();
         let Some(op) = lock.copy(number, now) else { return };
         self.copies.table.lock().sending(lock, node, number, now);
         let (healer, copied) = (Arc::downgrade(self), lock.clone());
-        let not_after = now + self.group.settings.node_timeout.min(lock.remaining(now));
+        let not_after = now + self.group.env.settings.node_timeout.min(lock.remaining(now));
         let broadcast = Broadcast::with_late(not_after, move |node, reply| {
             if let Some(healer) = healer.upgrade() {
                 healer.copies.table.lock().replied(copied.hold(), node, &reply.vote);
@@ -194,12 +194,12 @@ impl Healer {
 
     /// One try: inspects the lock, and copies it if it may still be held.
     async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock) {
-        let started = self.group.clock.now();
+        let started = self.group.now();
         let mut broadcast = self.group.broadcast();
         broadcast.send(&self.group.nodes, &lock.hold().inspect());
         let mut replies = Replies::new(self.group.nodes.len(), started);
         let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner, lock.number);
-        let mut is_held = broadcast.outcome(&*self.group.clock, &mut replies, verdict).await;
+        let mut is_held = broadcast.outcome(&*self.group.env.clock, &mut replies, verdict).await;
         // One of the missing replies may show that the lock has ended. A node that hangs must not delay the copies.
         let is_missing = |replies: &Replies| {
             replies
@@ -209,10 +209,12 @@ impl Healer {
                 .any(|(node, it)| it.is_none() && lock.nodes >> node & 1 == 1)
         };
         if is_held == Some(true) && is_missing(&replies) {
-            let now = self.group.clock.now();
+            let now = self.group.now();
             broadcast.wait_until(now + now.saturating_since(started).max(FIRST_BACK_OFF));
             broadcast
-                .outcome(&*self.group.clock, &mut replies, |all| (!is_missing(all)).then_some(()))
+                .outcome(&*self.group.env.clock, &mut replies, |all| {
+                    (!is_missing(all)).then_some(())
+                })
                 .await;
         }
         let has_lock = |vote: &Vote| is_own(vote, &lock.owner);
@@ -222,7 +224,7 @@ impl Healer {
             is_held = self.is_held_on_voters(lock, &replies).await.or(is_held.filter(|it| *it));
             self.delete_leftover(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
         }
-        let now = self.group.clock.now();
+        let now = self.group.now();
         let took = now.saturating_since(started);
         let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
         // A copy would pin the value of a later request, which may still fail.
@@ -264,7 +266,7 @@ impl Healer {
             left.retain(|_| is_recorded);
         }
         // After the validity, the original keys may have expired although an extension has counted a copy.
-        if lock.remaining(self.group.clock.now()).is_zero() {
+        if lock.remaining(self.group.now()).is_zero() {
             return;
         }
         let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner)).count();
@@ -282,8 +284,7 @@ impl Healer {
         } else if left.is_empty() && has_failed && sent.repeats < MAX_REPEATS {
             let mut sent = sent.clone();
             sent.repeats += 1;
-            let again =
-                (self.group.clock.now() + REPEAT_AFTER, CopyAction::Check(lock.clone(), sent));
+            let again = (self.group.now() + REPEAT_AFTER, CopyAction::Check(lock.clone(), sent));
             self.copies.undecided.lock().push_back(again);
         }
         // This leaves no tombstone: the lock may still be valid, if some nodes have lost it and others are silent.
@@ -309,7 +310,7 @@ pub(super) async fn run(weak: &Weak<Healer>) {
         let are_up: Vec<_> =
             (0..healer.group.nodes.len()).map(|node| healer.takes_copies(node)).collect();
         let (now, returns) =
-            (healer.group.clock.now(), healer.group.maintenance.servers(Servers::returns));
+            (healer.group.now(), healer.group.maintenance.servers(Servers::returns));
         let time = {
             let mut table = healer.copies.table.lock();
             let mut unchecked = healer.copies.unchecked.lock();

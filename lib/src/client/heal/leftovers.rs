@@ -66,7 +66,7 @@ impl Healer {
         let (newer, delay) = match why {
             Suspicion::Kept(number) => (number, Duration::ZERO),
             Suspicion::DeletedLate => (0, Duration::ZERO),
-            Suspicion::Unexplained => (0, wait_for_release(self.group.settings.node_timeout)),
+            Suspicion::Unexplained => (0, wait_for_release(self.group.env.settings.node_timeout)),
         };
         self.search(leftover, Search { newer, ..Search::default() }, delay);
     }
@@ -75,7 +75,7 @@ impl Healer {
     /// and the former holder is about to end.
     pub(crate) fn delete_raised(&self, hold: Hold<'_>) {
         // After this time, a release that is under way does not answer that the lock was not held.
-        let delay = slow_after(self.group.settings.node_timeout);
+        let delay = slow_after(self.group.env.settings.node_timeout);
         self.search(
             SuspectedLeftover::of(hold),
             Search { is_urgent: true, ..Search::default() },
@@ -84,7 +84,7 @@ impl Healer {
     }
 
     fn search(&self, leftover: SuspectedLeftover, new: Search, delay: Duration) {
-        let Some(now) = self.group.tokens.lock().nodes_time(self.group.clock.now()) else { return };
+        let Some(now) = self.group.tokens.lock().nodes_time(self.group.now()) else { return };
         let newer = new.newer;
         // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a sequence number from a wrong clock.
         if self.group.nodes.len() < 3 || newer > now.plus(MOST_AHEAD).as_micros() {
@@ -127,7 +127,7 @@ impl Healer {
             }
             return exists.is_some();
         }
-        let started = self.group.clock.now();
+        let started = self.group.now();
         let Some(now) = self.group.tokens.lock().nodes_time(started) else { return false };
         let cutoff = cutoff_at(now, true).max(newer);
         let Some(replies) = self.confirm_cutoff(&leftover.cut_off(cutoff)).await else {

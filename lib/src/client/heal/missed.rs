@@ -49,7 +49,8 @@ impl Healer {
     pub(crate) async fn pass_on_own_release(&self, hold: Hold<'_>, replies: &Replies) {
         let Some(Missed { answered, suspects }) = Missed::by_owner(replies) else { return };
         let holder = HolderId::of(hold.owner.as_str(), hold.share.map(|permits| &**permits));
-        let (key, timeout) = (Arc::from([holder.key(hold.lock)]), self.group.settings.node_timeout);
+        let (key, timeout) =
+            (Arc::from([holder.key(hold.lock)]), self.group.env.settings.node_timeout);
         let found =
             join_all(answered.iter().map(|node| self.group.reader(*node, timeout).read(&key)))
                 .await;
@@ -66,7 +67,7 @@ impl Healer {
 
     /// For the values of any owner. When this returns, the releases are sent.
     pub(crate) async fn pass_on_releases(&self, lock: &Resource, missed: &Missed) {
-        let reader = |node: &usize| self.group.reader(*node, self.group.settings.node_timeout);
+        let reader = |node: &usize| self.group.reader(*node, self.group.env.settings.node_timeout);
         let clients = missed.answered.iter().map(reader).collect();
         let peers = Peers { clients, nodes: self.group.nodes.len(), target: None };
         let witnesses = peers.witness(std::slice::from_ref(lock)).await.unwrap_or_default();

@@ -53,7 +53,7 @@ impl Healer {
 
     /// Looks at one page of a node's locks. Returns the next cursor, unless it was the last page.
     async fn sweep_page(&self, sweep: &Sweep) -> Result<Option<u64>, Fault> {
-        let reader = |node| self.group.reader(node, self.group.settings.node_timeout);
+        let reader = |node| self.group.reader(node, self.group.env.settings.node_timeout);
         let (keys, next) = reader(sweep.node).find(&sweep.prefix, sweep.cursor).await?;
         let keys: Vec<_> = keys.into_iter().filter(|key| !key.is_reserved()).collect();
         if keys.is_empty() {

@@ -11,8 +11,8 @@ use super::{Holds, Keeper};
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
 use crate::client::group::Group;
+use crate::client::group::concurrency::Slot;
 use crate::client::group::driver::Driver;
-use crate::client::group::gate::Pass;
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::error::{ConfigError, Error};
@@ -81,7 +81,7 @@ impl Holds {
 
     async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
         let group = self.first();
-        if held.has_expired(group.clock.now()) {
+        if held.has_expired(group.now()) {
             return Err(Error::Lost);
         }
         if !held.is_one() {
@@ -126,20 +126,20 @@ impl Keeper {
         if let Some(look_ups) = self.group.due_look_ups(Some(longest)) {
             look_ups.await;
         }
-        let pass = if held.validity().is_none() { self.turn_to_extend(held).await } else { None };
-        let (started, floor) =
-            (self.group.clock.now(), held.validity().map_or(0, Validity::number));
-        let machine = Extend::new(held.follows, lease, floor, self.group.settings.drift);
+        let slot = if held.validity().is_none() { self.slot_to_extend(held).await } else { None };
+        let (started, floor) = (self.group.now(), held.validity().map_or(0, Validity::number));
+        let machine = Extend::new(held.follows, lease, floor, self.group.env.settings.drift);
         let mut driver = Driver::new(HoldHost::new(self, held.clone()), machine);
         driver.begin_round(started);
         let (outcome, now) = driver.finish().await;
-        if let Some(pass) = pass {
-            // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.
+        if let Some(slot) = slot {
+            // A reclaim has two rounds. The concurrency limit would mistake the second for a delay by load, and let
+            // fewer holders through.
             let rounds = if self.group.nodes.len() == 1 { driver.rounds } else { 1 };
-            pass.end_after(now.saturating_since(started) / rounds);
+            slot.end_after(now.saturating_since(started) / rounds);
         }
         let report = |outcome| {
-            self.group.event(&Event::Extended { outcome, took: now.saturating_since(started) });
+            self.group.env.event(&Event::Extended { outcome, took: now.saturating_since(started) });
         };
         match outcome {
             Outcome::Extended { valid_until, step } => {
@@ -162,12 +162,12 @@ impl Keeper {
     }
 
     /// With a short pause, the holders that can reclaim their locks go first.
-    async fn turn_to_extend(&self, held: &LockRef) -> Option<Pass> {
-        let is_urgent = held.stated.receipt.is_some() && self.group.short_wait().is_some();
+    async fn slot_to_extend(&self, held: &LockRef) -> Option<Slot> {
+        let is_urgent = held.stated.receipt.is_some() && self.group.env.short_wait().is_some();
         self.group
-            .gates
+            .concurrency
             .extensions
-            .turn_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
+            .slot_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
             .await
     }
 }
@@ -179,7 +179,7 @@ fn extended(
     valid_until: Moment,
     step: Step,
 ) -> Result<Extension, Error> {
-    let clock = Arc::clone(&group.clock);
+    let clock = Arc::clone(&group.env.clock);
     let now = clock.now();
     if let Some(validity) = held.validity() {
         validity.extend(valid_until, now);

@@ -1,4 +1,4 @@
-//! Connects the machine of an extension or a release to the client: what it reads, and how its effects are performed.
+//! Connects the machine of an extension or a release to the client. The host answers its questions, and performs its effects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::client::heal::overdue::PendingRelease;
 use crate::clock::Moment;
 use crate::observer::Trace;
 use crate::protocol::hold::receipt::ReceiptPart;
-use crate::protocol::hold::view::{Effect, HolderView};
+use crate::protocol::hold::view::{Effect, HolderView, NeedsNumber};
 use crate::protocol::machine::Machine;
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::replies::Replies;
@@ -30,11 +30,16 @@ pub(super) struct HoldHost {
 
 impl HoldHost {
     pub(super) fn new(keeper: &Arc<Keeper>, held: LockRef) -> Self {
-        Self { keeper: Arc::clone(keeper), held, trace: keeper.group.follow() }
+        Self { keeper: Arc::clone(keeper), held, trace: keeper.group.env.follow() }
     }
 }
 
-impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M> for HoldHost {
+impl<M> Host<M> for HoldHost
+where
+    M: Machine<Self, Count = Replies, Needs = NeedsNumber, Input = u64, Effect = Effect>
+        + Send
+        + 'static,
+{
     fn group(&self) -> &Group {
         &self.keeper.group
     }
@@ -43,13 +48,17 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
         self.trace.as_ref()
     }
 
+    fn draw(&self, _: NeedsNumber, now: Moment) -> u64 {
+        self.keeper.group.tokens.lock().number(now)
+    }
+
     fn before_change(&self, op: &Op) {
         if let Some(number) = op.confirms() {
             self.held.record_extension(number);
         }
     }
 
-    /// The vote of a node that waits is `Guarded`, also if it refuses pings.
+    /// Reads the markers, since they show a guarded node also if that refuses pings.
     fn read<'a>(&'a self, replies: &'a mut Replies) -> BoxFuture<'a, ()> {
         Box::pin(self.keeper.group.ask_markers(replies))
     }
@@ -64,8 +73,12 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
             Effect::SendToAll(op) => healer.cleanup.send_to_all(&op),
             Effect::StoreTombstone(op) => {
                 // Beside a hung node, each release needs one. Together they must not fill the other nodes' queues.
-                let pass = group.gates.grant_releases.force().detach(group.now(), group.quorum());
-                healer.cleanup.store_tombstone(&op, &Arc::new(pass));
+                let slot = group
+                    .concurrency
+                    .grant_releases
+                    .force_slot()
+                    .detach(group.now(), group.quorum());
+                healer.cleanup.store_tombstone(&op, &Arc::new(slot));
             }
             Effect::CheckAt(due) => {
                 healer.check_at(due, Arc::<Operation<Self, M>>::downgrade(operation));
@@ -86,7 +99,7 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
                 healer.copy_later(held_lock(lock), Gap::after(node, &vote));
             }
             Effect::NoteGuard(vote) => group.maintenance.note(&vote),
-            Effect::CheckNodes => group.maintenance_due.notify_one(),
+            Effect::CheckNodes => group.env.maintenance_due.notify_one(),
             Effect::FindLeftover(leftover, why) => healer.delete_leftover(leftover, why),
             Effect::FindRaised => healer.delete_raised(held.hold()),
             Effect::PassOnReleases(missed) => {
@@ -103,7 +116,9 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
 
 impl<M> PendingRelease for Operation<HoldHost, M>
 where
-    M: Machine<HoldHost, Count = Replies, Effect = Effect> + Send + 'static,
+    M: Machine<HoldHost, Count = Replies, Needs = NeedsNumber, Input = u64, Effect = Effect>
+        + Send
+        + 'static,
 {
     fn overdue(self: Arc<Self>) {
         self.step(Machine::overdue);
@@ -111,16 +126,12 @@ where
 }
 
 impl HolderView for HoldHost {
-    fn number(&self, now: Moment) -> u64 {
-        self.keeper.group.tokens.lock().number(now)
-    }
-
     fn nodes(&self) -> usize {
         self.keeper.group.nodes.len()
     }
 
     fn node_timeout(&self) -> Duration {
-        self.keeper.group.settings.node_timeout
+        self.keeper.group.env.settings.node_timeout
     }
 
     fn hold(&self) -> Hold<'_> {

@@ -83,7 +83,7 @@ impl Holds {
 /// The owners of a lock that are revoked, as far as the nodes that answer show it.
 async fn revoked_owners(group: &Group, key: &Resource) -> HashSet<String> {
     let (nodes, keys): (Vec<_>, _) = ((0..group.nodes.len()).collect(), Arc::from([key.clone()]));
-    let (answers, _) = group.survey(&nodes, &keys, group.settings.node_timeout).await;
+    let (answers, _) = group.survey(&nodes, &keys, group.env.settings.node_timeout).await;
     let all = owners(&answers.iter().flatten().collect::<Vec<_>>(), nodes.len());
     all.iter().filter(|owner| owner.is_revoked()).map(|owner| owner.id.to_owned()).collect()
 }

@@ -26,9 +26,9 @@ use crate::protocol::stored::revocation::is_holder_refused;
 use crate::protocol::vote::{Report, Vote};
 use crate::protocol::wait::progress::FailedAttempt;
 
-/// If no quorum has answered the releases of grants for this long, those that wait for their turn are sent at once. So
+/// If no quorum has answered the releases of grants for this long, those that wait for a slot are sent at once. So
 /// an outage does not hold up the end of a program with many locks.
-const PATIENCE_IN_LINE: Duration = Duration::from_secs(1);
+const PATIENCE_FOR_SLOT: Duration = Duration::from_secs(1);
 
 impl Holds {
     /// Releases a lock in the background.
@@ -157,7 +157,7 @@ pub struct Released {
     pub min_hold_lost: bool,
 }
 
-/// A release that waits for its turn. If this is dropped, it is sent in the background.
+/// A release that waits for its slot. If this is dropped, it is sent in the background.
 struct Unsent<'a>(&'a Keeper, Option<&'a LockRef>);
 
 impl Drop for Unsent<'_> {
@@ -171,7 +171,7 @@ impl Drop for Unsent<'_> {
 impl Keeper {
     /// Releases a lock on all nodes in the background.
     pub(crate) fn release_in_background(&self, held: &LockRef) {
-        let now = self.group.clock.now();
+        let now = self.group.now();
         let present = self.group.tokens.lock().number_of_release(now);
         let bounds = held.bounds(now, present);
         let mut release = Release::new(self.group.nodes.len(), bounds, now, present);
@@ -192,7 +192,7 @@ impl Keeper {
             return None;
         }
         if !held.min_hold.is_zero()
-            && let Some(time) = self.group.tokens.lock().nodes_time(self.group.clock.now())
+            && let Some(time) = self.group.tokens.lock().nodes_time(self.group.now())
         {
             release.nodes_time = time.as_micros();
         }
@@ -212,17 +212,20 @@ impl Keeper {
         held: Box<LockRef>,
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
-        let (min_hold, mut pass) = (held.min_hold, None);
+        let (min_hold, mut slot) = (held.min_hold, None);
         let has_grant = held.validity().is_some();
-        let gate =
-            if has_grant { &self.group.gates.grant_releases } else { &self.group.gates.releases };
-        let bypass = if has_grant { gate.bypass() } else { None };
+        let limit = if has_grant {
+            &self.group.concurrency.grant_releases
+        } else {
+            &self.group.concurrency.releases
+        };
+        let bypass = if has_grant { limit.bypass() } else { None };
         if bypass.is_none() {
             let mut unsent = Unsent(self, Some(&held));
-            pass = gate.turn().await;
+            slot = limit.slot().await;
             unsent.1.take();
         }
-        let started = self.group.clock.now();
+        let started = self.group.now();
         let present = self.group.tokens.lock().number(started);
         let bounds = held.bounds(started, present);
         let (mut driver, after_release) = {
@@ -236,10 +239,10 @@ impl Keeper {
         after_release();
         let (outcome, now) = driver.finish().await;
         drop(bypass);
-        if let Some(mut pass) = pass {
-            pass.took = Some(now.saturating_since(started));
+        if let Some(mut slot) = slot {
+            slot.took = Some(now.saturating_since(started));
             if has_grant && is_unanswered(&outcome) {
-                pass.record_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
+                slot.record_outage(FailedAttempt::unanswered(now), PATIENCE_FOR_SLOT);
             }
         }
         let report = |outcome, acquired_at: Option<u64>| {
@@ -247,7 +250,7 @@ impl Keeper {
                 acquired_at.map(|acquired_at| age.unwrap_or_else(|| self.group.age(acquired_at)));
             let took = now.saturating_since(started);
             if !driver.operation.host.held.is_reported {
-                self.group.event(&Event::Released { outcome: Some(outcome), held, took });
+                self.group.env.event(&Event::Released { outcome: Some(outcome), held, took });
             }
             held
         };
@@ -256,7 +259,7 @@ impl Keeper {
                 let held_for = report(HoldOutcome::Done, acquired_at);
                 let min_hold_lost = was_forgotten && age.unwrap_or_default() < min_hold;
                 if min_hold_lost {
-                    self.group.event(&Event::MinHoldLost);
+                    self.group.env.event(&Event::MinHoldLost);
                 }
                 Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
             }
@@ -300,7 +303,7 @@ impl Keeper {
         held: &LockRef,
         bounds: Bounds,
     ) -> Result<(), Error> {
-        let (present, now) = (self.group.number(), self.group.clock.now());
+        let (present, now) = (self.group.number(), self.group.now());
         let mut release = Release::new(self.group.nodes.len(), bounds, now, present);
         if let Some(time) = self.group.tokens.lock().nodes_time(now) {
             release.nodes_time = time.as_micros();

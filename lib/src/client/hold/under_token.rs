@@ -21,7 +21,7 @@ impl Drop for Unchecked<'_> {
     fn drop(&mut self) {
         let Some((held, number)) = self.1.take() else { return };
         let task = Arc::new((self.0.clone(), held));
-        self.0.first().background.spawn(move || {
+        self.0.first().env.background.spawn(move || {
             let task = Arc::clone(&task);
             async move {
                 let (holds, held) = &*task;

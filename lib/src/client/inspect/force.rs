@@ -117,7 +117,7 @@ fn releases(lock: &Resource, target: &Target) -> Vec<LockRef> {
 async fn read_all(group: &Group, key: &Resource) -> Result<OnAnsweringNodes, Error> {
     let keys = Arc::from([key.clone()]);
     let nodes: Vec<_> = (0..group.nodes.len()).collect();
-    let survey = group.survey(&nodes, &keys, group.settings.node_timeout);
+    let survey = group.survey(&nodes, &keys, group.env.settings.node_timeout);
     let ((answers, failures), voters) = tokio::join!(survey, group.voters());
     // Nodes that wait may have forgotten the holder, and a single one lets it reclaim its lock.
     voters?;
@@ -133,7 +133,7 @@ async fn log_force(group: &Group, key: &Resource, occupants: &Occupants, number:
     let of_leftovers = occupants.leftovers.iter().map(|it| it.acquisition);
     let all = occupants.holders.iter().map(|it| it.acquisition).chain(of_leftovers);
     let acquisition = all.flatten().next();
-    group.event(&Event::ForceReleasing { acquisition });
+    group.env.event(&Event::ForceReleasing { acquisition });
     let record = revocation::key(key, StoredOwner::Nobody.id().as_str());
     let record = LockRef::by_key(record, OwnerId::unchecked(revocation::FORCED));
     let (acquired_at, life) =

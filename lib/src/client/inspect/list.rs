@@ -109,7 +109,7 @@ fn servers<'a>(markers: impl Iterator<Item = &'a Marked>) -> String {
 }
 
 fn scan_timeout(group: &Group) -> Duration {
-    group.settings.node_timeout.max(PATIENCE)
+    group.env.settings.node_timeout.max(PATIENCE)
 }
 
 /// Chooses the nodes of this group, or checks that those of the cursor are unchanged.
@@ -177,7 +177,7 @@ async fn listed(
         return Err(group.too_few(failures));
     }
     if with_leftovers || !(0..keys.len()).all(|index| is_unanimous(&of_lock(&answers, index))) {
-        let (more, failures) = group.survey(others, &keys, group.settings.node_timeout).await;
+        let (more, failures) = group.survey(others, &keys, group.env.settings.node_timeout).await;
         answers.extend(more);
         // A node that hangs must not delay each page.
         let reached = at.voters.get(at.pass).copied().filter(|_| with_leftovers);

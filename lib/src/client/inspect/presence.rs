@@ -54,12 +54,14 @@ async fn presence(group: &Group, held: &LockRef, is_thorough: bool) -> Presence 
         (found == Presence::Owned).then_some(()).ok_or(())
     };
     // A thorough look stands in for a release, and the others mostly for extensions.
-    let pass =
-        if is_thorough { &group.gates.releases } else { &group.gates.extensions }.turn().await;
-    let started = group.clock.now();
+    let slot =
+        if is_thorough { &group.concurrency.releases } else { &group.concurrency.extensions }
+            .slot()
+            .await;
+    let started = group.now();
     let is_owned = select_ok(asked.iter().map(|one| Box::pin(look(one)))).await.is_ok();
-    if let Some(pass) = pass {
-        pass.end_after(group.clock.now().saturating_since(started));
+    if let Some(slot) = slot {
+        slot.end_after(group.now().saturating_since(started));
     }
     match (is_owned, is_unused.into_inner()) {
         (true, _) => Presence::Owned,

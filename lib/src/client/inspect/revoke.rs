@@ -109,7 +109,8 @@ impl Inspector {
 impl<'a> OnVotingNodes<'a> {
     async fn of(group: &'a Group, key: Resource, voters: Vec<usize>) -> Result<Self, Error> {
         let keys = Arc::from([key.clone()]);
-        let (answers, failures) = group.survey(&voters, &keys, group.settings.node_timeout).await;
+        let (answers, failures) =
+            group.survey(&voters, &keys, group.env.settings.node_timeout).await;
         if answers.len() < group.quorum() {
             return Err(group.too_few(failures));
         }
@@ -131,7 +132,7 @@ impl<'a> OnVotingNodes<'a> {
         let mut targets: Vec<_> =
             owners.iter().map(|owner| RevokedHolder::of(owner, is_named)).collect();
         for RevokedHolder { acquired_at, .. } in &targets {
-            group.event(&Event::Revoking {
+            group.env.event(&Event::Revoking {
                 acquisition: Acquisition(*acquired_at),
                 held: group.age(*acquired_at),
             });
@@ -161,7 +162,7 @@ impl<'a> OnVotingNodes<'a> {
         let open: Vec<_> = targets.iter_mut().filter(|target| !target.is_confirmed).collect();
         for some in open.chunks(AT_ONCE) {
             let ops: Vec<_> = some.iter().map(|target| target.op(&self.key)).collect();
-            let started = group.clock.now();
+            let started = group.now();
             let all = join_all(ops.iter().map(|op| group.ask(op))).await;
             replies.extend(all.into_iter().map(|of_one| (started, of_one)));
         }

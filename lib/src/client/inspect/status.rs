@@ -80,7 +80,7 @@ impl Inspector {
         let (replies, queue_length, (answers, _), paused_for, run) = tokio::join!(
             group.ask(&inspect),
             self.count_tickets(&name),
-            group.survey(&nodes, &keys, group.settings.node_timeout),
+            group.survey(&nodes, &keys, group.env.settings.node_timeout),
             paused_for(group),
             last_run(group, &resource)
         );
@@ -184,7 +184,8 @@ async fn paused_for(group: &Group) -> Option<Duration> {
 }
 
 pub(crate) async fn rebuild_of(group: &Group, node: usize) -> Option<(NodeId, u64)> {
-    let marked = group.reader(node, group.settings.node_timeout).mark(Change::READ).await.ok()?;
+    let marked =
+        group.reader(node, group.env.settings.node_timeout).mark(Change::READ).await.ok()?;
     let claim = marked.recovery()?.claim(marked.time).filter(|it| it.until > marked.time)?;
     Some((group.nodes[node].id().clone(), claim.copied))
 }

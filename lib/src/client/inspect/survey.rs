@@ -102,7 +102,7 @@ pub(super) async fn lasting_leftovers(
         keys.iter().cloned().zip(&mut all).filter(|(_, first)| !first.is_empty()).unzip();
     if !keys.is_empty() {
         tokio::time::sleep(SETTLE).await;
-        let (later, _) = group.survey(nodes, &keys.into(), group.settings.node_timeout).await;
+        let (later, _) = group.survey(nodes, &keys.into(), group.env.settings.node_timeout).await;
         let id = |one: &Leftover| (one.is_placeholder, one.acquisition);
         for (index, first) in doubtful.into_iter().enumerate() {
             let earlier: HashSet<_> = first.iter().map(id).collect();

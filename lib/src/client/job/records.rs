@@ -20,7 +20,7 @@ pub(super) async fn read<const N: usize>(
 ) -> Result<[Vec<Seen>; N], Error> {
     let nodes: Vec<_> = (0..group.nodes.len()).collect();
     let (answers, failures) =
-        group.survey(&nodes, &Arc::from(keys), group.settings.node_timeout).await;
+        group.survey(&nodes, &Arc::from(keys), group.env.settings.node_timeout).await;
     if answers.len() < group.quorum() {
         return Err(group.too_few(failures));
     }

@@ -94,7 +94,7 @@ impl List {
             self.follow(update, waiters, round_trip);
         }
         let until = queue.state.lock().takes_calls_until();
-        let is_over = until.is_some_and(|until| until <= waiters.group().clock.now());
+        let is_over = until.is_some_and(|until| until <= waiters.group().now());
         let Update { place, permits, roll_call, .. } = self.update;
         let new = place.map(|(serial, _)| Place::new(self.process, serial, round_trip));
         if new.is_some() && queue.state.lock().listens_until().is_none() {
@@ -118,7 +118,7 @@ impl List {
                 (on.place, on.lacks_update, on.is_busy) = (new, false, true);
                 let (way, to) = (
                     Arc::clone(&waiters.ways()[index]),
-                    (Arc::clone(node), Arc::clone(&waiters.group().clock)),
+                    (Arc::clone(node), Arc::clone(&waiters.group().env.clock)),
                 );
                 self.requests
                     .push(way.send(to, queue.key.clone(), change).map(move |_| index).boxed());
@@ -129,7 +129,7 @@ impl List {
 
     fn follow(&mut self, update: Update, waiters: &Waiters, round_trip: Duration) {
         if self.nodes.is_empty() {
-            self.process = waiters.group().entropy.bits();
+            self.process = waiters.group().env.entropy.bits();
             self.nodes.resize_with(waiters.group().nodes.len(), ListOnNode::default);
         }
         let first_wait = || waiters.group().number().saturating_sub(micros(update.waited));

@@ -1,7 +1,6 @@
 //! Continues a request that has got no decision, for as long as `protocol/wait/outage_retry.rs` says.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Waiters;
@@ -19,24 +18,24 @@ const GRACE: Duration = Duration::from_millis(1_500);
 
 impl Waiters {
     fn outage_retry(&self, request: &Request) -> OutageRetry {
-        let settings = &self.group().settings;
+        let settings = &self.group().env.settings;
         if request.spec.wait.is_single_try() {
             let grace = request.spec.is_patient.then_some(GRACE);
             let patient_until =
                 request.began + settings.given_patience.or(grace).unwrap_or_default();
             let reconnects = request.spec.caller.outlasts() == Outlasts::Everything
                 || self.rests.lock().precede(request.began)
-                || self.group().background.has_outlived_runtime();
+                || self.group().env.background.has_outlived_runtime();
             return OutageRetry::of_single_try(
                 patient_until,
-                reconnects.then(|| self.group().clock.now()),
+                reconnects.then(|| self.group().now()),
             );
         }
         let is_patient = request.spec.is_patient;
         OutageRetry::Wait {
             outlasts_pause: is_patient || settings.given_patience.is_none(),
             outlasts_full_queue: request.spec.caller.outlasts() == Outlasts::Everything,
-            paused_until: if is_patient { request.end() } else { Moment::default() },
+            paused_until: if is_patient { request.history.end() } else { Moment::default() },
         }
     }
 
@@ -56,15 +55,15 @@ impl Waiters {
                     MIN_LEASE..=group.max_lease(),
                 )?;
             }
-            let since = request.progress.lock().last_failure.since;
-            let (now, roll) = (group.clock.now(), roll(&*group.entropy));
-            let Some(next) = outage_retry.next(cause, (since, request.end()), now, roll) else {
+            let since = request.history.last_failure().since;
+            let (now, roll) = (group.now(), roll(&*group.env.entropy));
+            let Some(next) = outage_retry.next(cause, (since, request.history.end()), now, roll)
+            else {
                 break;
             };
             request.report_waiting();
             tokio::time::sleep(group.remaining(next)).await;
-            request.progress.lock().schedule.begin_turn();
-            request.has_missed_turn.store(false, Ordering::Relaxed);
+            request.history.resume();
             match self.retry(request).await {
                 Ok(acquired) => return Ok(acquired),
                 Err(again) => error = again,
@@ -89,11 +88,7 @@ pub(super) fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
             None
         }
         Error::Unavailable { report, .. } if !error.is_overloaded() => Some(
-            request
-                .group()
-                .freezes
-                .lock()
-                .correct(Obstacle::of(report), request.group().clock.now()),
+            request.group().env.freezes.lock().correct(Obstacle::of(report), request.group().now()),
         ),
         Error::QueueFull { .. } => Some(Obstacle::FullQueue),
         _ => None,

@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 use super::Waiters;
 use crate::client::attempt::request::Request;
 use crate::client::attempt::ticket::Ticket;
-use crate::client::attempt::{Acquired, Attempt, Opening, Tried, next_event_index};
+use crate::client::attempt::{Acquired, Attempt, AttemptResult, QueueInfo, next_event_index};
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
-use crate::client::group::gate::{Gate, InLine, Pass};
+use crate::client::group::concurrency::{ConcurrencyLimit, PendingSlot, Slot};
 use crate::clock::{Clock, Moment};
 use crate::entropy::roll;
 use crate::names::Resource;
@@ -40,7 +40,7 @@ pub(crate) struct LockQueue {
     pub(super) key: Resource,
     waiters: Weak<Waiters>,
     clock: Arc<dyn Clock>,
-    gate: Arc<Gate>,
+    concurrency: Arc<ConcurrencyLimit>,
     pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
     /// Attempts that have begun, and that the task has not taken yet.
     pub(super) sent: Mutex<Vec<QueuedAttempt>>,
@@ -78,17 +78,14 @@ impl Waiter {
 impl LockQueue {
     pub(super) fn new(waiters: &Arc<Waiters>, key: &Resource) -> Self {
         let (group, nodes) = (waiters.group(), waiters.ways().len());
-        let standing = Standing::new(nodes, if nodes > 0 { roll(&*group.entropy) } else { 0.0 });
+        let standing =
+            Standing::new(nodes, if nodes > 0 { roll(&*group.env.entropy) } else { 0.0 });
         Self {
             key: key.clone(),
             waiters: Arc::downgrade(waiters),
-            clock: Arc::clone(&group.clock),
-            gate: Arc::clone(&group.gates.attempts),
-            state: Mutex::new(wait_queue::WaitQueue::new(
-                group.quorum(),
-                standing,
-                group.clock.now(),
-            )),
+            clock: Arc::clone(&group.env.clock),
+            concurrency: Arc::clone(&group.concurrency.attempts),
+            state: Mutex::new(wait_queue::WaitQueue::new(group.quorum(), standing, group.now())),
             sent: Mutex::default(),
             update: Mutex::default(),
             contested: Mutex::default(),
@@ -115,17 +112,19 @@ impl LockQueue {
         for action in actions {
             match action {
                 Action::Attempt { position, waiter, progress } => {
-                    *waiter.request.progress.lock() = progress;
+                    waiter.request.history.set_progress(progress);
                     let report = AttemptReporter {
                         queue: Arc::downgrade(self),
                         position,
                         waiter,
                         _waiters: self.waiters.upgrade(),
                     };
-                    let Request { proposer, spec, .. } = &*report.waiter.request;
-                    let start = if let Some(rest) = proposer.pace.rest_before(spec.want.access()) {
-                        FirstRound::AfterRest(rest)
-                    } else if proposer.group.due_look_ups(None).is_some() {
+                    let Request { context, spec, .. } = &*report.waiter.request;
+                    let start = if let Some(cooldown) =
+                        context.throttle.cooldown_before(spec.want.access())
+                    {
+                        FirstRound::AfterCooldown(cooldown)
+                    } else if context.group.due_look_ups(None).is_some() {
                         FirstRound::AfterLookUps
                     } else {
                         report.start(above, is_alone)
@@ -133,7 +132,7 @@ impl LockQueue {
                     self.sent.lock().push(QueuedAttempt { start, above, report });
                     self.changed.notify_one();
                 }
-                Action::Wake(waiter) => waiter.request.changed.notify_one(),
+                Action::Wake(waiter) => waiter.request.waiting.wake(),
                 Action::WakeTask => self.changed.notify_one(),
                 Action::UpdateList(update) => *self.update.lock() = Some(update),
                 Action::Undo(acquired) => drop(acquired),
@@ -155,7 +154,7 @@ impl LockQueue {
     }
 
     /// Whether the queue must stay without waiters. After a dropped guard, the next request can come before the reply to the
-    /// release, and only the queue knows that it must give way.
+    /// release, and only the queue knows that it must yield to others.
     pub(super) fn has_holder_with_rivals(&self) -> bool {
         self.contested.lock().as_ref().is_some_and(Grant::is_valid)
     }
@@ -177,7 +176,7 @@ impl LockQueue {
         let turn = ticket.and_then(|ticket| ticket.accepted());
         let position = (request.priority(turn), request.goal.id);
         let waiter = Waiter { request: Arc::clone(request), ticket: ticket.cloned() };
-        let progress = request.progress.lock().clone();
+        let progress = request.history.progress();
         let ahead = waiter.ahead(&progress);
         self.handle(Event::Joined { position, waiter, profile, progress, ahead });
         position
@@ -249,9 +248,9 @@ impl LockQueue {
         if actions.is_empty() {
             return (true, Box::new(|| ()));
         }
-        // While the next attempt waits for its turn, other processes can use the lock.
+        // While the next attempt waits for its slot, other processes can use the lock.
         let is_published = !actions.iter().any(|action| matches!(action, Action::Withhold))
-            || !self.gate.is_open();
+            || !self.concurrency.has_free_slot();
         // Nodes that did not have the lock accept only higher tokens after the release.
         let above = Some(FencingToken::new(up_to));
         (
@@ -277,7 +276,7 @@ impl LockQueue {
             return false;
         };
         let (lock, roll) =
-            (Acquired::passed_on(request, grant, release), roll(&*request.group().entropy));
+            (Acquired::passed_on(request, grant, release), roll(&*request.group().env.entropy));
         let actions = state.handle(Event::PassedOn { position, lock, roll }, now);
         drop(state);
         self.perform(actions, None, false);
@@ -294,12 +293,12 @@ pub(super) struct QueuedAttempt {
 
 /// The first round of an attempt, or what it waits for.
 enum FirstRound {
-    /// The nodes rest after a request for very many permits.
-    AfterRest(CancellationToken),
+    /// The nodes get time to catch up after a request for very many permits.
+    AfterCooldown(CancellationToken),
     /// The waiter has slept for so long that its client was idle.
     AfterLookUps,
-    AtGate(InLine),
-    Sent(Box<Attempt>, Pass),
+    AwaitingSlot(PendingSlot),
+    Sent(Box<Attempt>, Slot),
 }
 
 /// Reports the end of an attempt to its queue, also if the attempt is dropped.
@@ -316,10 +315,10 @@ impl QueuedAttempt {
     /// Waits for the end of the attempt.
     pub(super) async fn run(self) {
         let Self { mut start, above, mut report } = self;
-        let (mut attempt, pass) = loop {
+        let (mut attempt, slot) = loop {
             start = match start {
-                FirstRound::AfterRest(rest) => {
-                    rest.cancelled().await;
+                FirstRound::AfterCooldown(cooldown) => {
+                    cooldown.cancelled().await;
                     FirstRound::AfterLookUps
                 }
                 FirstRound::AfterLookUps => {
@@ -331,30 +330,30 @@ impl QueuedAttempt {
                     }
                     report.start(above, false)
                 }
-                FirstRound::AtGate(place) => match Box::pin(report.await_pass(place)).await {
-                    Some(pass) => FirstRound::Sent(report.send(above, false), pass),
+                FirstRound::AwaitingSlot(place) => match Box::pin(report.await_slot(place)).await {
+                    Some(slot) => FirstRound::Sent(report.send(above, false), slot),
                     None => return,
                 },
-                FirstRound::Sent(attempt, pass) => break (attempt, pass),
+                FirstRound::Sent(attempt, slot) => break (attempt, slot),
             };
         };
-        let was_oldest = pass.was_oldest();
-        let tried = attempt.finish(pass, report.waiter.request.group().now()).await;
+        let was_oldest = slot.was_oldest();
+        let tried = attempt.finish(slot, report.waiter.request.group().now()).await;
         drop(attempt);
         if was_oldest && !report.is_wanted() {
-            report.waiter.request.group().gates.attempts.record_waste();
+            report.waiter.request.group().concurrency.attempts.record_waste();
         }
-        if matches!(tried, Tried::Abandoned) {
+        if matches!(tried, AttemptResult::Abandoned) {
             return;
         }
         let Some(queue) = std::mem::take(&mut report.queue).upgrade() else { return };
         let (position, request) = (report.position, &report.waiter.request);
         let group = request.group();
-        let event = if let Tried::Acquired(lock) = tried {
+        let event = if let AttemptResult::Acquired(lock) = tried {
             queue.note_holder(&lock);
-            Event::Won { position, free: None, lock, roll: roll(&*group.entropy) }
+            Event::Won { position, free: None, lock, roll: roll(&*group.env.entropy) }
         } else {
-            let progress = request.progress.lock().clone();
+            let progress = request.history.progress();
             Event::Failed { position, ahead: report.waiter.ahead(&progress), progress }
         };
         if let Some(Action::Publish(release)) = queue.handle(event) {
@@ -364,11 +363,11 @@ impl QueuedAttempt {
 }
 
 impl AttemptReporter {
-    /// Sends the first round if the gate is open.
+    /// Sends the first round if a slot is free.
     fn start(&self, above: Option<FencingToken>, has_no_rival: bool) -> FirstRound {
-        let entered = self.waiter.request.enter();
-        entered.map_or_else(FirstRound::AtGate, |pass| {
-            FirstRound::Sent(self.send(above, has_no_rival), pass)
+        let entered = self.waiter.request.slot_or_queue();
+        entered.map_or_else(FirstRound::AwaitingSlot, |slot| {
+            FirstRound::Sent(self.send(above, has_no_rival), slot)
         })
     }
 
@@ -376,21 +375,21 @@ impl AttemptReporter {
     fn send(&self, above: Option<FencingToken>, has_no_rival: bool) -> Box<Attempt> {
         let (queue, position) = (Weak::clone(&self.queue), self.position);
         let is_wanted = Box::new(move || has_waiter(&queue, position));
-        let opening = Opening { above, has_no_rival, is_wanted: Some(is_wanted) };
+        let info = QueueInfo { above, has_no_rival, is_wanted: Some(is_wanted) };
         let ticket = self.waiter.ticket.as_ref().filter(|_| !has_no_rival);
-        Attempt::begin(&self.waiter.request, ticket, opening)
+        Attempt::begin(&self.waiter.request, ticket, info)
     }
 
-    /// Waits for the attempt's turn. `None` if the waiter has left, or must leave now.
-    async fn await_pass(&self, place: InLine) -> Option<Pass> {
+    /// Waits for the attempt's slot. `None` if the waiter has left, or must leave now.
+    async fn await_slot(&self, place: PendingSlot) -> Option<Slot> {
         let request = &self.waiter.request;
-        let pass = request.await_pass(place).await;
+        let slot = request.await_slot(place).await;
         let queue = self.queue.upgrade()?;
-        if pass.is_none() {
+        if slot.is_none() {
             queue.handle(Event::Left { position: self.position });
-            request.changed.notify_one();
+            request.waiting.wake();
         }
-        pass.filter(|_| self.is_wanted())
+        slot.filter(|_| self.is_wanted())
     }
 
     /// Whether the waiter is still in the queue.
@@ -402,7 +401,7 @@ impl AttemptReporter {
 impl Drop for AttemptReporter {
     fn drop(&mut self) {
         if let Some(queue) = self.queue.upgrade() {
-            let progress = self.waiter.request.progress.lock().clone();
+            let progress = self.waiter.request.history.progress();
             queue.handle(Event::Abandoned { position: self.position, progress });
         }
     }

@@ -7,7 +7,6 @@
 //! process. So no two waiters wait for each other.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::client::attempt::request::Request;
 use crate::client::heal::cleanup::RETRY_FOR;
@@ -28,7 +27,7 @@ pub(super) struct SentReservation {
 impl SentReservation {
     /// The reservation of a waiter, if its attempts have shown that it needs one.
     pub(super) fn of(request: &Arc<Request>, priority: u64) -> Option<Self> {
-        let limit = *request.limit_for_others.get()?;
+        let limit = request.reservation.limit()?;
         let own =
             Turn { request: request.goal.id, ticket: FencingToken::new(priority), accepted: true };
         Some(Self {
@@ -42,14 +41,14 @@ impl SentReservation {
     /// Sets or renews the reservation if that is due.
     pub(super) async fn keep(&mut self) {
         let (request, turn, limit) = (&self.request, self.turn, self.limit);
-        if self.due <= request.group().clock.now() {
-            if let Some(pass) = request.pass_to_remind().await {
-                request.remind(
+        if self.due <= request.group().now() {
+            if let Some(slot) = request.slot_for_renewal().await {
+                request.send_renewal(
                     &Op::SetReservation { lock: request.goal.key.clone(), turn, limit },
-                    pass,
+                    slot,
                 );
             }
-            self.due = request.group().clock.now() + RENEW_EVERY;
+            self.due = request.group().now() + RENEW_EVERY;
         }
     }
 }
@@ -81,7 +80,7 @@ impl Drop for EarlierReservation<'_> {
 }
 
 fn remove(request: &Request, turn: Turn, limit: u16) {
-    if !request.leaves_reservation.load(Ordering::Relaxed) {
+    if !request.reservation.is_handed_over() {
         let leave = Op::RemoveReservation { lock: request.goal.key.clone(), turn, limit };
         for node in 0..request.group().nodes.len() {
             request.healer().cleanup.send(node, leave.clone(), RETRY_FOR, None);

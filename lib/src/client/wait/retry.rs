@@ -4,7 +4,7 @@
 //! The first attempt is made in the caller's future, unless other requests or processes are known to wait for the
 //! lock. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
 //! `client/wait.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
-//! Each attempt needs a pass of the client's gate (`client/group/gate.rs`).
+//! Each attempt needs a slot of the client's concurrency limit (`client/group/concurrency.rs`).
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::reservation::EarlierReservation;
 use super::{Waiters, wait};
 use crate::client::attempt::request::{Names, Request};
 use crate::client::attempt::ticket::Ticket;
-use crate::client::attempt::{Acquired, Attempt, Tried};
+use crate::client::attempt::{Acquired, Attempt, AttemptResult};
 use crate::client::spec::{CallState, Spec};
 use crate::error::Error;
 
@@ -27,7 +27,7 @@ impl Waiters {
         spec: Box<Spec>,
         state: CallState,
     ) -> impl Future<Output = Result<Acquired, Error>> {
-        let request = Request::new(&self.proposer, names, spec, state);
+        let request = Request::new(&self.context, names, spec, state);
         self.rests.lock().note_request(request.began);
         async move {
             self.group().require_thread()?;
@@ -44,40 +44,40 @@ impl Waiters {
 
     /// Makes attempts until one acquires the lock, or the retry plan is over.
     pub(super) async fn retry(self: &Arc<Self>, request: &Arc<Request>) -> Result<Acquired, Error> {
-        let (group, spec, pace) = (self.group(), &request.spec, &self.proposer.pace);
+        let (group, spec, throttle) = (self.group(), &request.spec, &self.context.throttle);
         if !group.knows_time() {
             Box::pin(request.await_time()).await?;
         }
-        let (left_to_others, mut gives_way) = self.before_request(request);
+        let (left_to_others, mut must_yield) = self.before_request(request);
         if spec.wait.most_retries() > 0 && !left_to_others.is_zero() {
             request.report_waiting();
-            sleep(left_to_others.min(group.remaining(request.end()))).await;
+            sleep(left_to_others.min(group.remaining(request.history.end()))).await;
         }
         // A request with a given owner id may hold the lock already, so it must ask the nodes first.
         let may_join = spec.owner.is_none() && !spec.fifo && spec.wait.most_retries() > 0;
         let must_join = || may_join && self.has_waiters(&request.goal.key);
         let (mut must_try, mut ticket, mut collisions) =
-            (!(must_join() || may_join && gives_way), None, 0);
-        gives_way &= !may_join;
+            (!(must_join() || may_join && must_yield), None, 0);
+        must_yield &= !may_join;
         loop {
             if must_try {
                 if let Some(look_ups) = group.due_look_ups(None) {
                     look_ups.await;
                 }
-                let turn = pace.turn(spec.want.access()).await;
-                let mut pass = match request.enter() {
-                    Ok(pass) => pass,
-                    Err(in_line) => match Box::pin(request.await_pass(in_line)).await {
+                let reserved = throttle.reserve(spec.want.access()).await;
+                let mut slot = match request.slot_or_queue() {
+                    Ok(slot) => slot,
+                    Err(pending) => match Box::pin(request.await_slot(pending)).await {
                         None => return Err(request.give_up()),
                         Some(_) if must_join() => {
                             must_try = false;
                             continue;
                         }
-                        Some(pass) => pass,
+                        Some(slot) => slot,
                     },
                 };
-                if std::mem::take(&mut gives_way)
-                    && Box::pin(request.holds_nothing(&mut pass)).await
+                if std::mem::take(&mut must_yield)
+                    && Box::pin(request.holds_nothing(&mut slot)).await
                 {
                     must_try = false;
                     continue;
@@ -89,12 +89,12 @@ impl Waiters {
                 // A request that waits needs neither the memory of an attempt, nor that of its result.
                 {
                     let ended =
-                        Box::pin(Attempt::make(request, ticket.as_ref(), pass, started)).await;
-                    if let Some(turn) = turn {
-                        pace.end(turn, group.clock.now().saturating_since(started));
+                        Box::pin(Attempt::make(request, ticket.as_ref(), slot, started)).await;
+                    if let Some(reserved) = reserved {
+                        throttle.release(reserved, group.now().saturating_since(started));
                     }
                     self.tried(request, &ended);
-                    if let Tried::Acquired(acquired) = ended {
+                    if let AttemptResult::Acquired(acquired) = ended {
                         return Ok(acquired);
                     }
                 }
@@ -104,7 +104,9 @@ impl Waiters {
                     continue;
                 }
                 // This time has the delay and the jitter.
-                let Some(next) = request.next_attempt() else { return Err(request.give_up()) };
+                let Some(next) = request.history.next_attempt() else {
+                    return Err(request.give_up());
+                };
                 if ticket.as_ref().is_some_and(|ticket| ticket.accepted().is_none()) {
                     if request.full_queue().is_some() {
                         return Err(request.give_up());

@@ -15,7 +15,7 @@ use crate::protocol::wait::wait_queue::RENEW_EVERY;
 pub(super) fn start(waiters: &Arc<Waiters>, queue: &Arc<LockQueue>) {
     let (weak, queue) = (Arc::downgrade(waiters), Arc::downgrade(queue));
     let run = move || run(Weak::clone(&weak), Weak::clone(&queue));
-    waiters.group().background.spawn(run);
+    waiters.group().env.background.spawn(run);
 }
 
 async fn run(weak: Weak<Waiters>, queue: Weak<LockQueue>) {
@@ -24,14 +24,14 @@ async fn run(weak: Weak<Waiters>, queue: Weak<LockQueue>) {
     }
     let (mut attempts, mut list) = (FuturesUnordered::new(), List::default());
     while let (Some(waiters), Some(own)) = (weak.upgrade(), queue.upgrade()) {
-        if let Some(application) = waiters.group().background.application() {
+        if let Some(application) = waiters.group().env.background.application() {
             own.state
                 .lock()
-                .allow_for_backlog(waiters.group().clock.now(), || application.served_until());
+                .allow_for_backlog(waiters.group().now(), || application.served_until());
         }
         let until = match own.handle(Event::Tick) {
             Some(Action::Sleep(until)) => until,
-            _ if own.has_holder_with_rivals() => waiters.group().clock.now() + RENEW_EVERY,
+            _ if own.has_holder_with_rivals() => waiters.group().now() + RENEW_EVERY,
             _ => {
                 let mut queues = waiters.queues.lock();
                 // A request may have joined since.

@@ -1,13 +1,13 @@
 //! Makes the command of a round: its token, its permits, and the way in which it goes to the nodes.
-//!
-//! Invariant: a round's sequence number is never below its token, and no two rounds of a request have the same one.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::input::{Input, Needs, TokenRule};
 use super::round::{Phase, Round};
-use super::view::{Goal, ProposerView};
+use super::ticket::TicketState;
+use super::view::{AttemptView, Goal};
 use crate::protocol::machine::Route;
 use crate::protocol::members::settings::TOKEN_LEAD;
 use crate::protocol::op::{AcquireMode, Op, Turn};
@@ -17,7 +17,7 @@ use crate::protocol::quorum::vote_count::{Terms, VoteCount};
 use crate::protocol::shared::{Access, Take};
 use crate::protocol::step::UNKNOWN;
 use crate::protocol::stored::entry::Call;
-use crate::protocol::token::{FencingToken, TokenClock};
+use crate::protocol::token::FencingToken;
 use crate::protocol::want::Want;
 use crate::time::Moment;
 
@@ -43,20 +43,33 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    /// Steps 1 and 2: the round with this `turn` in the queue, whose lease counts from `now`.
+    /// What the client must draw for this round.
+    #[inline]
+    pub(super) fn needs(&self, goal: &Goal, ticket: Option<&TicketState>) -> Needs {
+        let Self { above, is_fresh, is_above_floors, .. } = *self;
+        let is_entry = goal.share.is_some();
+        Needs {
+            ticket_number: ticket.is_some_and(|ticket| !ticket.turn.accepted),
+            freed_permit: is_entry && is_fresh && !goal.is_downgrade(),
+            priority: is_entry && ticket.is_none(),
+            token: TokenRule { want: goal.want, above, is_fresh, is_above_floors },
+        }
+    }
+
+    /// Steps 1 and 2: makes the round, whose lease counts from `now`. With FIFO, `turn` is its ticket.
     #[inline]
     pub(super) fn into_round(
         mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
+        input: &Input,
         turn: Option<Turn>,
         keep: Keep,
         now: Moment,
     ) -> (Round, Op, VoteCount) {
-        let (goal, nodes, proposed) = (client.goal(), client.nodes(), client.next_event());
+        let (goal, nodes) = (client.goal(), client.nodes());
+        let Input { number, token, event_index: proposed, .. } = *input;
         self.adopts |= goal.adoption == Adoption::AtOnce || goal.is_downgrade();
-        let take = goal.want.access().map(|access| self.take(client, access, turn));
-        let (number, token) =
-            client.with_clock(|clock, last| self.draw(goal, take.as_ref(), (clock, last), now));
+        let take = goal.want.access().map(|access| self.take(client, input, access, turn));
         let (lease, drift) = (client.lease_at(now), client.drift());
         let new_ticket = turn.is_some_and(|turn| !turn.accepted);
         let votes = VoteCount::new(Terms {
@@ -114,8 +127,14 @@ impl Proposal {
         (round, op, votes)
     }
 
-    /// The entry that it asks for.
-    fn take(&mut self, client: &impl ProposerView, access: Access, turn: Option<Turn>) -> Take {
+    /// The entry that a reader or a request for permits asks for.
+    fn take(
+        &mut self,
+        client: &impl AttemptView,
+        input: &Input,
+        access: Access,
+        turn: Option<Turn>,
+    ) -> Take {
         let goal = client.goal();
         let is_downgrade = goal.is_downgrade();
         // Requests of the same owner should get the same permits. After a collision, others are better.
@@ -124,14 +143,13 @@ impl Proposal {
         } else {
             client.random()
         };
-        let freed = (self.is_fresh && !is_downgrade).then(|| client.freed_permit()).flatten();
-        let start = freed.filter(|permit| access.range().contains(permit));
+        let start = input.freed_permit.filter(|permit| access.range().contains(permit));
         Take {
             access,
             start: start.unwrap_or_else(|| access.permit(random)),
             taken: self.permits.take(),
             is_above_floors: self.is_above_floors,
-            priority: client.priority(turn),
+            priority: turn.map(|turn| turn.ticket.as_u64()).or(input.priority).unwrap_or_default(),
             is_downgrade,
             adopts: self.adopts,
             follows: match goal.want {
@@ -141,40 +159,5 @@ impl Proposal {
                 _ => None,
             },
         }
-    }
-
-    /// Its sequence number and its token. The quorum that orders the tokens of a lock then orders its numbers, too.
-    fn draw(
-        &self,
-        goal: &Goal,
-        take: Option<&Take>,
-        (clock, last): (&mut TokenClock, &mut u64),
-        now: Moment,
-    ) -> (u64, FencingToken) {
-        let (is_conversion, present) = (goal.want.is_conversion(), clock.number(now));
-        let above = self.above.max((*last >= present).then(|| FencingToken::new(*last)));
-        let numbers_above = |floor| {
-            let token = take
-                .map_or_else(|| TokenClock::token(present, floor), |it| it.token(present, floor));
-            (present.max(token.as_u64()), token)
-        };
-        let (mut number, mut token) = numbers_above(above);
-        // The next plain request of this client then needs no second round, and a guard can release what its
-        // conversion has left.
-        if number == present + 1 || take.is_none() && self.is_fresh || is_conversion {
-            clock.pass(now, number);
-        }
-        let is_raised = token <= clock.floor() && !is_conversion;
-        if is_raised {
-            (number, token) = numbers_above(Some(clock.floor()));
-            if take.is_some() {
-                // Readers and permits of one name ask at the same time, and need different tokens.
-                clock.propose_above(token);
-            }
-        }
-        if (above.is_some() || is_raised) && number > present {
-            *last = number;
-        }
-        (number, token)
     }
 }

@@ -8,7 +8,7 @@ use std::convert::identity;
 use std::time::Duration;
 
 use super::Granted;
-use super::view::{Effect, Goal, LastRound, ProposerView, Summary};
+use super::view::{AttemptView, Effect, Goal, LastRound, Summary};
 use crate::protocol::heal::leftover::Undone;
 use crate::protocol::machine::{RoundWait, Route};
 use crate::protocol::quorum::replies::Replies;
@@ -47,13 +47,13 @@ pub(super) struct Round {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Phase {
-    /// No quorum of voters has replied.
+    /// Fewer than a quorum of the nodes that vote have replied.
     Counting,
-    /// A minority of nodes decides the result. If the time for them is over, the round is undone.
+    /// A minority of slow nodes decides the result. The round keeps its values for a short time, and is then undone.
     Keeping,
-    /// It waits for that minority until its end.
+    /// It waits for these slow nodes until its `end`.
     Listening,
-    /// It was refused beside nodes that have failed, and waits until a quorum has answered.
+    /// It was refused while other nodes have failed, and waits until a quorum has answered.
     Outvoted,
     /// It was refused, but a missing reply still matters.
     Refused,
@@ -77,7 +77,7 @@ impl Round {
     /// Step 3: the reply of this `node` was just added to the `votes`.
     pub(super) fn reply(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         votes: &mut VoteCount,
         node: usize,
         now: Moment,
@@ -106,7 +106,7 @@ impl Round {
     /// The time that it has given the nodes is over.
     pub(super) fn time_out(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         votes: &mut VoteCount,
         now: Moment,
         effects: &mut Vec<Effect>,
@@ -142,7 +142,7 @@ impl Round {
     /// So [`Self::conclude`] turns a win into `AskAgain`. That next round keeps its nodes until the timeout, or A could never win with N2.
     fn wait_for_stragglers(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         votes: &VoteCount,
         now: Moment,
         effects: &mut Vec<Effect>,
@@ -164,7 +164,7 @@ impl Round {
 
     fn undo_and_listen(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         votes: &VoteCount,
         effects: &mut Vec<Effect>,
     ) -> RoundWait {
@@ -176,7 +176,7 @@ impl Round {
     /// Turns the `result` of the count into that of the round.
     fn conclude(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         votes: &mut VoteCount,
         result: Result<Won, Failure>,
         now: Moment,
@@ -202,8 +202,8 @@ impl Round {
         }
     }
 
-    /// Gives the missing replies of a refused round their time. It is short once a quorum has answered. Until then, the
-    /// round can't be in the way of a holder, who needs one of the missing nodes, too.
+    /// Decides how long a refused round waits for missing replies. That time is short once a quorum has answered. Until
+    /// then, a long wait can't harm a holder, since the holder needs one of the missing nodes, too.
     fn wait_for_refusals(&mut self, goal: &Goal, votes: &VoteCount, now: Moment) -> RoundWait {
         if votes.has_silent_node() && !votes.has_quorum_of_voters() {
             self.phase = Phase::Outvoted;
@@ -245,30 +245,15 @@ impl Round {
         matches!(self.phase, Phase::Decided(Ok(_)))
     }
 
-    /// Learns the nodes' time from the replies, and what they show of the nodes' health.
-    pub(super) fn learn(
-        &self,
-        client: &impl ProposerView,
-        replies: &Replies,
-        now: Moment,
-        effects: &mut Vec<Effect>,
-    ) {
+    /// Whether it has lost, and a node has had a cutoff for it. Such a node names the round's own token as the floor.
+    pub(super) fn was_cut_off(&self, replies: &Replies) -> bool {
+        let is_cut_off = |vote: &Vote| *vote == Vote::Unfenced { floor: Some(self.token) };
+        !self.has_won() && replies.votes().flatten().any(is_cut_off)
+    }
+
+    /// Tells the client what the replies show of the nodes' health.
+    pub(super) fn report_health(&self, replies: &Replies, effects: &mut Vec<Effect>) {
         let mut votes = replies.votes().flatten();
-        if let Some(median) = replies.median_time() {
-            // A node that has a cutoff for the round names its own token as the floor.
-            let is_cut_off = |vote: &Vote| *vote == Vote::Unfenced { floor: Some(self.token) };
-            let (took, was_cut_off) = (
-                now.saturating_since(self.started),
-                !self.has_won() && votes.clone().any(is_cut_off),
-            );
-            client.with_clock(|clock, _| {
-                if was_cut_off {
-                    clock.pass_cutoffs(took, now, median);
-                } else {
-                    clock.align_after(took, now, median);
-                }
-            });
-        }
         if !self.has_won() {
             let guarded = votes.clone().filter(|vote| matches!(vote, Vote::Guarded { .. }));
             effects.extend(guarded.cloned().map(Effect::NoteGuard));
@@ -289,7 +274,7 @@ impl Round {
     /// `NOSCRIPT`, the session sends the acquire again, and the node may execute it after the first undo.
     pub(super) fn undo(
         &self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         votes: &VoteCount,
         why: Undoing,
     ) -> Option<Effect> {
@@ -336,15 +321,15 @@ impl Round {
     /// fall, so they hardly rise for these 300 ms.
     pub(super) fn token_if_repeated(
         &self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         now: Moment,
     ) -> Option<FencingToken> {
-        let mut clock = client.with_clock(|clock, _| *clock);
+        let mut clock = client.token_clock();
         let next = TokenClock::token(clock.number(now), Some(clock.floor()));
         (next == self.token).then_some(next)
     }
 
-    /// What its `votes` grant under this token.
+    /// The lock that its `votes` grant, with this token.
     pub(super) fn granted(&self, votes: &VoteCount, token: FencingToken) -> Granted {
         let (valid_until, permits) =
             (votes.valid_until(), votes.replies().agreed_permits().cloned());
@@ -358,7 +343,7 @@ impl Round {
         }
     }
 
-    /// `granted` has the nodes of its quorum.
+    /// How it has ended. `granted` has the nodes of its quorum, a bit each.
     pub(super) const fn summary(&self, granted: u64) -> Summary {
         Summary {
             result: self.result(),

@@ -1,12 +1,14 @@
 //! The client of a [scripted](crate::protocol::machine::scripted) attempt.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::Start;
-use super::view::{Goal, ProposerView};
+use super::input::{Input, Needs};
+use super::view::{AttemptView, Goal};
+use super::{Acquire, Start};
 use crate::names::{OwnerId, Resource};
-use crate::protocol::op::Turn;
+use crate::protocol::machine::ClockUpdate;
+use crate::protocol::machine::scripted::ScriptedClient;
 use crate::protocol::quorum::adoption::Adoption;
 use crate::protocol::quorum::stragglers::Keep;
 use crate::protocol::shared::PermitNumbers;
@@ -16,18 +18,20 @@ use crate::protocol::want::Want;
 use crate::time::{Moment, WallTime};
 
 /// A client whose random numbers are all zero.
-#[derive(Debug)]
-pub(crate) struct Asker {
+#[derive(Clone, Debug)]
+pub(crate) struct ScriptedAcquirer {
     pub(crate) goal: Goal,
     pub(crate) nodes: usize,
     pub(crate) lease: Duration,
     /// The nodes that it asks first, a bit each.
     pub(crate) first: Option<u64>,
     pub(crate) is_wanted: bool,
-    clock: Mutex<(TokenClock, u64)>,
+    clock: TokenClock,
+    /// The sequence number of the last round that was ahead of the clock.
+    pub(crate) last_number: u64,
 }
 
-impl Asker {
+impl ScriptedAcquirer {
     /// The first attempt of a request.
     pub(crate) const FRESH: Start = Start {
         above: None,
@@ -54,20 +58,32 @@ impl Asker {
             has_retries: true,
             fifo: false,
         };
-        let clock =
-            Mutex::new((TokenClock::new(Moment::default(), WallTime::from_micros(number)), 0));
-        Self { goal, nodes: 3, lease: Duration::from_mins(1), first: None, is_wanted: true, clock }
+        Self {
+            goal,
+            nodes: 3,
+            lease: Duration::from_mins(1),
+            first: None,
+            is_wanted: true,
+            clock: TokenClock::new(Moment::default(), WallTime::from_micros(number)),
+            last_number: 0,
+        }
     }
 }
 
-impl Clone for Asker {
-    fn clone(&self) -> Self {
-        let clock = Mutex::new(self.with_clock(|clock, last| (*clock, *last)));
-        Self { goal: self.goal.clone(), clock, ..*self }
+impl ScriptedClient<Acquire> for ScriptedAcquirer {
+    fn draw(&mut self, needs: Needs, now: Moment) -> Input {
+        let ticket_number = needs.ticket_number.then(|| self.clock.number(now));
+        let (number, token) = needs.token.draw(&mut self.clock, &mut self.last_number, now);
+        let priority = needs.priority.then_some(1);
+        Input { ticket_number, event_index: 1, freed_permit: None, priority, number, token }
+    }
+
+    fn update_clock(&mut self, update: ClockUpdate, now: Moment) {
+        update.apply(&mut self.clock, now);
     }
 }
 
-impl ProposerView for Asker {
+impl AttemptView for ScriptedAcquirer {
     fn goal(&self) -> &Goal {
         &self.goal
     }
@@ -88,29 +104,16 @@ impl ProposerView for Asker {
         self.lease
     }
 
-    fn with_clock<T>(&self, draw: impl FnOnce(&mut TokenClock, &mut u64) -> T) -> T {
-        let (clock, last) = &mut *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
-        draw(clock, last)
+    fn token_clock(&self) -> TokenClock {
+        self.clock
     }
 
     fn random(&self) -> u64 {
         0
     }
 
-    fn priority(&self, _: Option<Turn>) -> u64 {
-        1
-    }
-
-    fn freed_permit(&self) -> Option<u16> {
-        None
-    }
-
     fn first_nodes(&self, _: Moment) -> Option<u64> {
         self.first
-    }
-
-    fn next_event(&self) -> u64 {
-        1
     }
 
     fn is_wanted(&self) -> bool {

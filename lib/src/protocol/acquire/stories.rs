@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::scripted::Asker;
+use super::scripted::ScriptedAcquirer;
 use super::ticket::TicketState;
 use super::view::Effect;
 use super::{Acquire, Outcome, Start};
@@ -26,10 +26,10 @@ use crate::time::Moment;
 const PERMIT: Want = Want::Permits { count: 1, total: 3 };
 const DOWNGRADE: Want = Want::Downgrade { follows: None };
 /// The second attempt of a request.
-const RETRY: Start = Start { is_fresh: false, ..Asker::FRESH };
+const RETRY: Start = Start { is_fresh: false, ..ScriptedAcquirer::FRESH };
 
-fn asker(want: Want) -> Asker {
-    Asker::new(Resource::new("lock").unwrap(), OwnerId::new("me").unwrap(), want, 6400)
+fn acquirer(want: Want) -> ScriptedAcquirer {
+    ScriptedAcquirer::new(Resource::new("lock").unwrap(), OwnerId::new("me").unwrap(), want, 6400)
 }
 
 /// A node's answer. The first number is a token or a sequence number, and `permit` names the permit that it has given.
@@ -112,8 +112,8 @@ fn describe_effect(effect: Effect) -> Option<String> {
 }
 
 #[track_caller]
-fn tell(asker: Asker, start: Start, story: &str) {
-    let mut run = Scripted::new(Acquire::new(start), asker);
+fn tell(acquirer: ScriptedAcquirer, start: Start, story: &str) {
+    let mut run = Scripted::new(Acquire::new(start), acquirer);
     let mut has_ended = false;
     for line in story.trim().lines().map(str::trim) {
         let (event, expected) = line.split_once(" => ").unwrap_or((line, ""));
@@ -162,7 +162,7 @@ fn a_free_lock_takes_one_round_of_plain_commands() {
         N2 grants => win with 6400
         caller takes the lock
         N3 grants";
-    tell(asker(Want::Whole), Asker::FRESH, story);
+    tell(acquirer(Want::Whole), ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn a_round_that_fails_is_also_undone_on_a_silent_node() {
         begin => ask 6400
         N1 has owner 1
         N2 has owner 1 => fail for a holder, undo 6400 on N3";
-    tell(asker(Want::Whole), RETRY, story);
+    tell(acquirer(Want::Whole), RETRY, story);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_node_whose_connection_breaks_may_have_taken_the_lock() {
         begin => set 6400
         N1 breaks the connection
         N2 is down => fail as Unavailable, undo 6400 on N1 N3";
-    tell(asker(Want::Whole), Asker::FRESH, story);
+    tell(acquirer(Want::Whole), ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn a_caller_that_goes_away_leaves_nothing() {
         N1 grants
         caller goes away => undo 6400 on N1 N2 N3 and wake waiters
         N2 grants";
-    tell(asker(Want::Whole), Asker::FRESH, story);
+    tell(acquirer(Want::Whole), ScriptedAcquirer::FRESH, story);
 }
 
 /// Another client may have taken N2 and N3 after the undo.
@@ -205,7 +205,7 @@ fn a_round_that_was_undone_does_not_win() {
         N1 has owner 1
         N3 grants
         N2 grants => win with 6464";
-    tell(asker(Want::Whole), RETRY, story);
+    tell(acquirer(Want::Whole), RETRY, story);
 }
 
 #[test]
@@ -218,19 +218,19 @@ fn the_round_after_that_keeps_its_nodes_until_the_timeout() {
         N1 has owner 1
         N3 grants
         time is up => fail in a collision, undo 6464 on N2 N3";
-    tell(asker(Want::Whole), Start { keep: Keep::NotAtAll, ..RETRY }, story);
+    tell(acquirer(Want::Whole), Start { keep: Keep::NotAtAll, ..RETRY }, story);
 }
 
 #[test]
 fn a_grant_with_too_little_validity_is_undone() {
-    let mut asker = asker(Want::Whole);
-    asker.goal.min_validity = Duration::from_secs(55);
+    let mut acquirer = acquirer(Want::Whole);
+    acquirer.goal.min_validity = Duration::from_secs(55);
     let story = "
         begin => set 6400
         N1 grants
         5 seconds pass
         N2 grants => undo 6400 on N1 N2 N3, fail as Late";
-    tell(asker, Asker::FRESH, story);
+    tell(acquirer, ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn a_lock_that_the_caller_does_not_take_is_undone_and_never_copied() {
         N2 grants
         N3 grants => win with 6400
         caller gives it back => undo 6400 on N1 N2 N3 and wake waiters";
-    tell(asker(Want::Whole), RETRY, story);
+    tell(acquirer(Want::Whole), RETRY, story);
 }
 
 /// A copy that a rebuild has made of the round may be part of the holder's quorum.
@@ -253,7 +253,7 @@ fn a_node_that_took_the_lock_without_granting_it_gets_an_undo_and_then_a_copy() 
         N2 grants => win with 6400
         N3 wants a token above 9000 => undo 6400 on N3 but not its copies
         caller takes the lock => copy to N3";
-    tell(asker(Want::Whole), RETRY, story);
+    tell(acquirer(Want::Whole), RETRY, story);
 }
 
 #[test]
@@ -262,25 +262,29 @@ fn a_reply_that_arrives_together_with_the_quorum_is_not_lost() {
         begin => ask 6400
         N1 grants and N2 grants and N3 breaks the connection => undo 6400 on N3 but not its copies, win with 6400
         caller takes the lock => copy to N3";
-    tell(asker(Want::Whole), RETRY, story);
+    tell(acquirer(Want::Whole), RETRY, story);
 }
 
 /// A release would cancel the deferred command, and N3 may need that release for a value of the owner's other request.
 #[test]
 fn all_nodes_are_asked_at_once_for_an_owner_id_of_the_caller_or_a_contended_lock() {
-    let mut asker = asker(Want::Whole);
-    asker.first = Some(0b011);
-    tell(asker.clone(), Start { is_contended: true, ..Asker::FRESH }, "begin => set 6400");
-    asker.goal.shares_owner = true;
-    tell(asker, Asker::FRESH, "begin => set 6400");
+    let mut acquirer = acquirer(Want::Whole);
+    acquirer.first = Some(0b011);
+    tell(
+        acquirer.clone(),
+        Start { is_contended: true, ..ScriptedAcquirer::FRESH },
+        "begin => set 6400",
+    );
+    acquirer.goal.shares_owner = true;
+    tell(acquirer, ScriptedAcquirer::FRESH, "begin => set 6400");
 }
 
 /// After its validity, a command could only keep others from the lock.
 #[test]
 fn a_round_with_a_short_lease_ends_before_the_node_timeout() {
-    let mut asker = asker(Want::Whole);
-    asker.lease = Duration::from_millis(100);
-    let run = Scripted::new(Acquire::new(Asker::FRESH), asker);
+    let mut acquirer = acquirer(Want::Whole);
+    acquirer.lease = Duration::from_millis(100);
+    let run = Scripted::new(Acquire::new(ScriptedAcquirer::FRESH), acquirer);
     let Work::Change { route, .. } = run.work else { panic!("{:?}", run.work) };
     assert!(route.end(run.now, Duration::from_millis(300)) < run.now + run.caller.lease);
 }
@@ -293,7 +297,7 @@ fn a_late_refusal_gets_its_copy_at_once() {
         N2 grants => win with 6400
         caller takes the lock
         N3 has the key => copy to N3";
-    tell(asker(Want::Whole), Asker::FRESH, story);
+    tell(acquirer(Want::Whole), ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
@@ -308,7 +312,7 @@ fn a_token_that_is_too_low_is_raised_in_four_rounds_at_most() {
         N2 wants a token above 9200 => undo 9152 on N1 N2 N3, ask 9216
         N1 wants a token above 9300
         N2 wants a token above 9300 => fail in a collision, undo 9216 on N1 N2 N3";
-    tell(asker(Want::Whole), RETRY, story);
+    tell(acquirer(Want::Whole), RETRY, story);
 }
 
 /// The undo of the first round would delete the value of a later one with the same number.
@@ -318,7 +322,7 @@ fn no_two_rounds_have_the_same_number() {
         begin => ask 9024
         N1 wants a token above 9000
         N2 wants a token above 9000 => undo 9024 on N1 N2 N3, ask 9088";
-    tell(asker(Want::Whole), Start { above: Some(FencingToken::new(9000)), ..RETRY }, story);
+    tell(acquirer(Want::Whole), Start { above: Some(FencingToken::new(9000)), ..RETRY }, story);
 }
 
 #[test]
@@ -327,29 +331,29 @@ fn plain_commands_that_find_the_key_are_followed_by_the_script() {
         begin => set 6400
         N1 has the key
         N2 has the key => undo 6400 on N3, ask 6464";
-    tell(asker(Want::Whole), Asker::FRESH, story);
+    tell(acquirer(Want::Whole), ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
 fn all_nodes_are_asked_as_soon_as_one_of_the_first_ones_fails() {
-    let mut asker = asker(Want::Whole);
-    asker.first = Some(0b011);
+    let mut acquirer = acquirer(Want::Whole);
+    acquirer.first = Some(0b011);
     let story = "
         begin => set 6400 (N3 later)
         N1 is down => undo 6400 on N2 N3, ask 6464";
-    tell(asker, Asker::FRESH, story);
+    tell(acquirer, ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
 fn a_single_try_waits_for_the_node_that_tells_a_holder_from_a_collision() {
-    let mut asker = asker(Want::Whole);
-    asker.goal.has_retries = false;
+    let mut acquirer = acquirer(Want::Whole);
+    acquirer.goal.has_retries = false;
     let story = "
         begin => ask 6400
         N1 has owner 1
         N2 has owner 2
         N3 grants => fail in a collision, undo 6400 on N3 and wake waiters";
-    tell(asker, RETRY, story);
+    tell(acquirer, RETRY, story);
 }
 
 const MEETS_OWN_VALUES: &str = "
@@ -363,7 +367,7 @@ fn the_values_of_the_owner_are_adopted_with_a_higher_number() {
         tombstones are read => undo 6400 on N3, adopt 7040
         N1 grants
         N2 grants => win with 7040";
-    tell(asker(Want::Whole), RETRY, &[MEETS_OWN_VALUES, rest].concat());
+    tell(acquirer(Want::Whole), RETRY, &[MEETS_OWN_VALUES, rest].concat());
 }
 
 /// The owner may be releasing the lock, and no undo would reverse the adoption.
@@ -372,23 +376,23 @@ fn nothing_is_adopted_for_a_waiter_that_has_left() {
     let rest = "
         caller leaves the queue
         tombstones are read => undo 6400 on N3, give up";
-    tell(asker(Want::Whole), RETRY, &[MEETS_OWN_VALUES, rest].concat());
+    tell(acquirer(Want::Whole), RETRY, &[MEETS_OWN_VALUES, rest].concat());
 }
 
 #[test]
 fn one_of_several_locks_is_not_adopted_until_the_others_are_held() {
-    let mut asker = asker(Want::Whole);
-    asker.goal.adoption = Adoption::Deferred;
+    let mut acquirer = acquirer(Want::Whole);
+    acquirer.goal.adoption = Adoption::Deferred;
     let rest = "
         tombstones are read => undo 6400 on N3, could adopt";
-    tell(asker, RETRY, &[MEETS_OWN_VALUES, rest].concat());
+    tell(acquirer, RETRY, &[MEETS_OWN_VALUES, rest].concat());
 }
 
 #[test]
 fn a_caller_that_goes_away_between_two_rounds_leaves_nothing() {
     let rest = "
         caller goes away => undo 6400 on N3";
-    tell(asker(Want::Whole), RETRY, &[MEETS_OWN_VALUES, rest].concat());
+    tell(acquirer(Want::Whole), RETRY, &[MEETS_OWN_VALUES, rest].concat());
 }
 
 #[test]
@@ -398,7 +402,7 @@ fn a_value_of_the_owner_that_cannot_make_a_quorum_is_not_adopted() {
         N1 has my value 7000
         N2 has owner 1
         N3 has owner 1 => fail for a holder";
-    tell(asker(Want::Whole), RETRY, story);
+    tell(acquirer(Want::Whole), RETRY, story);
 }
 
 const PERMIT_WITH_LOW_TOKEN: &str = "
@@ -412,25 +416,25 @@ fn a_permit_is_kept_while_its_token_is_raised() {
     let rest = "
         N1 grants with permit 2
         N2 grants with permit 2 => undo 6400 on N1 N2 N3, win with 7001";
-    tell(asker(PERMIT), Asker::FRESH, &[PERMIT_WITH_LOW_TOKEN, rest].concat());
+    tell(acquirer(PERMIT), ScriptedAcquirer::FRESH, &[PERMIT_WITH_LOW_TOKEN, rest].concat());
 }
 
 #[test]
 fn a_permit_that_was_kept_is_undone_with_the_last_round() {
     let rest = "
         caller goes away => undo 6400 on N1 N2 N3, undo 7001 on N1 N2 N3 and wake waiters";
-    tell(asker(PERMIT), Asker::FRESH, &[PERMIT_WITH_LOW_TOKEN, rest].concat());
+    tell(acquirer(PERMIT), ScriptedAcquirer::FRESH, &[PERMIT_WITH_LOW_TOKEN, rest].concat());
     let rest = "
         N1 is down
         N2 is down => fail as Unavailable, undo 7001 on N3, undo 6400 on N1 N2 N3";
-    tell(asker(PERMIT), Asker::FRESH, &[PERMIT_WITH_LOW_TOKEN, rest].concat());
+    tell(acquirer(PERMIT), ScriptedAcquirer::FRESH, &[PERMIT_WITH_LOW_TOKEN, rest].concat());
 }
 
 /// The token of the second round need not be the highest one, so nobody may have had the permit in between.
 #[test]
 fn a_permit_that_may_have_expired_between_its_rounds_is_not_granted() {
-    let mut asker = asker(PERMIT);
-    asker.lease = Duration::from_secs(10);
+    let mut acquirer = acquirer(PERMIT);
+    acquirer.lease = Duration::from_secs(10);
     let story = "
         begin => ask 6400
         N1 wants a token above 7000 with permit 2
@@ -439,7 +443,7 @@ fn a_permit_that_may_have_expired_between_its_rounds_is_not_granted() {
         N1 grants with permit 2
         6 seconds pass
         N2 grants with permit 2 => undo 6006401 on N1 N2 N3, fail as Late, undo 6400 on N1 N2 N3";
-    tell(asker, Asker::FRESH, story);
+    tell(acquirer, ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
@@ -450,7 +454,7 @@ fn a_permit_that_was_undone_is_asked_for_anew() {
         N2 grants with permit 2
         time is up => undo 6400 on N2 N3
         N3 wants a token above 7000 with permit 2 => undo 6400 on N2 N3, ask 7002";
-    tell(asker(PERMIT), Asker::FRESH, story);
+    tell(acquirer(PERMIT), ScriptedAcquirer::FRESH, story);
 }
 
 #[test]
@@ -461,20 +465,22 @@ fn a_downgrade_is_refused_only_if_no_node_may_have_converted_the_lock() {
         N2 has owner 1";
     let refused = "
         N3 has owner 1 => has not converted, fail for a holder";
-    tell(asker(DOWNGRADE), Asker::FRESH, &[begin, refused].concat());
+    tell(acquirer(DOWNGRADE), ScriptedAcquirer::FRESH, &[begin, refused].concat());
     let silent = "
         time is up => fail for a holder, undo 6400 on N3";
-    tell(asker(DOWNGRADE), Asker::FRESH, &[begin, silent].concat());
+    tell(acquirer(DOWNGRADE), ScriptedAcquirer::FRESH, &[begin, silent].concat());
 }
 
 #[test]
 fn a_grant_counts_only_once_a_quorum_has_accepted_the_ticket() {
     let turn = Turn { request: 1, ticket: FencingToken::new(6000), accepted: false };
-    let start =
-        Start { ticket: Some(TicketState { asked: Moment::default(), turn }), ..Asker::FRESH };
+    let start = Start {
+        ticket: Some(TicketState { asked: Moment::default(), turn }),
+        ..ScriptedAcquirer::FRESH
+    };
     let story = "
         begin => note ticket 6400, ask 6400 and ticket 6400
         N1 grants
         N2 grants => note ticket 6400, undo 6401 on N1 N2 N3, note ticket 6402, ask 6464 and ticket 6402";
-    tell(asker(Want::Whole), start, story);
+    tell(acquirer(Want::Whole), start, story);
 }

@@ -3,7 +3,7 @@
 //! A ticket is proposed with a round of an attempt. Once a quorum of nodes has accepted it, the request keeps it until
 //! it has the lock or gives up. Before that, each round proposes a higher one.
 
-use super::view::ProposerView;
+use super::view::AttemptView;
 use crate::protocol::op::Turn;
 use crate::protocol::quorum::vote_count::VoteCount;
 use crate::protocol::token::FencingToken;
@@ -31,34 +31,36 @@ impl TicketState {
     ///
     /// Suppose that the nodes are 20 ms away, and near waiters take a ticket every 5 ms. A reading of the token clock is then
     /// always too low when it arrives. So a ticket is ahead of that clock by as long as its earlier rounds have taken.
+    /// `present` is the reading, which the client draws only until a ticket is accepted.
     pub(super) fn propose(
         &mut self,
-        client: &impl ProposerView,
+        present: Option<u64>,
         floor: Option<FencingToken>,
         now: Moment,
     ) -> Turn {
-        if !self.turn.accepted {
+        if let Some(present) = present {
             let took = micros(now.saturating_since(self.asked)).min(MOST_AHEAD);
-            let ahead = FencingToken::new(
-                client.with_clock(|clock, _| clock.number(now)).saturating_add(took),
-            );
+            let ahead = FencingToken::new(present.saturating_add(took));
             self.turn.ticket =
                 self.turn.ticket.next().max(ahead).max(floor.unwrap_or_default().next());
         }
         self.turn
     }
 
+    /// The highest ticket on the nodes, if they report one and no quorum has accepted this ticket.
+    pub(super) fn higher_ticket(&self, nodes: usize, votes: &VoteCount) -> Option<u64> {
+        if self.turn.accepted || votes.accepted() >= majority(nodes) {
+            return None;
+        }
+        (0..nodes).filter_map(|node| votes.replies().number_of(node)).max()
+    }
+
     /// Records whether a quorum accepted the ticket with this round. Returns whether a higher ticket has prevented that.
-    pub(super) fn record(
-        &mut self,
-        client: &impl ProposerView,
-        votes: &VoteCount,
-        now: Moment,
-    ) -> bool {
+    /// In that case, the client must just have drawn a number of its token clock.
+    pub(super) fn record(&mut self, client: &impl AttemptView, votes: &VoteCount) -> bool {
         self.turn.accepted |= votes.accepted() >= majority(client.nodes());
-        let highest = (0..client.nodes()).filter_map(|node| votes.replies().number_of(node)).max();
-        let Some(highest) = highest.filter(|_| !self.turn.accepted) else { return false };
-        let most = client.with_clock(|clock, _| clock.number(now)) + MOST_AHEAD;
+        let Some(highest) = self.higher_ticket(client.nodes(), votes) else { return false };
+        let most = client.token_clock().last_number() + MOST_AHEAD;
         let above = FencingToken::new(highest.min(most) + client.random() % SPREAD);
         self.turn.ticket = self.turn.ticket.max(above);
         true

@@ -64,8 +64,8 @@ impl Goal {
         }
     }
 
-    /// The highest permit that later requests may get while this one waits, by the replies that have refused it. `None`
-    /// if they can't starve it.
+    /// The highest permit that later requests may get while this one waits. `None` if the `replies` that have refused it
+    /// show that later requests can't starve it.
     pub(super) fn limit_for_others(&self, replies: &Replies) -> Option<u16> {
         replies.votes().flatten().find_map(|vote| {
             let Vote::Held { since: Some(acquired_at), .. } = vote else { return None };
@@ -76,8 +76,8 @@ impl Goal {
     }
 }
 
-/// What the machine reads of the client that runs it.
-pub(crate) trait ProposerView {
+/// What the machine reads of the client that runs it. No method changes anything, except that `random` advances its generator.
+pub(crate) trait AttemptView {
     fn goal(&self) -> &Goal;
 
     fn nodes(&self) -> usize;
@@ -89,23 +89,14 @@ pub(crate) trait ProposerView {
     /// The lease of a round that begins `now`.
     fn lease_at(&self, now: Moment) -> Duration;
 
-    /// Lends the token clock, and the sequence number of the request's last round if that was ahead of the clock.
-    fn with_clock<T>(&self, draw: impl FnOnce(&mut TokenClock, &mut u64) -> T) -> T;
+    /// A copy of the token clock.
+    fn token_clock(&self) -> TokenClock;
 
     /// 64 random bits.
     fn random(&self) -> u64;
 
-    /// The request's place among the waiters: lower numbers go first.
-    fn priority(&self, turn: Option<Turn>) -> u64;
-
-    /// A permit that the client has just released, and that no other request has been told of.
-    fn freed_permit(&self) -> Option<u16>;
-
     /// The nodes of the client's last quorum, a bit each. `None` if all must be asked at once.
     fn first_nodes(&self, now: Moment) -> Option<u64>;
-
-    /// A new index in the order of the process's joins, proposals and releases.
-    fn next_event(&self) -> u64;
 
     /// Whether the caller still waits.
     fn is_wanted(&self) -> bool;
@@ -123,11 +114,11 @@ pub(crate) enum Effect {
     CheckNodes,
     /// Looks for a value of the owner that is left over, and deletes it.
     FindLeftover,
-    /// A round has ended.
-    Counted(Summary),
+    /// A round has ended without the lock. One that has won has its summary in the outcome.
+    RoundEnded(Summary),
     /// The attempt has failed. Its last round was `proposed` at this event index, and a quorum `took` this long to reply.
     Fail { reason: Failure, votes: Arc<VoteCount>, proposed: u64, took: Option<Duration> },
-    /// The request's ticket is now this one. It must leave the nodes' queues with the request.
+    /// The request's ticket is now this one. When the request ends, the client must remove it from the nodes' queues.
     NoteTicket(Turn),
     /// Later readers or permits could starve the request, unless it limits them to this permit.
     Reserve(u16),

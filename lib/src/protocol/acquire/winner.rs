@@ -4,7 +4,7 @@
 
 use super::Granted;
 use super::round::Round;
-use super::view::{Effect, ProposerView};
+use super::view::{AttemptView, Effect};
 use crate::protocol::heal::copies::Confirmation;
 use crate::protocol::heal::leftover::{Undone, may_be_copied};
 use crate::protocol::quorum::replies::{Confirmed, Details, Replies};
@@ -23,9 +23,9 @@ pub(super) struct Winner {
 }
 
 impl Winner {
-    /// Looks after the nodes that have replied so far, and have not granted the lock.
+    /// Plans the undos and the copies for the nodes that have replied so far, and have not granted the lock.
     pub(super) fn new(
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         round: &Round,
         granted: &Granted,
         replies: &Replies,
@@ -50,7 +50,7 @@ impl Winner {
         };
         for (node, vote) in replies.votes_by_permits().enumerate() {
             if let Some(vote) = vote {
-                winner.look_after(client, node, vote, effects);
+                winner.handle_vote(client, node, vote, effects);
             }
         }
         winner
@@ -68,18 +68,18 @@ impl Winner {
 
     pub(super) fn late_reply(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         (node, vote, details): (usize, &Vote, &Details),
         effects: &mut Vec<Effect>,
     ) {
-        self.look_after(client, node, self.confirmed.judge(vote, details), effects);
+        self.handle_vote(client, node, self.confirmed.judge(vote, details), effects);
     }
 
     /// A node that has granted the lock keeps it. Another one that may have taken it gets an undo: if the token was too low
     /// there, another client may have released the lock since. It gets a copy later.
-    fn look_after(
+    fn handle_vote(
         &mut self,
-        client: &impl ProposerView,
+        client: &impl AttemptView,
         node: usize,
         vote: &Vote,
         effects: &mut Vec<Effect>,
@@ -114,8 +114,8 @@ impl Winner {
         }
     }
 
-    /// The undo on all nodes, since nobody relies on the lock.
-    pub(super) fn undo(&self, client: &impl ProposerView, publish: bool, now: Moment) -> Effect {
+    /// The undo on all nodes, for a lock that the caller has not taken.
+    pub(super) fn undo(&self, client: &impl AttemptView, publish: bool, now: Moment) -> Effect {
         let undone =
             Undone { is_expected: may_be_copied(self.started, now), given_up: Some(self.started) };
         let nodes = (0..client.nodes()).map(|node| (node, undone)).collect();

@@ -27,7 +27,7 @@ use self::round::{EndedRound, is_held_by_quorum, too_long, verdict};
 use super::copy_retry::{CopyRetry, to_fill};
 use super::receipt::ReceiptPart;
 use super::release::Bounds;
-use super::view::{Effect, HolderView};
+use super::view::{Effect, HolderView, NeedsNumber};
 use crate::protocol::heal::copies::Confirmation;
 use crate::protocol::heal::leftover::may_be_raised;
 use crate::protocol::heal::missed::Missed;
@@ -367,15 +367,21 @@ impl Extend {
 
 impl<C: HolderView> Machine<C> for Extend {
     type Count = Replies;
+    type Needs = NeedsNumber;
+    type Input = u64;
     type Effect = Effect;
     type Outcome = Outcome;
 
-    fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Replies) {
+    /// An inspection has no sequence number.
+    fn needs(&self, _: &C) -> Option<NeedsNumber> {
+        (!matches!(self.state, State::Inspecting(_))).then_some(NeedsNumber)
+    }
+
+    fn begin_round(&mut self, client: &C, present: Option<u64>, now: Moment) -> (Work, Replies) {
         let (hold, nodes) = (client.hold(), client.nodes());
-        if let State::Inspecting(_) = self.state {
+        let Some(present) = present else {
             return (Work::Question(hold.inspect()), Replies::new(nodes, now));
-        }
-        let present = client.number(now);
+        };
         // The clock of this client may be behind that of the step.
         let step = self.step.map_or(0, |step| Bounds::of_step(step, present).first);
         let number = present.max(step).max(self.floor);

@@ -24,7 +24,7 @@ use self::denial::{may_have_had_it, on_voters};
 pub(crate) use self::denial::{slow_after, wait_for_release};
 use self::found::{Found, deleted_acquired_at};
 use self::later::{Later, Verdict};
-use super::view::{Effect, HolderView};
+use super::view::{Effect, HolderView, NeedsNumber};
 use crate::protocol::heal::leftover::{
     SuspectedLeftover, Suspicion, Undone, for_all_nodes, may_be_raised,
 };
@@ -347,10 +347,17 @@ impl Release {
 
 impl<C: HolderView> Machine<C> for Release {
     type Count = Replies;
+    type Needs = NeedsNumber;
+    type Input = u64;
     type Effect = Effect;
     type Outcome = Outcome;
 
-    fn begin_round(&mut self, client: &C, now: Moment) -> (Work, Replies) {
+    /// Its sequence numbers come from its bounds and from the nodes' replies.
+    fn needs(&self, _: &C) -> Option<NeedsNumber> {
+        None
+    }
+
+    fn begin_round(&mut self, client: &C, _: Option<u64>, now: Moment) -> (Work, Replies) {
         let request = match self.state {
             State::Deleting => {
                 self.rounds += 1;

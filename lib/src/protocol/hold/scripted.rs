@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::receipt::ReceiptPart;
-use super::view::HolderView;
+use super::view::{HolderView, NeedsNumber};
 use crate::names::{OwnerId, Resource};
+use crate::protocol::machine::Machine;
+use crate::protocol::machine::scripted::ScriptedClient;
 use crate::protocol::op::Hold;
 use crate::protocol::shared::PermitNumbers;
 use crate::time::Moment;
@@ -22,11 +24,13 @@ pub(crate) struct ScriptedHolder {
     pub(crate) number: u64,
 }
 
-impl HolderView for ScriptedHolder {
-    fn number(&self, _: Moment) -> u64 {
+impl<M: Machine<Self, Needs = NeedsNumber, Input = u64>> ScriptedClient<M> for ScriptedHolder {
+    fn draw(&mut self, _: NeedsNumber, _: Moment) -> u64 {
         self.number
     }
+}
 
+impl HolderView for ScriptedHolder {
     fn nodes(&self) -> usize {
         self.nodes
     }

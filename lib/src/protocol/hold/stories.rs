@@ -9,7 +9,7 @@ use super::release::{Bounds, Release};
 use super::{extend, release};
 use crate::names::{OwnerId, Resource};
 use crate::protocol::hold::scripted::ScriptedHolder;
-use crate::protocol::hold::view::Effect;
+use crate::protocol::hold::view::{Effect, NeedsNumber};
 use crate::protocol::machine::scripted::Scripted;
 use crate::protocol::machine::{Late, Machine};
 use crate::protocol::op::{NewLease, Op};
@@ -75,7 +75,7 @@ fn answer((node, text): (usize, &str)) -> Option<(usize, Vote, Details)> {
 
 /// Returns the outcome, which must come with the last line.
 #[track_caller]
-fn tell<M: Machine<ScriptedHolder, Count: Clone>>(
+fn tell<M: Machine<ScriptedHolder, Count: Clone, Needs = NeedsNumber, Input = u64>>(
     run: &mut Scripted<M, ScriptedHolder>,
     story: &str,
 ) -> M::Outcome {

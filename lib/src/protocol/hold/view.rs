@@ -12,11 +12,12 @@ use crate::protocol::op::{Hold, Op};
 use crate::protocol::vote::Vote;
 use crate::time::{Moment, WallTime};
 
-/// What a machine reads of the client that runs it.
-pub(crate) trait HolderView {
-    /// A new sequence number of the token clock.
-    fn number(&self, now: Moment) -> u64;
+/// Asks the client for a new sequence number of its token clock, as the input of a round.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NeedsNumber;
 
+/// What a machine reads of the client that runs it. No method changes anything.
+pub(crate) trait HolderView {
     fn nodes(&self) -> usize;
     fn node_timeout(&self) -> Duration;
     /// The lock or the entry that the operation is for.
@@ -73,6 +74,6 @@ pub(crate) enum Effect {
     PassOnReleases(Missed),
     /// Sets the token clock beyond this sequence number.
     PassNumber(u64),
-    /// Sets it beyond the cutoffs, by the nodes' time in a round that `started` then.
+    /// Sets the token clock beyond the cutoffs. `median` was the nodes' time during a round that `started` then.
     PassCutoffs { median: WallTime, started: Moment },
 }

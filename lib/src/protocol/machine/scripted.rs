@@ -1,10 +1,19 @@
 //! Runs a [machine](super) on replies that a test or a model gives it. Time passes only if they set it.
 
-use super::{Count, Late, Machine, RoundWait, Work};
+use super::{ClockUpdate, Count, Late, Machine, RoundWait, Work};
 use crate::protocol::op::Op;
 use crate::protocol::quorum::replies::Details;
 use crate::protocol::vote::{Reply, Vote};
 use crate::time::Moment;
+
+/// The client of a scripted machine.
+pub(crate) trait ScriptedClient<M: Machine<Self>>: Sized {
+    /// Draws what the machine needs for a round that begins `now`.
+    fn draw(&mut self, needs: M::Needs, now: Moment) -> M::Input;
+
+    /// By default, its token clock stands still.
+    fn update_clock(&mut self, _update: ClockUpdate, _now: Moment) {}
+}
 
 /// A machine whose round has begun.
 #[derive(Clone, Debug)]
@@ -18,11 +27,16 @@ pub(crate) struct Scripted<M: Machine<C>, C> {
     is_over: bool,
 }
 
-impl<M: Machine<C, Count: Clone>, C> Scripted<M, C> {
-    pub(crate) fn new(mut machine: M, caller: C) -> Self {
+impl<M: Machine<C, Count: Clone>, C: ScriptedClient<M>> Scripted<M, C> {
+    pub(crate) fn new(mut machine: M, mut caller: C) -> Self {
         let now = Moment::default();
-        let (work, count) = machine.begin_round(&caller, now);
+        let (work, count) = Self::begin_round(&mut machine, &mut caller, now);
         Self { machine, caller, now, work, count, is_over: false }
+    }
+
+    fn begin_round(machine: &mut M, caller: &mut C, now: Moment) -> (Work, M::Count) {
+        let input = machine.needs(caller).map(|needs| caller.draw(needs, now));
+        machine.begin_round(caller, input, now)
     }
 
     /// The command of the present round. A ping stands for a read.
@@ -58,10 +72,14 @@ impl<M: Machine<C, Count: Clone>, C> Scripted<M, C> {
 
     /// Ends the round. Returns the outcome, or begins the next round.
     pub(crate) fn end_round(&mut self) -> Option<M::Outcome> {
+        if let Some(update) = self.machine.clock_update(&self.caller, &self.count, self.now) {
+            self.caller.update_clock(update, self.now);
+        }
         let outcome = self.machine.end_round(&self.caller, self.count.clone(), self.now);
         self.is_over = outcome.is_some();
         if outcome.is_none() {
-            (self.work, self.count) = self.machine.begin_round(&self.caller, self.now);
+            (self.work, self.count) =
+                Self::begin_round(&mut self.machine, &mut self.caller, self.now);
         }
         outcome
     }

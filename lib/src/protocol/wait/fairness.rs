@@ -86,7 +86,7 @@ impl Fairness {
     }
 
     /// Records that the waiting list lets another process go first, so that no back-off is needed.
-    pub(crate) fn gave_way(&mut self) {
+    pub(crate) fn record_yield(&mut self) {
         *self = Self { others: Some(true), ..Self::default() };
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Say that A holds the lock, and the list has B, C and D:
 //!
-//! 1. A releases the lock, and learns that others have listened. So its next request *gives way*: it takes the last place
+//! 1. A releases the lock, and learns that others have listened. So its next request *yields*: it takes the last place
 //!    instead of making an attempt.
 //! 2. B tries, wins, and leaves the list. In its *turn*, it may pass the lock to further waiters of its own.
 //! 3. If B is frozen instead, C sees that the lock stays free, and asks for a roll call. B does not answer, and loses its
@@ -150,7 +150,7 @@ impl Standing {
     }
 
     /// Whether the process must ask the list before it takes the lock.
-    pub(super) fn gives_way(&self, now: Moment) -> bool {
+    pub(super) fn must_yield(&self, now: Moment) -> bool {
         !self.has_turn(now) && self.has_rivals(now)
     }
 

@@ -203,7 +203,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
         self.try_by(progress.next_attempt());
         if !self.has_waiters() {
-            self.entry = Arrival::of(proposed > 0, self.standing.gives_way(now));
+            self.entry = Arrival::of(proposed > 0, self.standing.must_yield(now));
         }
         self.waiters.insert(
             position,

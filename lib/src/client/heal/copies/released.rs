@@ -21,7 +21,7 @@ impl Healer {
             return false;
         }
         let holder = HolderId::of(lock.owner.as_str(), lock.share.as_deref());
-        let timeout = self.group.settings.node_timeout;
+        let timeout = self.group.env.settings.node_timeout;
         let reader = self.group.reader(node, timeout);
         let found = reader.read(&[holder.key(&lock.key)]).await.unwrap_or_default();
         let mut tombstones = found.iter().flatten().filter_map(|it| Tombstone::read(&it.value));
@@ -30,12 +30,7 @@ impl Healer {
         {
             return false;
         }
-        self.copies.table.lock().inspected(
-            lock,
-            Some(false),
-            Duration::ZERO,
-            self.group.clock.now(),
-        );
+        self.copies.table.lock().inspected(lock, Some(false), Duration::ZERO, self.group.now());
         let delay = wait_for_release(timeout).max(FORWARD_AFTER);
         self.agenda.add(delay, Chore::Forward(holder.release(&lock.key, lock.number)));
         true

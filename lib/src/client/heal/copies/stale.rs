@@ -24,7 +24,7 @@ impl Healer {
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
         if !blocked.is_empty() {
             // A release that is under way would be denied if it found its values gone before it counts as slow.
-            let slow = slow_after(self.group.settings.node_timeout).min(LONGEST_WAIT);
+            let slow = slow_after(self.group.env.settings.node_timeout).min(LONGEST_WAIT);
             let rest = if slow > FIRST_BACK_OFF {
                 slow.saturating_sub(self.group.age(lock.acquired_at).max(FIRST_BACK_OFF))
             } else {
@@ -51,7 +51,7 @@ impl Healer {
 
     /// Sets a cutoff on all nodes. If a quorum confirms it, deletes the values up to it, and copies the lock.
     async fn delete_up_to_a_cutoff(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
-        let started = self.group.clock.now();
+        let started = self.group.now();
         let Some(time) = self.group.tokens.lock().nodes_time(started) else { return };
         let number = cutoff_at(time, lock.share.is_some());
         self.group.tokens.lock().pass(started, number);
@@ -96,14 +96,14 @@ impl Healer {
         (delete, cutoff): (&Op, u64),
     ) {
         // A placeholder becomes a copy with this sequence number, which must be checked like the others.
-        self.copies.table.lock().sending(lock, node, cutoff, self.group.clock.now());
+        self.copies.table.lock().sending(lock, node, cutoff, self.group.now());
         let broadcast = self.group.broadcast();
         broadcast.send_to(&*self.group.nodes[node], 0, delete.clone());
         // The cutoff has shown that the lock is held, as an inspection does.
         self.send_copy(lock, node, lock.number);
         if lock.share.is_some()
             && broadcast
-                .each(&*self.group.clock, 1)
+                .each(&*self.group.env.clock, 1)
                 .await
                 .iter()
                 .any(|reply| reply.vote == Vote::Exists)
@@ -114,7 +114,8 @@ impl Healer {
 
     /// Ends the writers that keep a reader or a permit from a node, and copies the lock to it.
     async fn replace_writers(self: &Arc<Self>, lock: &HeldLock, node: usize, cutoff: u64) {
-        let (names, timeout) = (&Arc::from([lock.key.clone()]), self.group.settings.node_timeout);
+        let (names, timeout) =
+            (&Arc::from([lock.key.clone()]), self.group.env.settings.node_timeout);
         let read = async |index: usize| {
             let reader = self.group.reader(index, timeout);
             (index, reader.read(names).await.ok().and_then(|mut locks| locks.pop()?))

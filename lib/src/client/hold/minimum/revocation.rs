@@ -51,7 +51,7 @@ impl<'a> RevocationCheck<'a> {
             };
             let group = holds.group(&held.resource);
             let broadcast =
-                Broadcast::with_late(group.clock.now() + group.settings.node_timeout, on_late);
+                Broadcast::with_late(group.now() + group.env.settings.node_timeout, on_late);
             // With a higher sequence number, the lock would outlast a release that names its step.
             let number = held.validity().map_or(0, Validity::number);
             broadcast.send(
@@ -63,7 +63,7 @@ impl<'a> RevocationCheck<'a> {
         let asked: Vec<_> = locks.iter().map(ask).collect();
         finish();
         let bounded = locks.iter().zip(&asked).map(|(held, (group, _))| {
-            let number = held.bounds(group.clock.now(), group.number()).at_once;
+            let number = held.bounds(group.now(), group.number()).at_once;
             LockRef { min_hold: Duration::ZERO, ..held.clone().up_to(number) }
         });
         *unreleased.lock() = bounded.collect();
@@ -80,8 +80,8 @@ impl<'a> RevocationCheck<'a> {
                 let is_decided = answers().count() >= group.quorum() || replies.pending() == 0;
                 (is_revoked || is_decided).then_some(is_revoked)
             };
-            let mut replies = Replies::new(group.nodes.len(), group.clock.now());
-            if broadcast.outcome(&*group.clock, &mut replies, verdict).await == Some(true) {
+            let mut replies = Replies::new(group.nodes.len(), group.now());
+            if broadcast.outcome(&*group.env.clock, &mut replies, verdict).await == Some(true) {
                 let locks = std::mem::take(&mut *self.unreleased.lock());
                 // A release that fails is repeated in the background.
                 join_all(locks.into_iter().map(|held| self.holds.release_with_age(held, None)))

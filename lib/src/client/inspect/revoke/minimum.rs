@@ -74,7 +74,7 @@ impl OnVotingNodes<'_> {
 
     async fn shorten(&self, target: &mut RevokedHolder<'_>, most: Duration) -> Result<(), Error> {
         let (group, owner) = (self.group, target.owner);
-        let reader = |node: &usize| group.reader(*node, group.settings.node_timeout);
+        let reader = |node: &usize| group.reader(*node, group.env.settings.node_timeout);
         let all = self.voters.iter().map(|node| reader(node).shorten(&self.key, owner, most));
         let done = join_all(all).await;
         if done.iter().filter(|is_done| **is_done).count() < group.quorum() {

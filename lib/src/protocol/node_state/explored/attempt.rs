@@ -2,8 +2,8 @@
 
 use super::{Answer, Kind, OWNERS, Order, Verb, micros, name, small};
 use crate::names::OwnerId;
-use crate::protocol::acquire::scripted::Asker;
-use crate::protocol::acquire::view::{Effect, ProposerView as _};
+use crate::protocol::acquire::scripted::ScriptedAcquirer;
+use crate::protocol::acquire::view::Effect;
 use crate::protocol::acquire::{Acquire, Outcome, Start};
 use crate::protocol::machine::Work;
 use crate::protocol::machine::scripted::Scripted;
@@ -70,7 +70,7 @@ pub enum Stage {
 #[derive(Clone, Debug)]
 pub struct Attempt {
     ask: Ask,
-    run: Scripted<Acquire, Asker>,
+    run: Scripted<Acquire, ScriptedAcquirer>,
     /// How far it has come.
     pub stage: Stage,
     /// The order of its last round.
@@ -94,15 +94,22 @@ impl Attempt {
             Kind::Reader => Want::UpgradableRead,
             Kind::Upgrade => Want::Upgrade { follows, replaces_reader: true },
         };
-        let mut asker = Asker::new(name(), OwnerId::unchecked(OWNERS[0]), want, micros(ask.clock));
-        asker.goal.adoption = if ask.adopts { Adoption::AtOnce } else { Adoption::IfNeeded };
-        (asker.goal.has_retries, asker.first) = (!ask.tries_once, ask.first.map(u64::from));
+        let mut acquirer =
+            ScriptedAcquirer::new(name(), OwnerId::unchecked(OWNERS[0]), want, micros(ask.clock));
+        acquirer.goal.adoption = if ask.adopts { Adoption::AtOnce } else { Adoption::IfNeeded };
+        (acquirer.goal.has_retries, acquirer.first) = (!ask.tries_once, ask.first.map(u64::from));
         let above = Some(FencingToken::new(micros(ask.least) - 1));
-        let run = Scripted::new(
-            Acquire::new(Start { above, is_fresh: ask.is_fresh, ..Asker::FRESH }),
-            asker,
+        let mut run = Scripted::new(
+            Acquire::new(Start { above, is_fresh: ask.is_fresh, ..ScriptedAcquirer::FRESH }),
+            acquirer,
         );
-        Self { ask, round: order_of(ask, &run), run, stage: Stage::Voting, expects_release: false }
+        Self {
+            ask,
+            round: order_of(ask, &mut run),
+            run,
+            stage: Stage::Voting,
+            expects_release: false,
+        }
     }
 
     /// Returns the orders that the attempt then sends, each with its nodes as bits. Copies are left out.
@@ -167,7 +174,10 @@ impl Attempt {
 }
 
 /// The order of the round that has just begun.
-fn order_of(Ask { kind, request, follows, .. }: Ask, run: &Scripted<Acquire, Asker>) -> Order {
+fn order_of(
+    Ask { kind, request, follows, .. }: Ask,
+    run: &mut Scripted<Acquire, ScriptedAcquirer>,
+) -> Order {
     let (round_id, token, adopts) = match run.op() {
         Op::Acquire { token, mode: AcquireMode::Plain, .. } => {
             return Order {
@@ -184,7 +194,7 @@ fn order_of(Ask { kind, request, follows, .. }: Ask, run: &Scripted<Acquire, Ask
     let (number, token) = (rounded(round_id.number()), rounded(token.as_u64()));
     if kind != Kind::Whole {
         // The next round must have a higher number also after the rounding.
-        run.caller.with_clock(|_, last| *last = micros(number));
+        run.caller.last_number = micros(number);
     }
     Order { owner: 0, kind, number, verb: Verb::Acquire { request, token, follows, adopts } }
 }

@@ -153,7 +153,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             return;
         }
         let is_permit = winner.count() > 0;
-        if is_permit && (now < self.backs_off_until || self.standing.gives_way(now)) {
+        if is_permit && (now < self.backs_off_until || self.standing.must_yield(now)) {
             return self.try_by(Some(now));
         }
         // Attempts that are under way may take some of the free permits.

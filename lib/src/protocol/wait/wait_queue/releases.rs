@@ -30,7 +30,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         let Profile { want, joined, .. } = waiter.profile;
         let may_keep = self.attempts.is_empty()
             && self.fairness.may_keep(now)
-            && !self.standing.gives_way(now);
+            && !self.standing.must_yield(now);
         let asked = joined.max(self.last_release);
         (may_keep && want.is_exclusive()).then_some((position, &waiter.handle, asked))
     }
@@ -59,7 +59,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if first.is_none() || takes_turns && !is_in_period && self.standing.has_rivals(now) {
             self.standing.end_turn();
         }
-        let (keeps, next) = (is_in_period && !self.standing.gives_way(now), self.next_to_try());
+        let (keeps, next) = (is_in_period && !self.standing.must_yield(now), self.next_to_try());
         if keeps && next.is_some() && want.is_exclusive() {
             self.withheld = Some(release);
             out.push(Action::Withhold);

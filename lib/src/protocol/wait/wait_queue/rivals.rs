@@ -18,7 +18,7 @@ pub(super) const LISTEN: Duration = Duration::from_millis(100);
 pub(super) enum Arrival {
     /// The nodes have refused a request, and the process has not had the lock since.
     Refused,
-    /// It has given way, and the lock may well be free. It does not listen to releases yet: two processes that never meet
+    /// It has yielded to others, and the lock may well be free. It does not listen to releases yet: two processes that never meet
     /// would otherwise take each other for rivals for ever.
     Asking,
     /// It has had the lock, and must wait for it again.
@@ -26,8 +26,8 @@ pub(super) enum Arrival {
 }
 
 impl Arrival {
-    pub(super) const fn of(has_tried: bool, gives_way: bool) -> Self {
-        match (has_tried, gives_way) {
+    pub(super) const fn of(has_tried: bool, must_yield: bool) -> Self {
+        match (has_tried, must_yield) {
             (true, _) => Self::Refused,
             (false, true) => Self::Asking,
             (false, false) => Self::Again,
@@ -44,8 +44,8 @@ impl Arrival {
 
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Whether a new request must join the queue without an attempt.
-    pub(crate) fn gives_way(&self, now: Moment) -> bool {
-        self.standing.gives_way(now)
+    pub(crate) fn must_yield(&self, now: Moment) -> bool {
+        self.standing.must_yield(now)
     }
 
     pub(crate) fn has_rivals(&self, now: Moment) -> bool {
@@ -125,8 +125,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if !call.admits() {
             self.entry.must_wait();
         }
-        if (should_try && call.has_rivals || !call.admits()) && self.standing.gives_way(now) {
-            self.fairness.gave_way();
+        if (should_try && call.has_rivals || !call.admits()) && self.standing.must_yield(now) {
+            self.fairness.record_yield();
             self.backs_off_until = Moment::default();
         }
         out.push(Action::WakeTask);
