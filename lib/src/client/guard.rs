@@ -92,10 +92,10 @@ impl Guard {
         place: Option<QueuePlace>,
     ) -> Result<Self, Error> {
         let mut tenure = renewer.prepare_guard(&mut spec)?;
-        let (on_event, name) = (renewer.group.on_event.as_ref(), locks.names().first());
+        let (on_event, name) = (renewer.group.env.on_event.as_ref(), locks.names().first());
         let stopwatch = on_event
             .zip(name)
-            .map(|(it, name)| Box::new(Stopwatch::start(it, &renewer.group.clock, name)));
+            .map(|(it, name)| Box::new(Stopwatch::start(it, &renewer.group.env.clock, name)));
         let refused = |error: Error| {
             if let Some(stopwatch) = &stopwatch {
                 stopwatch.refused(&error);

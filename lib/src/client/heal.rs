@@ -100,9 +100,9 @@ pub(crate) trait ReleaseListener: Send + Sync {
 impl Healer {
     pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
         Arc::new_cyclic(|healer| {
-            let agenda = Agenda::new(group.environment(), healer);
+            let agenda = Agenda::new(&group.env, healer);
             let cleanup =
-                Arc::new(Cleanup::new(&group.nodes, group.environment(), healer, &agenda));
+                Arc::new(Cleanup::new(&group.nodes, &group.env, healer, &agenda));
             let leftovers = Arc::new(Leftovers::new(group, &cleanup, &agenda));
             Self {
                 group: Arc::clone(group),

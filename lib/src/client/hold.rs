@@ -17,7 +17,7 @@ pub use self::extend::Extension;
 pub(crate) use self::minimum::RevocationCheck;
 pub use self::release::Released;
 pub(crate) use self::release::Releaser;
-use super::attempt::Proposer;
+use super::attempt::AttemptContext;
 use super::attempt::freed_permits::FreedPermits;
 use super::group::{Group, PerGroup};
 use super::heal::Healer;
@@ -45,7 +45,7 @@ struct HoldContext {
 impl Resolver {
     pub(crate) fn new(waiters: &PerGroup<Waiters>) -> Self {
         Self(waiters.map(|waiters| {
-            let Proposer { group, healer, freed_permits, .. } = &*waiters.proposer;
+            let AttemptContext { group, healer, freed_permits, .. } = &*waiters.context;
             Arc::new(HoldContext {
                 group: Arc::clone(group),
                 healer: Arc::clone(healer),

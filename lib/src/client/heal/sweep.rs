@@ -61,7 +61,7 @@ impl Sweep {
         group: &Group,
         leftovers: &Leftovers,
     ) -> Result<Option<u64>, Fault> {
-        let reader = |node| group.reader(node, group.settings.node_timeout);
+        let reader = |node| group.reader(node, group.env.settings.node_timeout);
         let (keys, next) = reader(self.node).find(&self.prefix, self.cursor).await?;
         let keys: Vec<_> = keys.into_iter().filter(|key| !key.is_reserved()).collect();
         if keys.is_empty() {

@@ -11,8 +11,8 @@ use super::{HoldContext, Resolver};
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
 use crate::client::group::Group;
+use crate::client::group::concurrency::Slot;
 use crate::client::group::driver::Driver;
-use crate::client::group::gate::Pass;
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::error::{ConfigError, Error};
@@ -92,7 +92,7 @@ impl Extender {
 
     async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
         let group = self.resolver.first();
-        if held.has_expired(group.clock.now()) {
+        if held.has_expired(group.now()) {
             return Err(Error::Lost);
         }
         if !held.is_one() {
@@ -133,19 +133,20 @@ async fn extend_key(
     if let Some(look_ups) = context.group.due_look_ups(Some(longest)) {
         look_ups.await;
     }
-    let pass = if held.validity().is_none() { turn_to_extend(context, held).await } else { None };
-    let (started, floor) = (context.group.clock.now(), held.validity().map_or(0, Validity::number));
-    let machine = Extend::new(held.follows, lease, floor, context.group.settings.drift);
+    let slot = if held.validity().is_none() { slot_to_extend(context, held).await } else { None };
+    let (started, floor) = (context.group.now(), held.validity().map_or(0, Validity::number));
+    let machine = Extend::new(held.follows, lease, floor, context.group.env.settings.drift);
     let mut driver = Driver::new(HoldHost::new(context, held.clone()), machine);
     driver.begin_round(started);
     let (outcome, now) = driver.finish().await;
-    if let Some(pass) = pass {
-        // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.
+    if let Some(slot) = slot {
+        // A reclaim has two rounds. The concurrency limit would mistake the second for a delay by load, and let
+        // fewer holders through.
         let rounds = if context.group.nodes.len() == 1 { driver.rounds } else { 1 };
-        pass.end_after(now.saturating_since(started) / rounds);
+        slot.end_after(now.saturating_since(started) / rounds);
     }
     let report = |outcome| {
-        context.group.event(&Event::Extended { outcome, took: now.saturating_since(started) });
+        context.group.env.event(&Event::Extended { outcome, took: now.saturating_since(started) });
     };
     match outcome {
         Outcome::Extended { valid_until, step } => {
@@ -168,13 +169,13 @@ async fn extend_key(
 }
 
 /// With a short pause, the holders that can reclaim their locks go first.
-async fn turn_to_extend(context: &HoldContext, held: &LockRef) -> Option<Pass> {
-    let is_urgent = held.stated.receipt.is_some() && context.group.short_wait().is_some();
+async fn slot_to_extend(context: &HoldContext, held: &LockRef) -> Option<Slot> {
+    let is_urgent = held.stated.receipt.is_some() && context.group.env.short_wait().is_some();
     context
         .group
-        .gates
+        .concurrency
         .extensions
-        .turn_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
+            .slot_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
         .await
 }
 
@@ -185,7 +186,7 @@ fn extended(
     valid_until: Moment,
     step: Step,
 ) -> Result<Extension, Error> {
-    let clock = Arc::clone(&group.clock);
+    let clock = Arc::clone(&group.env.clock);
     let now = clock.now();
     if let Some(validity) = held.validity() {
         validity.extend(valid_until, now);

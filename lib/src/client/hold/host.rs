@@ -1,4 +1,4 @@
-//! Connects the machine of an extension or a release to the client: what it reads, and how its effects are performed.
+//! Connects the machine of an extension or a release to the client. The host answers its questions, and performs its effects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::client::heal::overdue::PendingRelease;
 use crate::clock::Moment;
 use crate::observer::Trace;
 use crate::protocol::hold::receipt::ReceiptPart;
-use crate::protocol::hold::view::{Effect, HolderView};
+use crate::protocol::hold::view::{Effect, HolderView, NeedsNumber};
 use crate::protocol::machine::Machine;
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::replies::Replies;
@@ -31,11 +31,16 @@ pub(super) struct HoldHost {
 
 impl HoldHost {
     pub(super) fn new(context: &Arc<HoldContext>, held: LockRef) -> Self {
-        Self { context: Arc::clone(context), held, trace: context.group.follow() }
+        Self { context: Arc::clone(context), held, trace: context.group.env.follow() }
     }
 }
 
-impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M> for HoldHost {
+impl<M> Host<M> for HoldHost
+where
+    M: Machine<Self, Count = Replies, Needs = NeedsNumber, Input = u64, Effect = Effect>
+        + Send
+        + 'static,
+{
     fn group(&self) -> &Group {
         &self.context.group
     }
@@ -44,13 +49,17 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
         self.trace.as_ref()
     }
 
+    fn draw(&self, _: NeedsNumber, now: Moment) -> u64 {
+        self.context.group.tokens.lock().number(now)
+    }
+
     fn before_change(&self, op: &Op) {
         if let Some(number) = op.confirms() {
             self.held.record_extension(number);
         }
     }
 
-    /// The vote of a node that waits is `Guarded`, also if it refuses pings.
+    /// Reads the markers, since they show a guarded node also if that refuses pings.
     fn read<'a>(&'a self, replies: &'a mut Replies) -> BoxFuture<'a, ()> {
         Box::pin(self.context.group.ask_markers(replies))
     }
@@ -65,8 +74,12 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
             Effect::SendToAll(op) => healer.cleanup.send_to_all(&op),
             Effect::StoreTombstone(op) => {
                 // Beside a hung node, each release needs one. Together they must not fill the other nodes' queues.
-                let pass = group.gates.grant_releases.force().detach(group.now(), group.quorum());
-                healer.cleanup.store_tombstone(&op, &Arc::new(pass));
+                let slot = group
+                    .concurrency
+                    .grant_releases
+                    .force_slot()
+                    .detach(group.now(), group.quorum());
+                healer.cleanup.store_tombstone(&op, &Arc::new(slot));
             }
             Effect::CheckAt(due) => {
                 healer.overdue.check_at(due, Arc::<Operation<Self, M>>::downgrade(operation));
@@ -89,7 +102,7 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
                 healer.copies.copy_later(held_lock(lock), Gap::after(node, &vote));
             }
             Effect::NoteGuard(vote) => group.maintenance.note(&vote),
-            Effect::CheckNodes => group.maintenance_due.notify_one(),
+            Effect::CheckNodes => group.env.maintenance_due.notify_one(),
             Effect::FindLeftover(leftover, why) => healer.leftovers.delete(leftover, why),
             Effect::FindRaised => healer.leftovers.delete_raised(held.hold()),
             Effect::PassOnReleases(missed) => {
@@ -106,7 +119,9 @@ impl<M: Machine<Self, Count = Replies, Effect = Effect> + Send + 'static> Host<M
 
 impl<M> PendingRelease for Operation<HoldHost, M>
 where
-    M: Machine<HoldHost, Count = Replies, Effect = Effect> + Send + 'static,
+    M: Machine<HoldHost, Count = Replies, Needs = NeedsNumber, Input = u64, Effect = Effect>
+        + Send
+        + 'static,
 {
     fn overdue(self: Arc<Self>) {
         self.step(Machine::overdue);
@@ -114,16 +129,12 @@ where
 }
 
 impl HolderView for HoldHost {
-    fn number(&self, now: Moment) -> u64 {
-        self.context.group.tokens.lock().number(now)
-    }
-
     fn nodes(&self) -> usize {
         self.context.group.nodes.len()
     }
 
     fn node_timeout(&self) -> Duration {
-        self.context.group.settings.node_timeout
+        self.context.group.env.settings.node_timeout
     }
 
     fn hold(&self) -> Hold<'_> {

@@ -25,9 +25,9 @@ use crate::protocol::step::{RELEASED, Step};
 use crate::protocol::vote::Report;
 use crate::protocol::wait::progress::FailedAttempt;
 
-/// If no quorum has answered the releases of grants for this long, those that wait for their turn are sent at once. So
+/// If no quorum has answered the releases of grants for this long, those that wait for a slot are sent at once. So
 /// an outage does not hold up the end of a program with many locks.
-const PATIENCE_IN_LINE: Duration = Duration::from_secs(1);
+const PATIENCE_FOR_SLOT: Duration = Duration::from_secs(1);
 
 /// Releases the locks of one client. Clones share all state.
 #[derive(Clone)]
@@ -187,7 +187,7 @@ pub struct Released {
     pub min_hold_lost: bool,
 }
 
-/// A release that waits for its turn. If this is dropped, it is sent in the background.
+/// A release that waits for its slot. If this is dropped, it is sent in the background.
 struct Unsent<'a>(&'a HoldContext, Option<&'a LockRef>);
 
 impl Drop for Unsent<'_> {
@@ -200,7 +200,7 @@ impl Drop for Unsent<'_> {
 
 /// Releases a lock on all nodes in the background.
 pub(super) fn send_release(context: &HoldContext, held: &LockRef) {
-    let now = context.group.clock.now();
+    let now = context.group.now();
     let present = context.group.tokens.lock().number_of_release(now);
     let bounds = held.bounds(now, present);
     let mut release = Release::new(context.group.nodes.len(), bounds, now, present);
@@ -226,7 +226,7 @@ fn prepare(
         return None;
     }
     if !held.min_hold.is_zero()
-        && let Some(time) = context.group.tokens.lock().nodes_time(context.group.clock.now())
+        && let Some(time) = context.group.tokens.lock().nodes_time(context.group.now())
     {
         release.nodes_time = time.as_micros();
     }
@@ -246,17 +246,17 @@ async fn release_key(
     held: Box<LockRef>,
     age: Option<Duration>,
 ) -> Result<Ended, Error> {
-    let (min_hold, mut pass) = (held.min_hold, None);
+    let (min_hold, mut slot) = (held.min_hold, None);
     let has_grant = held.validity().is_some();
-    let gate =
-        if has_grant { &context.group.gates.grant_releases } else { &context.group.gates.releases };
-    let bypass = if has_grant { gate.bypass() } else { None };
+    let limit =
+        if has_grant { &context.group.concurrency.grant_releases } else { &context.group.concurrency.releases };
+    let bypass = if has_grant { limit.bypass() } else { None };
     if bypass.is_none() {
         let mut unsent = Unsent(context, Some(&held));
-        pass = gate.turn().await;
+        slot = limit.slot().await;
         unsent.1.take();
     }
-    let started = context.group.clock.now();
+    let started = context.group.now();
     let present = context.group.tokens.lock().number(started);
     let bounds = held.bounds(started, present);
     let (mut driver, after_release) = {
@@ -270,10 +270,10 @@ async fn release_key(
     after_release();
     let (outcome, now) = driver.finish().await;
     drop(bypass);
-    if let Some(mut pass) = pass {
-        pass.took = Some(now.saturating_since(started));
+        if let Some(mut slot) = slot {
+            slot.took = Some(now.saturating_since(started));
         if has_grant && is_unanswered(&outcome) {
-            pass.record_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
+                slot.record_outage(FailedAttempt::unanswered(now), PATIENCE_FOR_SLOT);
         }
     }
     let report = |outcome, acquired_at: Option<u64>| {
@@ -281,7 +281,7 @@ async fn release_key(
             acquired_at.map(|acquired_at| age.unwrap_or_else(|| context.group.age(acquired_at)));
         let took = now.saturating_since(started);
         if !driver.operation.host.held.is_reported {
-            context.group.event(&Event::Released { outcome: Some(outcome), held, took });
+            context.group.env.event(&Event::Released { outcome: Some(outcome), held, took });
         }
         held
     };
@@ -290,7 +290,7 @@ async fn release_key(
             let held_for = report(HoldOutcome::Done, acquired_at);
             let min_hold_lost = was_forgotten && age.unwrap_or_default() < min_hold;
             if min_hold_lost {
-                context.group.event(&Event::MinHoldLost);
+                context.group.env.event(&Event::MinHoldLost);
             }
             Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
         }
@@ -334,7 +334,7 @@ async fn confirm_release(
     held: &LockRef,
     bounds: Bounds,
 ) -> Result<(), Error> {
-    let (present, now) = (context.group.number(), context.group.clock.now());
+    let (present, now) = (context.group.number(), context.group.now());
     let mut release = Release::new(context.group.nodes.len(), bounds, now, present);
     if let Some(time) = context.group.tokens.lock().nodes_time(now) {
         release.nodes_time = time.as_micros();
