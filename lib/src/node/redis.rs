@@ -18,12 +18,12 @@ mod dns;
 mod evidence;
 pub(crate) mod format;
 mod inspect;
-mod lineage;
 mod look_up;
 mod marker;
 mod ops;
 pub(crate) mod scripts;
 pub(crate) mod server;
+mod server_history;
 mod session;
 mod url;
 
@@ -42,26 +42,28 @@ use tokio::sync::{Mutex, mpsc, watch};
 
 pub(crate) use self::client_context::ClientContext;
 use self::codec::keys::Keys;
+use self::connect::Connector;
 pub(crate) use self::connect::certificates::ClientCertificates;
 use self::connect::connection::Connection;
-use self::connect::connector::Connector;
-pub(crate) use self::connect::link::{Connect, from_function};
+pub(crate) use self::connect::{Connect, from_function};
 #[cfg(feature = "test-util")]
-pub(crate) use self::connect::{link::Link, listener::Listener};
+pub(crate) use self::connect::{Link, pub_sub::Listener};
 pub use self::data::DataNode;
 pub(crate) use self::dns::delay::{LONGEST_DNS_DELAY, timeout_beside_dns};
-use self::lineage::Lineage;
 use self::look_up::LookUp;
 pub(crate) use self::look_up::endpoint::Endpoint;
 pub(crate) use self::look_up::sentinel::Asker;
 pub(crate) use self::look_up::slots::HashSlots;
 use self::look_up::waking::Waking;
 use self::ops::{listing, rebuilding};
-use self::session::back_off::BackOff;
-use self::session::hints::{self, Hints};
-use self::session::reconnect::{self, along_with};
-use self::session::status::{SharedStatus, Status, StatusWriter};
-use self::session::task::{NodeTask, QueuedOp};
+use self::server_history::ServerHistory;
+use self::session::shared::{
+    NodeContext, SharedMarkerState, SharedStatus, Status, StatusWriter, mark_for_maintenance,
+};
+use self::session::task::{
+    BackOff, LONGEST_BACK_OFF, LONGEST_WATCHED_BACK_OFF, NodeTask, along_with,
+};
+use self::session::writes::{Queue, QueuedOp};
 pub(crate) use self::url::Target;
 #[cfg(feature = "internal")]
 pub use self::url::advice::not_initialised;
@@ -96,12 +98,12 @@ pub(crate) struct RedisNode {
     checks: watch::Sender<u64>,
     status: Arc<SharedStatus>,
     look_up: LookUp,
-    hints: Arc<parking_lot::Mutex<Hints>>,
+    marker_state: Arc<parking_lot::Mutex<SharedMarkerState>>,
     waking: Arc<Waking>,
     /// The subscribers, and the locks that one was added to or removed from. `None` if the node can't subscribe.
     subscriptions: Option<(Subscribers, mpsc::UnboundedSender<Resource>)>,
     data: DataNode,
-    lineage: Arc<Lineage>,
+    history: Arc<ServerHistory>,
     context: Arc<ClientContext>,
 }
 
@@ -125,17 +127,17 @@ impl RedisNode {
         } = endpoint;
         let settings = &context.environment.settings;
         statements.is_fenced |= settings.is_fenced;
-        let lineage = Lineage::new(statements, addressing, sentinels.clone());
+        let history = ServerHistory::new(statements, addressing, sentinels.clone());
         let is_alone = context.nodes() == 1 && route.is_none();
-        let lineage = lineage.asking_old_servers(is_alone, connect_at, settings.node_timeout);
-        let lineage = Arc::new(lineage);
+        let history = history.with_old_server_access(is_alone, connect_at, settings.node_timeout);
+        let history = Arc::new(history);
         let keys = Keys::new(&prefix);
         let subscribers = can_subscribe.then(Subscribers::default);
         let (requests, waiting) = mpsc::channel(MAX_WAITING);
-        let (checks, checks_asked) = watch::channel(0);
+        let (checks, check_requests) = watch::channel(0);
         let status_writer = StatusWriter::default();
         let status = status_writer.shared();
-        let (change_sender, changed) = mpsc::unbounded_channel();
+        let (change_sender, changed_locks) = mpsc::unbounded_channel();
         let fails_over = sentinels.is_some() || route.is_some();
         let node_timeout = settings.node_timeout;
         let data = DataNode::new(Arc::clone(&connect), keys.clone(), fails_over, node_timeout);
@@ -143,31 +145,33 @@ impl RedisNode {
         let look_up = look_up.unwrap_or_else(|| Arc::clone(&connect));
         let look_up = LookUp::new(look_up, route.clone(), node_timeout);
         let connector = Connector::new(connect, node_timeout).through(route);
-        let (hints, waking) = (Arc::default(), Arc::<Waking>::default());
-        let task = NodeTask {
+        let (marker_state, waking) = (Arc::default(), Arc::<Waking>::default());
+        let node = NodeContext {
             id: id.clone(),
             index,
-            connector,
+            client: Arc::clone(context),
+            status: status_writer,
+            marker_state: Arc::clone(&marker_state),
+            history: Arc::clone(&history),
             look_up: look_up.clone(),
-            keys,
+            waking: Arc::clone(&waking),
             moves: moves.clone(),
+            previous_answer,
+            subscribers: subscribers.clone().unwrap_or_default(),
             data: data.clone(),
+        };
+        let task = NodeTask {
+            connector,
+            keys,
             longest_back_off: sentinels
                 .as_ref()
-                .map_or(reconnect::LONGEST_BACK_OFF, |_| reconnect::LONGEST_WATCHED_BACK_OFF),
+                .map_or(LONGEST_BACK_OFF, |_| LONGEST_WATCHED_BACK_OFF),
             back_off: BackOff::new(has_tls),
-            lineage: Arc::clone(&lineage),
             clock_watch: ClockWatch::default(),
-            previous_answer,
-            hints: Arc::clone(&hints),
-            waking: Arc::clone(&waking),
-            context: Arc::clone(context),
-            requests: waiting,
-            waiting: Vec::new(),
-            subscribers: subscribers.clone().unwrap_or_default(),
-            changed,
-            checks: checks_asked,
-            status: status_writer,
+            queue: Queue::new(waiting),
+            changed_locks,
+            check_requests,
+            node,
         };
         // The background task may be started again on another runtime. Waiting commands must survive that.
         let task = Arc::new(Mutex::new(task));
@@ -175,7 +179,7 @@ impl RedisNode {
             let (task, moves) = (Arc::clone(&task), moves.clone());
             let watching =
                 sentinels.clone().map(|it| async move { it.watch(&moves).await }.boxed());
-            async move { Box::pin(along_with(reconnect::run(&mut *task.lock().await), watching)).await }
+            async move { Box::pin(along_with(task.lock().await.run(), watching)).await }
         });
         let subscriptions = subscribers.map(|subscribers| (subscribers, change_sender));
         let context = Arc::clone(context);
@@ -185,11 +189,11 @@ impl RedisNode {
             checks,
             status,
             look_up,
-            hints,
+            marker_state,
             waking,
             subscriptions,
             data,
-            lineage,
+            history,
             context,
         }
     }
@@ -242,9 +246,9 @@ impl Node for RedisNode {
             let mut connection = self.connection().await?;
             let response = match request.for_server(&connection.run_id)? {
                 RecoveryOp::Mark(change) => {
-                    let change = self.lineage.complete(change, &mut connection).await?;
+                    let change = self.history.complete_change(change, &mut connection).await?;
                     let marked =
-                        hints::mark_for_maintenance(&mut connection, change, &self.hints).await?;
+                        mark_for_maintenance(&mut connection, change, &self.marker_state).await?;
                     self.data.note_marker(marked.marker());
                     Response::Marked(Box::new(marked))
                 }
@@ -282,7 +286,7 @@ impl Node for RedisNode {
     }
 
     fn take_checked(&self) -> Option<Checked> {
-        self.hints.lock().checked.take()
+        self.marker_state.lock().checked.take()
     }
 
     fn due_look_up(&self, now: Moment, renews_for: Option<Duration>) -> Option<NodeFuture<'_, ()>> {
@@ -302,7 +306,7 @@ impl Node for RedisNode {
     }
 
     fn forbids_reclaims(&self) -> bool {
-        self.lineage.reclaim_refusal(&self.context.environment).is_some()
+        self.history.reclaim_refusal(&self.context.environment).is_some()
     }
 
     fn has_waiting_lists(&self) -> bool {

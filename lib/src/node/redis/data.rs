@@ -9,8 +9,8 @@ use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Script};
 
 use super::codec::keys::Keys;
-use super::connect::link::{Connect, Link};
-use super::connect::loading;
+use super::connect::connection::load_into;
+use super::connect::{Connect, Link};
 use super::dns::delay::timeout_beside_dns;
 use super::look_up::sentinel::Sentinels;
 use crate::protocol::members::marker::Marker;
@@ -109,7 +109,7 @@ impl DataNode {
 
     /// Loads a script, also if the server is full and refuses `SCRIPT LOAD`.
     pub async fn load(connection: &mut MultiplexedConnection, script: &Script) -> RedisResult<()> {
-        loading::load(connection, &[script]).await
+        load_into(connection, &[script]).await
     }
 
     /// Opens a connection to the node's present server, without a timeout. After an error, the node may have

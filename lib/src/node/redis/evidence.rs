@@ -11,8 +11,8 @@ use redis::Pipeline;
 use super::codec::values;
 use super::connect::connection::Connection;
 use super::connect::info::{Info, text};
-use super::lineage::Lineage;
 use super::marker;
+use super::server_history::ServerHistory;
 use crate::clock::Moment;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::evidence::Evidence;
@@ -29,7 +29,7 @@ const COMPARISONS: usize = 10;
 /// which another client may have found.
 pub(super) async fn gather(
     mut connection: Connection,
-    lineage: Arc<Lineage>,
+    history: Arc<ServerHistory>,
 ) -> Option<&'static str> {
     let began = connection.clock.now();
     loop {
@@ -37,10 +37,10 @@ pub(super) async fn gather(
         let (recovery, mut may_come) = (found.marked.recovery()?, true);
         let record = recovery.pause.as_ref()?;
         if let (Outcome::Missing(_), Phase::VotesFrom { .. }) = (record.outcome, recovery.phase)
-            && let old_primary = lineage.old_primary(&connection)?
+            && let old_primary = history.old_primary(&connection)?
             && old_primary.has_settings_of(recovery)
         {
-            let finding = ask(&old_primary, record, &mut connection, &lineage).await;
+            let finding = ask(&old_primary, record, &mut connection, &history).await;
             may_come = finding.as_ref().is_err_and(|gap| gap.may_close());
             let change = Change::Conclude { generation: recovery.generations.own, finding };
             found = marker::apply(&mut connection, found, &change).await.ok()?;
@@ -59,14 +59,14 @@ async fn ask(
     old_primary: &OldPrimary,
     record: &PauseRecord,
     present: &mut Connection,
-    lineage: &Lineage,
+    history: &ServerHistory,
 ) -> Result<Evidence, Gap> {
     if !old_primary.has_moved {
         let (info, asked_at) = describe(present).await?;
         return old_primary.of_restart(&Info::new(&info).report(asked_at));
     }
     old_primary.gap_of(record).map_or(Ok(()), Err)?;
-    let mut old = lineage.old_server(present).await.ok_or(Gap::NoAnswer)?;
+    let mut old = history.connect_to_old_server(present).await.ok_or(Gap::NoAnswer)?;
     let (of_old, old_asked_at) = describe(&mut old).await?;
     let (of_present, asked_at) = describe(present).await?;
     let (of_old, of_present) = (Info::new(&of_old), Info::new(&of_present));

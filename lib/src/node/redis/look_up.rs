@@ -17,8 +17,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::connect::connection::{Connection, FoundServer};
-use super::connect::connector::{SharedRoute, connect_timeout};
-use super::connect::link::Connect;
+use super::connect::{Connect, SharedRoute, connect_timeout};
 use super::dns::delay::timeout_beside_dns;
 use crate::protocol::vote::Fault;
 

@@ -1,458 +1,444 @@
-//! Serves one connection: sends commands, reads replies, and checks that the server is still there.
+//! A session serves one connection to a node's server, from its first check until it breaks.
 //!
-//! Invariant: each command is answered: with its reply, or, if the session ends, by the drop of its sender.
+//! [`Session`] is the loop that coordinates four parts, each of which owns its state:
+//!
+//! - [`writes`] sends the queued requests, and turns the answers into replies.
+//! - [`checks`] knows whether the server may vote, and notices if it has lost data.
+//! - [`look_ups`] knows whether the node's address still leads to this server.
+//! - [`subscriptions`] subscribes to the releases of locks that have waiters.
+//!
+//! The node's [`task`] connects, and runs one session after another. [`shared`] has the state that the task shares with
+//! the rest of the client.
+//!
+//! The client's maintenance reads each marker every few seconds. So a session whose client holds and requests no locks
+//! is *idle*: it sends nothing, and looks at those answers instead.
+//!
+//! Invariants: each request is answered: with its reply, or, if the session ends, by the drop of its sender. An idle
+//! session leaves out only work that no answer depends on, or that it does before its next vote.
 
-pub(crate) mod back_off;
-mod batch;
 mod checks;
-mod clock;
-mod hidden_failover;
-pub(crate) mod hints;
-pub(crate) mod idle;
-mod late;
-mod old_primary;
-mod overlap;
-pub(crate) mod reconnect;
-mod refusals;
-mod retirement;
-pub(crate) mod status;
+mod look_ups;
+pub(crate) mod shared;
+mod subscriptions;
 pub(crate) mod task;
-mod under_way;
-mod wake_filter;
-mod writes;
+pub(crate) mod writes;
 
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
-use redis::Pipeline;
-use tokio::sync::watch;
+use futures_util::future::FutureExt;
+use parking_lot::Mutex;
 
-use self::idle::{Activity, Unwritten, asks_for_vote};
-use self::late::LateReply;
-use self::overlap::{Overlap, after_woken_tasks};
-use self::refusals::Refusals;
-use self::task::{NodeTask, QueuedOp};
-use self::under_way::UnderWay;
-use self::wake_filter::WakeFilter;
-use self::writes::Answered;
+use self::checks::{Checks, FollowUps};
+use self::look_ups::LookUps;
+use self::shared::NodeContext;
+use self::subscriptions::Subscriptions;
+use self::task::{BackOff, NodeTask};
+use self::writes::{Answered, Queue, QueuedOp, Writes, asks_for_vote};
+use super::codec::errors;
 use super::connect::connection::{Connection, FirstAnswers};
-use super::connect::listener::Channels;
 use super::inspect::check::Check;
-use super::look_up::schedule::{Dns, LookUpProgress, LookUpSchedule};
-use super::marker::CachedMarker;
-use crate::clock::{Moment, WallTime};
+use super::look_up::schedule::{Dns, LookUpProgress};
+use crate::clock::Moment;
 use crate::names::Resource;
-use crate::node::ReplyReceiver;
-use crate::protocol::members::marker::stored::{Marked, StoredMarker};
-use crate::protocol::op::Op;
+use crate::protocol::node_state::Reading;
 use crate::protocol::vote::Fault;
 
-/// The most writes that are not answered. The redis crate queues 50. If it had to wait, a later write could overtake.
-const MAX_WRITES: usize = 40;
-/// While the last write is unanswered, the next one follows it after this time at the earliest, so that more commands
-/// are sent together. Very few commands [don't wait](overlap) for that, and neither do many.
-const BATCH_DELAY: Duration = Duration::from_millis(1);
 const TICK: Duration = Duration::from_millis(250);
-/// Unless the session is idle, the server is checked this often, since its persistence and other settings may change.
-const CHECK_TICKS: u32 = 20;
 /// Unless the session is idle, it uses the connection this often, so that it soon notices a loss of data.
 const HEARTBEAT_TICKS: u32 = 4;
 /// A server that closes a connection sooner than this counts as down. The shortest `timeout` of Redis is a second.
 const SHORTEST_LIFE: Duration = Duration::from_secs(1);
-/// An idle session checks the server itself if the maintenance has not read the marker for this long.
-const MAX_MARKER_AGE: Duration = Duration::from_secs(7);
-/// The first vote after a rest may need a name look-up, a connection with TLS and a login, and then its own round trip.
+/// The first vote after an idle time may need DNS, a connection with TLS and a login, and then its own round trip.
 const WAKE_UP_ROUND_TRIPS: u32 = 8;
 
 /// Why a session has ended without a fault.
-pub(super) enum End {
+enum End {
     /// The node was dropped.
     Dropped,
     /// The server has closed the connection between two commands, as after its `timeout`.
     Closed,
 }
 
-pub(super) struct Session<'a> {
-    task: &'a mut NodeTask,
+/// The loop that serves one connection. It borrows from the node's task whatever outlasts the connection.
+struct Session<'a> {
+    node: &'a NodeContext,
+    queue: &'a mut Queue,
+    back_off: &'a mut BackOff,
     connection: Connection,
-    channels: Channels,
-    writes: UnderWay<Answered>,
-    /// The memory of an earlier write, for the next one.
-    spare_write: Option<Pipeline>,
-    /// When commands were sent last; the origin of the clock if they were answered.
-    last_sent_at: Moment,
+    subscriptions: Subscriptions<'a>,
+    writes: Writes,
+    checks: Checks<'a>,
+    look_ups: LookUps<'a>,
+    follow_ups: FollowUps<'a>,
     ticks: u32,
     ticked_at: Moment,
-    /// The ticks since the server's settings were read.
-    unchecked_ticks: u32,
-    /// Whether the server was seen to have the commands that locks need.
-    has_commands: bool,
-    activity: Activity,
-    /// The marker at the last check, if the node voted then.
-    voting: Option<StoredMarker>,
-    unwritten: Option<Unwritten>,
-    marker: CachedMarker,
-    /// When the client last asked for the marker, and could read it.
-    marker_asked_at: Moment,
-    /// The answers for the first check.
-    first: Option<FirstAnswers>,
-    refusals: Refusals,
-    needs_check: bool,
-    check: Fuse<BoxFuture<'static, Result<Check, Fault>>>,
-    /// The number of the last request for a check when the present one began.
-    check_number: u64,
-    /// The warnings that were reported last; `None` if the node was reported as down since.
-    reported: Option<Vec<String>>,
-    look_ups: LookUpSchedule,
-    late: Vec<LateReply>,
-    /// The number of changes of the server that the last check has seen.
-    changes: u64,
-    /// When a write last asked for the watched sections of `INFO`.
-    info_asked_at: Option<Moment>,
-    /// Until then, each acquire has a `ZADD` of its own, since a shared one was refused.
-    own_tokens_until: Moment,
-    /// The number of commands in the last write.
-    last_count: usize,
-    overlap: Overlap,
-    /// Loads the scripts that the server has lost. No command is sent meanwhile, since that may take two writes.
-    loading: Fuse<BoxFuture<'static, Result<(), Fault>>>,
-    /// Deletes old tokens. There may be millions.
-    trim: Fuse<BoxFuture<'static, ()>>,
-    /// The marker's highest time when that began.
-    trimmed_for: Option<WallTime>,
-    /// Asks for evidence that shortens the pause, and returns its explanation.
-    evidence: Fuse<BoxFuture<'static, Option<&'static str>>>,
-}
-
-/// Completes at a value that this receiver has not seen. Unlike `changed`, it can stay alive for many turns of a loop.
-async fn next_change(mut receiver: watch::Receiver<u64>) -> Result<(), watch::error::RecvError> {
-    receiver.changed().await
 }
 
 /// A session may be dropped at any await point. The next one compares its server with this one.
 impl Drop for Session<'_> {
     fn drop(&mut self) {
-        let visit = self.look_ups.visit(self.marker_asked_at);
-        self.task.lineage.succession().leave(visit, self.now());
+        let visit = self.look_ups.visit(self.checks.marker_asked_at());
+        self.node.history.succession().leave(visit, self.node.now());
     }
 }
 
 impl<'a> Session<'a> {
-    /// For a connection whose address was looked up after `started`.
-    pub(super) fn new(
+    /// Prepares a session for a connection whose address was looked up after `started`.
+    fn new(
         task: &'a mut NodeTask,
         connection: Connection,
         (started, dns): (Moment, Dns),
         first: Option<FirstAnswers>,
     ) -> Self {
-        let (look_up, server) = (task.look_up.clone(), connection.server());
-        let look_ups = LookUpSchedule::new(look_up, task.waking.clone(), server, (started, dns));
+        let NodeTask { node, queue, back_off, clock_watch, check_requests, changed_locks, .. } =
+            task;
+        let node = &*node;
         Self {
-            overlap: Overlap::new(task.context.nodes()),
-            task,
-            channels: Channels::new(connection.listener.clone()),
+            node,
+            queue,
+            back_off,
+            subscriptions: Subscriptions::new(&connection, &node.subscribers, changed_locks),
+            writes: Writes::new(node.client.nodes()),
+            checks: Checks::new(node, clock_watch, check_requests, first),
+            look_ups: LookUps::new(node, &connection, (started, dns)),
+            follow_ups: FollowUps::new(node),
             connection,
-            writes: UnderWay::new(),
-            spare_write: None,
-            last_sent_at: Moment::default(),
             ticks: 0,
             ticked_at: started,
-            unchecked_ticks: 0,
-            has_commands: false,
-            activity: Activity::default(),
-            voting: None,
-            unwritten: None,
-            marker: CachedMarker::default(),
-            marker_asked_at: Moment::default(),
-            first,
-            refusals: Refusals::default(),
-            needs_check: false,
-            check: Fuse::terminated(),
-            check_number: 0,
-            reported: None,
-            look_ups,
-            late: Vec::new(),
-            changes: 0,
-            info_asked_at: None,
-            own_tokens_until: Moment::default(),
-            last_count: 0,
-            loading: Fuse::terminated(),
-            trim: Fuse::terminated(),
-            trimmed_for: None,
-            evidence: Fuse::terminated(),
         }
     }
 
-    fn now(&self) -> Moment {
-        self.task.context.environment.clock.now()
-    }
-
-    /// Runs until the connection breaks, or the node was dropped.
-    pub(super) async fn run(mut self) -> Result<End, Fault> {
-        let began = self.now();
-        self.begin_check();
-        let check = (&mut self.check).await?;
-        self.checked(check);
-        self.subscribe(self.task.subscribers.locks());
-        self.ticked_at = self.now();
-        self.serve(began).await.inspect_err(|_| self.note_running(self.now()))
-    }
-
-    /// Lets requests know of a freeze before they get a timeout that it has caused.
-    fn note_running(&self, now: Moment) {
-        self.task.context.environment.freezes.lock().note_running(self.ticked_at, now);
+    /// Checks the server, and then serves requests until the connection breaks or the node was dropped.
+    async fn run(mut self) -> Result<End, Fault> {
+        let began = self.node.now();
+        self.checks.begin(&self.connection);
+        let check = self.checks.result().await?;
+        self.finish_check(check);
+        self.subscribe(self.node.subscribers.locks());
+        self.ticked_at = self.node.now();
+        self.serve(began).await.inspect_err(|_| self.note_running(self.node.now()))
     }
 
     async fn serve(&mut self, began: Moment) -> Result<End, Fault> {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let waking = self.task.waking.clone();
-        let mut asked = std::pin::pin!(waking.asked.notified());
-        let mut check_is_asked = std::pin::pin!(next_change(self.task.checks.clone()).fuse());
-        let [mut on_asked, mut on_tick, mut on_check, mut on_change] =
+        let node = self.node;
+        let mut look_up_request = std::pin::pin!(node.waking.asked.notified());
+        let mut check_request = std::pin::pin!(self.checks.next_request().fuse());
+        let [mut on_look_up, mut on_tick, mut on_check, mut on_change] =
             std::array::from_fn(|_| WakeFilter::new());
         loop {
             if self.connection.listener.is_closed()
-                && self.writes.is_empty()
-                && began + SHORTEST_LIFE <= self.now()
+                && self.writes.are_all_answered()
+                && began + SHORTEST_LIFE <= node.now()
             {
                 return Ok(End::Closed);
             }
-            let has_room = self.writes.len() < MAX_WRITES && self.loading.is_terminated();
-            let is_waiting = !self.task.waiting.is_empty();
+            let (has_room, is_waiting) = (self.writes.has_room(), self.queue.is_waiting());
             let mut delay = Duration::ZERO;
             if is_waiting && has_room {
-                let now = self.now();
-                if !self.overlap.sends_at_once(self.submitted(), self.writes.len()) {
-                    delay = BATCH_DELAY.saturating_sub(now.saturating_since(self.last_sent_at));
-                }
-                if delay.is_zero() && self.is_ready_to_send(now) {
-                    self.send_waiting(now);
+                let now = node.now();
+                delay = self.writes.delay(self.queue, now);
+                if delay.is_zero() && self.prepare_write(now) {
+                    self.send(now);
                     continue;
                 }
             }
+            let (answered, scripts_loaded) = self.writes.events();
             tokio::select! {
                 biased;
-                Some(answered) = self.writes.next() => {
-                    let commands = answered.commands();
+                Some(answered) = answered => {
+                    let requests = answered.request_count();
                     self.receive(answered)?;
-                    self.await_next_commands(commands).await;
+                    self.writes.yield_to_callers(requests, self.queue).await;
                 }
-                loaded = &mut self.loading => loaded?,
-                check = &mut self.check => self.checked(check?),
-                progress = &mut self.look_ups.running => self.looked_up(progress)?,
-                () = on_asked.next(|it| asked.poll_unpin(it)) => {
-                    asked.set(waking.asked.notified());
+                loaded = scripts_loaded => loaded?,
+                check = self.checks.result() => self.finish_check(check?),
+                progress = self.look_ups.progress() => self.finish_look_up(progress)?,
+                () = on_look_up.next(|it| look_up_request.poll_unpin(it)) => {
+                    look_up_request.set(node.waking.asked.notified());
                     self.wake();
                 }
-                () = &mut self.trim => {}
-                evidence = &mut self.evidence => self.report_evidence(evidence),
+                evidence = self.follow_ups.next() => self.checks.report_evidence(evidence),
                 // A timer costs a system call, so there is none while no command waits.
                 () = async { tokio::time::sleep(delay).await }, if !delay.is_zero() => {}
-                // Before the requests, which may never end.
+                // The ticks come before the requests, which may never end.
                 _ = on_tick.next(|it| ticks.poll_tick(it)) => {
                     if let Some(sooner) = self.tick().filter(|time| *time < TICK) {
                         ticks.reset_after(sooner);
                     }
                 }
-                Ok(()) = on_check.next(|it| check_is_asked.poll_unpin(it)), if self.check.is_terminated() => {
-                    // Another check may have begun after that request.
-                    if self.task.checks.has_changed().unwrap_or(false) {
-                        self.begin_check();
-                    }
-                    check_is_asked.set(next_change(self.task.checks.clone()).fuse());
+                Ok(()) = on_check.next(|it| check_request.poll_unpin(it)), if !self.checks.is_running() => {
+                    self.checks.begin_if_requested(&self.connection);
+                    check_request.set(self.checks.next_request().fuse());
                 }
-                Some(lock) = on_change.next(|it| self.task.changed.poll_recv(it)), if has_room => {
+                Some(lock) = on_change.next(|it| self.subscriptions.poll_changed(it)), if has_room => {
                     self.subscribe(vec![lock]);
                 }
-                request = self.task.requests.recv(), if has_room && !is_waiting => match request {
+                request = self.queue.recv(), if has_room && !is_waiting => match request {
                     // If the connection breaks, the task answers it.
-                    Some(request) => {
-                        self.task.waiting.reserve(self.last_count);
-                        self.task.waiting.push(request);
-                    }
+                    Some(request) => self.writes.begin_with(request, self.queue),
                     None => return Ok(End::Dropped),
                 },
             }
         }
     }
 
-    /// The number of commands that were submitted, and are not sent yet.
-    fn submitted(&self) -> usize {
-        self.task.waiting.len() + self.task.requests.len()
-    }
-
-    /// Lets the callers of so many answered commands submit their next ones.
-    async fn await_next_commands(&mut self, answered: usize) {
-        if self.overlap.are_many(answered) {
-            // Their commands leave before the answers to the other write are delivered.
-            after_woken_tasks().await;
-            if self.task.waiting.is_empty() {
-                self.task.waiting.extend(self.task.requests.try_recv().ok());
-            }
-        } else if self.last_count > 1 && !self.task.waiting.is_empty() {
-            // Otherwise, they and those that wait would take turns, with twice as many writes.
-            tokio::task::yield_now().await;
-        }
-    }
-
-    /// Takes the next commands. Returns whether they can be sent now; otherwise it begins what they wait for.
-    fn is_ready_to_send(&mut self, now: Moment) -> bool {
-        let size = self.overlap.write_size(self.submitted());
-        let NodeTask { requests, waiting, .. } = self.task;
-        if !requests.is_empty() {
-            let room = size.saturating_sub(waiting.len());
-            tokio::task::unconstrained(requests.recv_many(waiting, room)).now_or_never();
-        }
-        if !self.task.waiting.iter().any(|request| asks_for_vote(&request.op)) {
+    /// Collects the requests for the next write, and returns whether they can be sent now. Otherwise it begins the
+    /// look-up or the check that they must wait for.
+    fn prepare_write(&mut self, now: Moment) -> bool {
+        self.writes.collect(self.queue);
+        if !self.queue.waiting_ops().any(asks_for_vote) {
             return true;
         }
-        self.activity.asked(now);
-        let needs_look_up = (self.task.waiting.iter())
-            .any(|request| asks_for_vote(&request.op) && !self.look_ups.covers(&request.op, now));
-        if needs_look_up {
-            self.look_ups.used();
-        }
-        let is_outdated = self.marker.is_outdated(now) || self.is_emptied();
+        self.writes.note_demand(now);
+        let needs_look_up = self.look_ups.note_votes(self.queue.waiting_ops(), now);
+        let is_outdated = self.checks.marker().is_outdated(now) || self.checks.is_marker_lost();
         if is_outdated {
-            self.begin_short_check();
+            self.checks.begin_short(&self.connection);
         }
         !(needs_look_up && self.look_ups.must_wait(now) || is_outdated)
     }
 
+    /// Sends the waiting requests in one write. Those that must not reach this server fail instead.
+    fn send(&mut self, now: Moment) {
+        let cluster = self.node.client.cluster();
+        let requests = self.writes.take_requests(self.queue, now, |request: &QueuedOp| {
+            let fault = (request.timeout(now))
+                .or_else(|| self.checks.refusal(&request.op, cluster.as_deref(), &self.connection))
+                .or_else(|| self.look_ups.refusal(request, now))?;
+            self.back_off.note_refused(&request.op, request.sender.is_awaited());
+            Some(fault)
+        });
+        let is_idle = self.is_idle(now);
+        self.writes.send(requests, &self.connection, self.checks.marker(), is_idle);
+    }
+
+    /// Replies to the requests of a write. The checks and the look-ups decide whether the server's votes count.
+    fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
+        let Self { queue, connection, writes, checks, look_ups, .. } = self;
+        let (write, answers) = writes.unpack(answered, connection)?;
+        let (parts, now) = (write.parts(&answers.values), answers.arrived_at);
+
+        // First, learn what the answers say about the server.
+        let moved = checks.note_redirection(&answers.values);
+        let lacks_script = answers.values.iter().any(errors::lacks_script);
+        let (time, retired) = checks.read_marker(&parts, [write.sent_at, now], connection);
+        let marker = time.and_then(|_| checks.marker_if_covered(write.sections, connection));
+        let reading = time.zip(write.highest_time).zip(answers.run.as_ref());
+        let reading =
+            reading.map(|((time, highest_time), run)| Reading { time, marker, run, highest_time });
+        let findings = checks.assess(reading.as_ref(), time.is_some(), retired);
+        checks.note_server(reading.as_ref(), write.ops(), connection);
+        if let Some(stored) = marker {
+            look_ups.follow_upgrade(stored, connection);
+        }
+
+        // Then reply to each request.
+        let is_late = !look_ups.is_confirmed(now);
+        let late = writes.reply(write, &parts, reading.as_ref(), queue, now, |op, reply| {
+            checks.restrict(op, reply, &findings, now);
+            is_late && look_ups.restrict_late(op, &mut reply.vote, now)
+        });
+
+        // Last, begin the work that the answers call for.
+        if is_late {
+            look_ups.hold_back(late);
+        }
+        checks.act_on(&findings, connection);
+        if lacks_script {
+            writes.load_scripts(connection);
+        }
+        moved.map_or(Ok(()), Err)
+    }
+
+    fn finish_check(&mut self, check: Check) {
+        self.back_off.note_clients(self.connection.latest().clients);
+        let highest_time = self.checks.finish(check, &self.connection, &mut self.look_ups);
+        self.follow_ups.begin(highest_time, &self.connection);
+    }
+
+    fn finish_look_up(&mut self, progress: LookUpProgress) -> Result<(), Fault> {
+        self.note_running(self.node.now());
+        if let LookUpProgress::Ended(found, _) = &progress {
+            self.back_off.record_attempt(found.as_ref().err(), self.node.environment());
+        }
+        let has_warning_changed = self.look_ups.finish(progress)?;
+        if has_warning_changed {
+            // The check reports the warnings.
+            self.checks.make_due();
+        }
+        Ok(())
+    }
+
     /// Prepares for the vote of a request that waits for a look-up.
     fn wake(&mut self) {
-        let now = self.now();
-        self.activity.asked(now);
-        self.look_ups.wake(now);
-        if self.marker.is_outdated(now) {
-            self.begin_short_check();
+        let now = self.node.now();
+        self.writes.note_demand(now);
+        self.look_ups.begin_if_requested(now);
+        if self.checks.marker().is_outdated(now) {
+            self.checks.begin_short(&self.connection);
         }
     }
 
     /// Subscribes to the releases of these locks and of those that have changed, or unsubscribes.
-    fn subscribe(&mut self, mut locks: Vec<Resource>) {
-        while let Ok(lock) = self.task.changed.try_recv() {
-            locks.push(lock);
+    fn subscribe(&mut self, locks: Vec<Resource>) {
+        if let Some(commands) = self.subscriptions.update(locks, &self.connection) {
+            self.writes.send_without_requests(commands);
         }
-        let (subscribers, mut connection) =
-            (self.task.subscribers.clone(), self.connection.clone());
-        let mut write = Pipeline::new();
-        for lock in &locks {
-            let channel = connection.keys.channel(lock);
-            if let Some(op) = self.channels.update(&channel, lock, &subscribers) {
-                write.cmd(op).arg(channel);
-            }
-        }
-        if write.is_empty() {
-            return;
-        }
-        let answered = async move {
-            let answers = connection.send(&write).await;
-            for lock in &locks {
-                // The lock may have been released before.
-                subscribers.notify(lock.as_str(), None);
-            }
-            Answered::without_requests(answers)
-        };
-        self.writes.begin(answered.boxed());
     }
 
-    /// After a look-up that failed, the other nodes may confirm the server. The next check reports a change.
-    fn looked_up(&mut self, progress: LookUpProgress) -> Result<(), Fault> {
-        self.note_running(self.now());
-        let was_failing = self.look_ups.warning().is_some();
-        match progress {
-            LookUpProgress::Slow(rest) => self.look_ups.run_on(rest),
-            LookUpProgress::Ended(found, dns) => {
-                self.task.record_connect(found.as_ref().err());
-                self.look_ups.ended(found, dns, self.now())?;
-            }
+    /// Begins the checks, look-ups and heartbeats that are due. Returns the time until the next look-up, if that must
+    /// not wait for a tick.
+    fn tick(&mut self) -> Option<Duration> {
+        self.ticks = self.ticks.wrapping_add(1);
+        let now = self.node.now();
+        self.note_running(now);
+        self.node.environment().backlog.lock().note_tick(self.ticked_at + TICK, TICK, now);
+        self.ticked_at = now;
+        let is_idle = self.is_idle(now);
+        self.checks.tick(now, is_idle, &self.connection);
+        let look_up_in = self.look_ups.tick(now, is_idle, self.is_far(), self.back_off.time());
+        if !is_idle && self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.writes.are_all_answered()
+        {
+            self.queue.add_heartbeat(self.node.now() + TICK);
         }
-        let has_failed = self.look_ups.warning().is_some();
-        self.needs_check |= has_failed != was_failing;
-        if has_failed {
-            self.task.context.environment.maintenance_due.notify_one();
-        }
-        self.pass_late_replies();
-        Ok(())
+        look_up_in
     }
 
-    /// Whether the marker is gone since the last check.
-    fn is_emptied(&self) -> bool {
-        self.voting.is_some() && self.marker.marker.is_none()
+    /// Records that the process runs. If it was frozen, requests learn that before they get a timeout because of it.
+    fn note_running(&self, now: Moment) {
+        self.node.environment().freezes.lock().note_running(self.ticked_at, now);
     }
 
     /// Whether the node votes, and the client has no use for it at present.
     fn is_idle(&self, now: Moment) -> bool {
-        self.voting.is_some() && self.activity.is_idle(now) && !self.is_far()
+        self.checks.is_voting() && self.writes.is_unused(now) && !self.is_far()
     }
 
-    /// Whether a request after a rest would take most of its timeout, so that the session must stay ready.
+    /// Whether a request after an idle time would take most of its timeout, so that the session must stay ready.
     fn is_far(&self) -> bool {
-        let timeout = self.task.context.environment.settings.node_timeout;
+        let timeout = self.node.environment().settings.node_timeout;
         self.connection.known.round_trip() * WAKE_UP_ROUND_TRIPS > timeout
     }
+}
 
-    /// Looks at the maintenance's last answer, which saves an idle session its own requests.
-    fn follow_maintenance(&mut self, is_idle: bool) {
-        let mut hints = self.task.hints.lock();
-        let shared = &mut hints.idle;
-        (shared.is_idle, self.unwritten) = (is_idle, shared.unwritten);
-        self.needs_check |= std::mem::take(&mut shared.has_failed);
-        let is_new = |(marked, at): &&(Marked, Moment)| {
-            is_idle && *at > self.marker.read_at && marked.run.id == self.connection.run_id
-        };
-        let Some((marked, at)) = shared.last.as_ref().filter(is_new).cloned() else { return };
-        drop(hints);
-        let is_behind = |it: &StoredMarker| it.lacks_statistics(&marked.run, marked.time);
-        if marked.not_voting().is_some()
-            || self.marker.has_news
-            || self.marker.is_news(marked.stored.as_ref())
-            || marked.stored.as_ref().is_some_and(is_behind)
-        {
-            self.needs_check = true;
+/// Polls a source of events only after it has woken its task.
+///
+/// A session waits for many sources at once, and is woken twice for each write. Most of them, such as its ticks, have
+/// nothing to report then, and polling them all would cost more than sending the write.
+///
+/// Invariant: only the filter polls its source. Another poll would replace the waker that the source has.
+struct WakeFilter {
+    relay: Arc<Relay>,
+    /// The `relay` as the waker that the source gets.
+    waker: Waker,
+    /// A copy of the relay's waker, which can be compared without a lock.
+    task: Waker,
+}
+
+/// Notes that the source has an event, and wakes the task.
+struct Relay {
+    is_due: AtomicBool,
+    task: Mutex<Waker>,
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_due.store(true, Ordering::Release);
+        self.task.lock().wake_by_ref();
+    }
+}
+
+impl WakeFilter {
+    fn new() -> Self {
+        let task = Waker::noop().clone();
+        let relay = Arc::new(Relay { is_due: true.into(), task: Mutex::new(task.clone()) });
+        Self { waker: Arc::clone(&relay).into(), relay, task }
+    }
+
+    /// The next event of the `source`. Dropping the future loses nothing.
+    fn next<T>(
+        &mut self,
+        mut source: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> impl Future<Output = T> {
+        poll_fn(move |context| self.poll(context, &mut source))
+    }
+
+    /// Polls the `source`, unless it was pending and has not woken the task since.
+    fn poll<T>(
+        &mut self,
+        context: &Context<'_>,
+        source: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        if !self.task.will_wake(context.waker()) {
+            self.follow(context.waker());
+        }
+        if self.relay.is_due.load(Ordering::Acquire) {
+            self.poll_now(source)
         } else {
-            let time = marked.time;
-            self.marker = CachedMarker::new(Some(marked), at);
-            self.note_reading(time, [at, self.now()]);
+            Poll::Pending
         }
     }
 
-    /// Returns the time until the next look-up, if that must not wait for a tick.
-    fn tick(&mut self) -> Option<Duration> {
-        self.ticks = self.ticks.wrapping_add(1);
-        self.unchecked_ticks = self.unchecked_ticks.saturating_add(1);
-        let now = self.now();
-        self.note_running(now);
-        self.task.context.environment.backlog.lock().note_tick(self.ticked_at + TICK, TICK, now);
-        self.ticked_at = now;
-        let is_idle = self.is_idle(now);
-        self.follow_maintenance(is_idle);
-        let is_due = if is_idle {
-            self.marker.read_at + MAX_MARKER_AGE < now
-        } else {
-            self.unchecked_ticks >= CHECK_TICKS
+    /// Polls the `source` in any case. A new source needs that, since it has no waker yet.
+    fn poll_now<T>(&self, source: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
+        // Unlike a store, the swap also shows this thread the event of a wake that it clears.
+        self.relay.is_due.swap(false, Ordering::Acquire);
+        let polled = source(&mut Context::from_waker(&self.waker));
+        if polled.is_ready() {
+            // A source that is ready keeps no waker for its next event.
+            self.relay.is_due.store(true, Ordering::Release);
+        }
+        polled
+    }
+
+    #[cold]
+    fn follow(&mut self, task: &Waker) {
+        self.task.clone_from(task);
+        self.relay.task.lock().clone_from(task);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_source_is_polled_only_at_first_after_a_wake_and_after_an_event() {
+        let (mut filter, mut polls) = (WakeFilter::new(), 0);
+        let (sender, mut events) = mpsc::unbounded_channel();
+        let mut next = || {
+            let source = |context: &mut Context<'_>| {
+                polls += 1;
+                events.poll_recv(context)
+            };
+            (filter.next(source).now_or_never().flatten(), polls)
         };
-        let has_changed = self.changes != self.connection.latest().changes
-            || self.connection.listener.is_closed();
-        if is_due || has_changed || self.needs_check || !self.is_member() {
-            self.begin_check();
-        }
-        if self.is_far() {
-            self.look_ups.used();
-        }
-        self.look_ups.refresh_within(self.task.previous_answer.refresh_within(), now);
-        let look_up_in = self.look_ups.tick(now, is_idle, self.task.back_off.time());
-        if !is_idle && self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.writes.is_empty() {
-            // The answer shows whether the connection works, and whether the marker was lost.
-            self.task.waiting.push(QueuedOp {
-                op: Op::Ping,
-                not_after: self.now() + TICK,
-                sender: ReplyReceiver::new().sender(0),
-                is_repeated: false,
-            });
-        }
-        look_up_in
+        assert_eq!([next(), next()], [(None, 1), (None, 1)]);
+        sender.send('a').unwrap();
+        sender.send('b').unwrap();
+        let expected = [(Some('a'), 2), (Some('b'), 3), (None, 4), (None, 4)];
+        assert_eq!([next(), next(), next(), next()], expected);
+    }
+
+    #[tokio::test]
+    async fn a_source_wakes_the_task_that_has_waited_last() {
+        let (mut filter, (sender, mut events)) = (WakeFilter::new(), mpsc::unbounded_channel());
+        assert_eq!(filter.next(|context| events.poll_recv(context)).now_or_never(), None);
+        let moved = tokio::spawn(async move { filter.next(|it| events.poll_recv(it)).await });
+        tokio::task::yield_now().await;
+        sender.send('a').unwrap();
+        assert_eq!(moved.await.unwrap(), Some('a'));
     }
 }

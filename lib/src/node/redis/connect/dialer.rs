@@ -21,13 +21,11 @@ use tokio::net::TcpStream;
 
 use super::addresses::first_that_answers;
 use super::certificates::ClientCertificates;
-use super::feed::{Feed, Heard};
 use super::handshake::Handshakes;
-use super::link::{Connect, ConnectAt, Link};
-use super::listener::Listener;
 use super::login::{Login, auth};
-use super::name::naming;
+use super::pub_sub::{Listener, PubSubConnection, PubSubEvent};
 use super::twemproxy::Probe;
+use super::{Connect, ConnectAt, Link, naming};
 use crate::config::Credentials;
 use crate::node::redis::access::{Address, ServerAccess};
 use crate::node::redis::codec::errors;
@@ -194,25 +192,25 @@ impl Dialer {
         let (dialer, address) = (self.clone(), address.clone());
         let open = move || {
             let (dialer, address) = (dialer.clone(), address.clone());
-            async move { dialer.feed(&address).await }.boxed()
+            async move { dialer.pub_sub(&address).await }.boxed()
         };
         Listener::second_connection(Box::new(open), self.is_cluster)
     }
 
     /// Opens a connection for subscriptions. Problems are not reported, since the other connections have them, too.
-    pub(crate) async fn feed(&self, address: &Address) -> Option<Feed> {
+    pub(crate) async fn pub_sub(&self, address: &Address) -> Option<PubSubConnection> {
         let credentials = self.login.credentials().await.ok()?;
-        let mut feed = Feed::over(self.socket(address).await.ok()?.0);
+        let mut pub_sub = PubSubConnection::over(self.socket(address).await.ok()?.0);
         if let Some(credentials) = &credentials {
-            feed.send(auth(credentials));
+            pub_sub.send(auth(credentials));
         }
-        feed.send(naming((!self.is_resp2.load(Ordering::Relaxed)).then_some(2)));
+        pub_sub.send(naming((!self.is_resp2.load(Ordering::Relaxed)).then_some(2)));
         if credentials.is_some() {
-            feed.next().await.filter(|heard| !matches!(heard, Heard::Error(_)))?;
+            pub_sub.next().await.filter(|event| !matches!(event, PubSubEvent::Error(_)))?;
         }
         // The server may forbid names.
-        feed.next().await?;
-        Some(feed)
+        pub_sub.next().await?;
+        Some(pub_sub)
     }
 
     async fn connect(

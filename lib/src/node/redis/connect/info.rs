@@ -1,9 +1,8 @@
-//! Reads a server's answers to `INFO`, and keeps the facts that all users of its connection need.
+//! Parses a server's answers to `INFO`.
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use redis::{Pipeline, RedisResult, Value};
+use redis::{RedisResult, Value};
 
 use crate::clock::Moment;
 use crate::protocol::members::admission::ServerFacts;
@@ -12,182 +11,8 @@ use crate::protocol::members::settings::text_hash;
 use crate::protocol::members::succession::old_primary::ServerReport;
 use crate::protocol::members::succession::replication::{Replica, Replication};
 
-/// The fields whose changes make a check due.
-const CHECKED_FIELDS: [&str; 4] = ["role", "connected_slaves", "maxmemory_policy", "aof_enabled"];
-
 /// Redis has 40 random digits. Some services report a fixed text instead, such as `0`.
 const SHORTEST_RUN_ID: usize = 16;
-
-/// The parts of `INFO` that follow the other commands of a write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Sections {
-    /// The default answer. A check needs nearly all of it.
-    All {
-        asked_at: Moment,
-    },
-    /// The sections whose changes an active client must notice within a second: both of `Some`, and the eviction policy.
-    Watched {
-        asked_at: Moment,
-        /// For a server with an append-only file, which may be turned off.
-        persistence: bool,
-    },
-    Some {
-        replication: bool,
-        statistics: bool,
-    },
-}
-
-impl Sections {
-    pub(crate) const NONE: Self = Self::Some { replication: false, statistics: false };
-
-    /// The argument of each call. Redis before 7 takes only one section at a time.
-    const fn calls(self) -> &'static [Option<&'static str>] {
-        match self {
-            Self::All { .. } => &[None],
-            Self::Watched { persistence: false, .. } => {
-                &[Some("replication"), Some("memory"), Some("stats")]
-            }
-            Self::Watched { persistence: true, .. } => {
-                &[Some("replication"), Some("memory"), Some("persistence"), Some("stats")]
-            }
-            Self::Some { replication: true, statistics: true } => {
-                &[Some("replication"), Some("stats")]
-            }
-            Self::Some { replication: true, statistics: false } => &[Some("replication")],
-            Self::Some { replication: false, statistics: true } => &[Some("stats")],
-            Self::Some { replication: false, statistics: false } => &[],
-        }
-    }
-
-    pub(crate) fn add_to(self, write: &mut Pipeline) {
-        for section in self.calls() {
-            write.cmd("INFO").arg(section);
-        }
-    }
-
-    pub(crate) const fn count(self) -> usize {
-        self.calls().len()
-    }
-
-    /// When these were asked for, if they have the eviction policy.
-    pub(crate) const fn policy_asked_at(self) -> Option<Moment> {
-        match self {
-            Self::All { asked_at } | Self::Watched { asked_at, .. } => Some(asked_at),
-            Self::Some { .. } => None,
-        }
-    }
-
-    pub(crate) const fn has_statistics(self) -> bool {
-        !matches!(self, Self::Some { statistics: false, .. })
-    }
-
-    /// Whether these have all sections of the others.
-    pub(crate) const fn cover(self, others: Self) -> bool {
-        match (self, others) {
-            (Self::All { .. }, _) | (Self::Watched { .. }, Self::Some { .. }) => true,
-            (_, Self::All { .. } | Self::Watched { .. }) => false,
-            (Self::Some { replication: own, .. }, Self::Some { replication, statistics }) => {
-                (own || !replication) && (self.has_statistics() || !statistics)
-            }
-        }
-    }
-}
-
-/// The facts in the latest answers.
-#[derive(Clone, Copy, Default)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
-pub(crate) struct Latest {
-    /// Whether the server has or had replicas, or was one. `REPLICAOF` leaves connections open.
-    pub(crate) replicates: bool,
-    /// Whether the server reports no replication id, or a fixed one.
-    pub(crate) lacks_replication_id: bool,
-    pub(crate) may_evict: bool,
-    /// Whether the server writes an append-only file.
-    pub(crate) appends: bool,
-    pub(crate) evicted_keys: u64,
-    /// The server's `maxmemory` in bytes; 0 if it has none, or hides it.
-    pub(crate) max_memory: u64,
-    /// The number of connections that the server has.
-    pub(crate) clients: u64,
-    /// When the watched sections were last asked for, alone or with all others.
-    pub(crate) asked_at: Option<Moment>,
-    /// When they were last asked for along with a vote.
-    pub(crate) asked_with_vote_at: Option<Moment>,
-    /// Rises with each change that needs a check.
-    pub(crate) changes: u64,
-}
-
-/// A server's description of itself at one time.
-#[derive(Clone)]
-pub(crate) struct Facts {
-    pub(crate) server: ServerFacts,
-    /// Whether this run [may have got its data elsewhere](Info::may_have_skipped_its_file) than from its append-only file.
-    pub(crate) may_have_skipped_its_file: bool,
-    pub(crate) asked_at: Moment,
-    /// The number of changes that the connection had seen by then.
-    pub(crate) changes: u64,
-}
-
-/// Shared by the clones of a connection.
-#[derive(Default)]
-pub(crate) struct KnownFacts {
-    latest: Mutex<(Latest, [String; CHECKED_FIELDS.len()])>,
-    /// The times of the last reads of the marker.
-    round_trips: Mutex<[Option<Duration>; 3]>,
-    /// Locked while it is read from the server, so that the others wait for the result.
-    pub(crate) facts: tokio::sync::Mutex<Option<Facts>>,
-}
-
-impl KnownFacts {
-    pub(crate) fn latest(&self) -> Latest {
-        self.latest.lock().0
-    }
-
-    /// The server's distance: the shortest of the last round trips, since the others include waiting.
-    pub(crate) fn round_trip(&self) -> Duration {
-        self.round_trips.lock().iter().flatten().copied().min().unwrap_or_default()
-    }
-
-    pub(crate) fn note_round_trip(&self, time: Duration) {
-        let mut last = self.round_trips.lock();
-        last.rotate_right(1);
-        last[0] = Some(time);
-    }
-
-    /// Notes that the watched sections have come with the answers to a vote.
-    pub(crate) fn note_vote(&self, sent_at: Moment) {
-        let (latest, _) = &mut *self.latest.lock();
-        latest.asked_with_vote_at = latest.asked_with_vote_at.max(Some(sent_at));
-    }
-
-    /// Notes an answer with these sections.
-    pub(crate) fn note(&self, info: &Info<'_>, sections: Sections) {
-        let (latest, checked) = &mut *self.latest.lock();
-        // The marker must show a new replica soon, since the replica gets that marker.
-        if !latest.replicates && info.replicates() {
-            latest.replicates = true;
-            latest.changes += 1;
-        }
-        if sections.has_statistics() {
-            latest.evicted_keys = info.number("evicted_keys");
-        }
-        let Some(asked_at) = sections.policy_asked_at() else { return };
-        if let Sections::All { .. } = sections {
-            latest.clients = info.number("connected_clients");
-            latest.lacks_replication_id = info.random_id("master_replid").is_none();
-        }
-        latest.may_evict = info.may_evict();
-        latest.max_memory = info.number("maxmemory");
-        latest.appends = info.field("aof_enabled") == Some("1");
-        latest.asked_at = latest.asked_at.max(Some(asked_at));
-        for (name, last) in CHECKED_FIELDS.iter().zip(checked) {
-            if let Some(value) = info.field(name).filter(|value| value != last) {
-                value.clone_into(last);
-                latest.changes += 1;
-            }
-        }
-    }
-}
 
 pub(crate) fn text(answer: Value) -> RedisResult<String> {
     Ok(redis::from_redis_value(answer.extract_error()?)?)
@@ -197,7 +22,7 @@ pub(crate) fn text(answer: Value) -> RedisResult<String> {
 pub(crate) struct Info<'a>(Vec<&'a str>);
 
 impl<'a> Info<'a> {
-    /// From the answers for several sections.
+    /// Joins the answers for several sections.
     pub(crate) fn of_sections(texts: &'a [String]) -> Self {
         Self(texts.iter().flat_map(|text| text.split('\n')).collect())
     }
@@ -221,7 +46,7 @@ impl<'a> Info<'a> {
         self.random_id("run_id").unwrap_or_default()
     }
 
-    fn random_id(&self, name: &str) -> Option<&'a str> {
+    pub(super) fn random_id(&self, name: &str) -> Option<&'a str> {
         let may_be_random = |id: &&str| {
             let mut digits = id.bytes().filter(u8::is_ascii_alphanumeric);
             let first = digits.next();
@@ -277,7 +102,7 @@ impl<'a> Info<'a> {
         }
     }
 
-    /// From a whole answer that was asked for at this moment.
+    /// Describes the server from a whole answer that was asked for at this moment.
     pub(crate) fn report(&self, asked_at: Moment) -> ServerReport<'a> {
         ServerReport {
             run_id: self.run_id(),
@@ -300,7 +125,7 @@ impl<'a> Info<'a> {
             || differs("aof_rewrite_scheduled", "0")
     }
 
-    fn replicates(&self) -> bool {
+    pub(super) fn replicates(&self) -> bool {
         let is_set = |name| self.field(name).is_some_and(|value| value != "0");
         is_set("repl_backlog_active") || is_set("connected_slaves") || self.promotion().is_some()
     }

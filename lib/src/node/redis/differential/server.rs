@@ -22,7 +22,7 @@ use crate::node::recovery::{RecoveryOp, Response};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::connect::link::from_function;
+use crate::node::redis::connect::from_function;
 use crate::node::redis::marker;
 use crate::node::redis::ops::{KnownState, commands, replies, shares};
 use crate::node::redis::ops::{listing, rebuilding};

@@ -19,11 +19,10 @@ use super::texts::lacking_texts;
 use crate::clock::{Moment, WallTime};
 use crate::names::NodeId;
 use crate::node::redis::client_context::ClientContext;
-use crate::node::redis::connect::connection::{Connection, FirstAnswers};
-use crate::node::redis::connect::info::Facts;
-use crate::node::redis::lineage::Lineage;
+use crate::node::redis::connect::connection::{Connection, Facts, FirstAnswers};
 use crate::node::redis::marker;
 use crate::node::redis::marker::FoundMarker;
+use crate::node::redis::server_history::ServerHistory;
 use crate::node::{Admission, Checked};
 use crate::protocol::members::admission::{
     ServerFacts, UNCHECKED_REPLICA, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,
@@ -52,7 +51,7 @@ pub(crate) struct Check {
 pub(crate) struct Checker {
     pub(crate) connection: Connection,
     pub(crate) context: Arc<ClientContext>,
-    pub(crate) lineage: Arc<Lineage>,
+    pub(crate) history: Arc<ServerHistory>,
     pub(crate) node: usize,
     pub(crate) id: NodeId,
     /// Facts from after this moment need not be read again.
@@ -103,11 +102,11 @@ impl Checker {
         if admission.cluster().is_none() {
             return Ok(Check { facts, admission, state: None });
         }
-        let has_returned = self.lineage.succession().has_returned(&found.marked);
+        let has_returned = self.history.succession().has_returned(&found.marked);
         let mut found = match loss {
             Some(loss) => {
                 let is_untrusted =
-                    facts.may_have_skipped_its_file || !self.lineage.statements.trusts_aof;
+                    facts.may_have_skipped_its_file || !self.history.statements.trusts_aof;
                 if let Some(restart) = untrusted_restart(&loss, &found.marked, is_untrusted) {
                     self.guard(restart).await?;
                 }
@@ -116,7 +115,8 @@ impl Checker {
             None => self.renew_redirected(found).await?,
         };
         if has_returned && let Some(generation) = found.marked.generations().map(|it| it.own) {
-            let change = self.lineage.returned(generation, &self.connection, &found.marked);
+            let change =
+                self.history.change_for_return(generation, &self.connection, &found.marked);
             found = marker::apply(&mut self.connection, found, &change).await?;
         }
         if let Some(stored) = &found.marked.stored
@@ -125,14 +125,14 @@ impl Checker {
             found = marker::apply(&mut self.connection, found, &announcement).await?;
         }
         // Another client may have begun a wait that is too short for what this one has seen.
-        self.lineage.see(&self.connection, &found.marked);
-        let longer = self.lineage.outwaiting(Change::READ, &self.connection);
+        self.history.note_marker(&self.connection, &found.marked);
+        let longer = self.history.with_wait_for_old_server(Change::READ, &self.connection);
         found = marker::apply(&mut self.connection, found, &longer).await?;
-        if let Some(guard) = self.lineage.objection(&self.connection, &found.marked) {
+        if let Some(guard) = self.history.change_for_early_vote(&self.connection, &found.marked) {
             found = marker::apply(&mut self.connection, found, &guard).await?;
         }
         let state = marker::raise(&mut self.connection, found).await?;
-        self.lineage.succession().admit(&state.marked, self.connection.clock.now());
+        self.history.succession().admit(&state.marked, self.connection.clock.now());
         self.context.set_cluster(self.node, state.marked.stored.as_ref());
         Ok(Check { facts, admission, state: Some(state) })
     }
@@ -143,7 +143,7 @@ impl Checker {
         facts: &ServerFacts,
         findings: Option<Findings>,
     ) -> Result<Result<FoundMarker, String>, Fault> {
-        let Self { connection, context, lineage, .. } = self;
+        let Self { connection, context, history, .. } = self;
         // Slots may share a server.
         let is_own = !connection.is_slot && !facts.run_id.is_empty();
         let twin = is_own.then(|| context.claim(self.node, &facts.run_id)).flatten();
@@ -155,7 +155,7 @@ impl Checker {
         let latest = connection.latest();
         if latest.replicates
             && latest.lacks_replication_id
-            && !lineage.statements.allows_unchecked_replica
+            && !history.statements.allows_unchecked_replica
         {
             return Ok(Err(UNCHECKED_REPLICA.to_owned()));
         }
@@ -243,8 +243,8 @@ impl Checker {
             (None, None) => Change::Command(MarkerCommand::Guard(loss)),
         };
         let is_restored = matches!(change, Change::Restore(_));
-        self.lineage.see(&self.connection, &found.marked);
-        let change = self.lineage.outwaiting(change, &self.connection);
+        self.history.note_marker(&self.connection, &found.marked);
+        let change = self.history.with_wait_for_old_server(change, &self.connection);
         let found = marker::apply(&mut self.connection, found, &change).await?;
         if is_restored {
             until_tokens_fit(&found.marked).await;

@@ -7,9 +7,9 @@ use super::commands::{lacking_in, try_commands};
 use super::sign::{ask_for_sign, shows_sign};
 use crate::config::scope::Sign;
 use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::connect::connection::facts::ask_for_settings;
-use crate::node::redis::connect::connection::{Connection, FirstAnswers};
-use crate::node::redis::connect::info::{Facts, Sections};
+use crate::node::redis::connect::connection::{
+    Connection, Facts, FirstAnswers, Sections, ask_for_settings,
+};
 use crate::node::redis::marker::{self, FoundMarker, ask_for_marker};
 use crate::protocol::vote::Fault;
 

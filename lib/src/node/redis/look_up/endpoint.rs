@@ -8,8 +8,7 @@ use super::moves::Moves;
 use super::sentinel::Sentinels;
 use crate::names::NodeId;
 use crate::node::redis::access::Addressing;
-use crate::node::redis::connect::connector::SharedRoute;
-use crate::node::redis::connect::link::{Connect, ConnectAt};
+use crate::node::redis::connect::{Connect, ConnectAt, SharedRoute};
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::protocol::members::statements::Statements;
 

@@ -22,10 +22,10 @@ use crate::config::Credentials;
 use crate::node::redis::access::{Address, ServerAccess};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::certificates::ClientCertificates;
-use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
 use crate::node::redis::connect::dialer::Dialer;
-use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
+use crate::node::redis::connect::pub_sub::PubSubEvent;
+use crate::node::redis::connect::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
 use crate::node::redis::dns::delay::{DnsDelay, timeout_beside_dns};
 use crate::protocol::members::succession::deployment::Deployments;
 use crate::protocol::vote::look_up_faults::of_sentinels;
@@ -247,22 +247,25 @@ impl Sentinel {
     async fn watch(&self, name: &str, moves: &Moves) {
         let (mut back_off, mut is_first) = (SHORTEST_BACK_OFF, true);
         loop {
-            let feed = timeout_beside_dns(SUBSCRIBE_TIMEOUT, self.dialer.feed(&self.address)).await;
-            if let Ok(Some(mut feed)) = feed {
+            let pub_sub =
+                timeout_beside_dns(SUBSCRIBE_TIMEOUT, self.dialer.pub_sub(&self.address)).await;
+            if let Ok(Some(mut pub_sub)) = pub_sub {
                 let mut subscribe = redis::cmd("SUBSCRIBE");
                 subscribe.arg(&EVENTS);
-                feed.send(subscribe);
-                while let Some(heard) = feed.next().await {
-                    match heard {
-                        Heard::Message { text, .. } if text.split(' ').any(|it| it == name) => {
+                pub_sub.send(subscribe);
+                while let Some(event) = pub_sub.next().await {
+                    match event {
+                        PubSubEvent::Message { text, .. }
+                            if text.split(' ').any(|it| it == name) =>
+                        {
                             moves.signal();
                         }
                         // There may have been a failover since the last subscription.
-                        Heard::Changed { .. } if !is_first => {
+                        PubSubEvent::Changed { .. } if !is_first => {
                             back_off = SHORTEST_BACK_OFF;
                             moves.signal();
                         }
-                        Heard::Error(_) => break,
+                        PubSubEvent::Error(_) => break,
                         _ => {}
                     }
                 }

@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::clock::Moment;
+use crate::node::redis::connect::connect_timeout;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::connect::connector::connect_timeout;
 use crate::protocol::confirmation::ServerConfirmation;
 use crate::protocol::vote::{Fault, FaultKind};
 

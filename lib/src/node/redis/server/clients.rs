@@ -4,7 +4,7 @@ use redis::Pipeline;
 
 use super::Server;
 use crate::node::redis::codec::values;
-use crate::node::redis::connect::name::PRODUCT;
+use crate::node::redis::connect::PRODUCT;
 
 /// A connection that is everlock's, or has no name.
 #[derive(Clone, Debug, PartialEq, Eq)]

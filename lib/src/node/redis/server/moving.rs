@@ -6,7 +6,7 @@ use redis::{Pipeline, Value};
 
 use super::Server;
 use crate::node::redis::codec::{errors, values};
-use crate::node::redis::connect::info::Sections;
+use crate::node::redis::connect::connection::Sections;
 use crate::node::redis::format::{refusal, unreadable};
 use crate::node::redis::marker::{ask_for_marker, text};
 use crate::node::redis::ops::commands;

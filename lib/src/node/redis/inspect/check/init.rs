@@ -70,8 +70,9 @@ impl Checker {
                 ClusterSettings { records_pauses, ..init.settings(address_hash(&self.id), now) },
             )
         });
-        self.lineage.see(&self.connection, &found.marked);
-        let change = self.lineage.outwaiting(init.change(cluster, settings), &self.connection);
+        self.history.note_marker(&self.connection, &found.marked);
+        let change =
+            self.history.with_wait_for_old_server(init.change(cluster, settings), &self.connection);
         let found = marker::apply(&mut self.connection, found, &change).await?;
         if found.marked.marker().is_some_and(|marker| marker.cluster.id == id) {
             let wait = found.marked.recovery().map(|it| it.wait_left(found.marked.time));

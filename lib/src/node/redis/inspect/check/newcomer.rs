@@ -24,7 +24,7 @@ impl Checker {
         &mut self,
         mut found: FoundMarker,
     ) -> Result<FoundMarker, Fault> {
-        let is_first_check = !self.has_commands && self.lineage.succession().is_new();
+        let is_first_check = !self.has_commands && self.history.succession().is_new();
         if !is_first_check || self.connection.uptime >= JUST_STARTED {
             return Ok(found);
         }
@@ -38,7 +38,7 @@ impl Checker {
 
     /// Whether this client would record a loss of data, with a longer pause than a running client may need.
     fn would_lengthen_pause(&self, marked: &Marked) -> bool {
-        let has_doubt = || self.lineage.doubts(&self.connection, marked);
+        let has_doubt = || self.history.doubts(&self.connection, marked);
         match (&marked.stored, self.context.environment.settings.init) {
             (Some(stored), _) => {
                 !stored.is_of(&marked.run)

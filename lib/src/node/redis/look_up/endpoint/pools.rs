@@ -18,9 +18,8 @@ use tokio::runtime::Handle;
 use super::Endpoint;
 use crate::names::NodeId;
 use crate::node::redis::codec::errors;
-use crate::node::redis::connect::feed::Feed;
-use crate::node::redis::connect::link::Link;
-use crate::node::redis::connect::listener::Listener;
+use crate::node::redis::connect::Link;
+use crate::node::redis::connect::pub_sub::{Listener, PubSubConnection};
 use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 use crate::runtime::callbacks::on_blocking_thread;
@@ -75,7 +74,7 @@ where
         let pooled = Arc::clone(self);
         let open = move || {
             let pooled = Arc::clone(&pooled);
-            async move { pooled.for_reading().await.ok().map(feed) }.boxed()
+            async move { pooled.for_reading().await.ok().map(pub_sub) }.boxed()
         };
         let listener = Listener::second_connection(Box::new(open), false);
         Link { redis, listener, renewal: None, naming: None, place: Place::default() }
@@ -158,14 +157,14 @@ fn fault(error: PoolError<RedisError>) -> Fault {
 ///
 /// With RESP2, the redis crate takes a message for the reply to the oldest open request, and drops it if there is none.
 /// So requests stay open: empty ones, which a server does not answer.
-fn feed(mut redis: MultiplexedConnection) -> Feed {
+fn pub_sub(mut redis: MultiplexedConnection) -> PubSubConnection {
     redis.set_response_timeout(Duration::MAX);
     let request = move |command: Cmd| {
         let (mut redis, mut write) = (redis.clone(), Pipeline::new());
         write.add_command(command);
         async move { redis.send_packed_commands(&write, 0, 1).await.ok()?.pop() }
     };
-    let feed = Feed::new(|mut commands| {
+    let pub_sub = PubSubConnection::new(|mut commands| {
         let mut open = FuturesOrdered::new();
         let values = stream::poll_fn(move |context| {
             while let Poll::Ready(Some(command)) = commands.poll_recv(context) {
@@ -180,6 +179,6 @@ fn feed(mut redis: MultiplexedConnection) -> Feed {
     });
     let mut hello = redis::cmd("HELLO");
     hello.arg(2);
-    feed.send(hello);
-    feed
+    pub_sub.send(hello);
+    pub_sub
 }

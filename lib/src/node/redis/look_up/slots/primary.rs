@@ -9,9 +9,8 @@ use super::recent::Recent;
 use crate::clock::Clock;
 use crate::node::redis::access::Address;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::connect::connector::Connector;
 use crate::node::redis::connect::dialer::Dialer;
-use crate::node::redis::connect::link::{Connect, Link};
+use crate::node::redis::connect::{Connect, Connector, Link};
 use crate::node::redis::look_up::LookUp;
 use crate::protocol::vote::Fault;
 

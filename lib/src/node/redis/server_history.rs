@@ -1,4 +1,7 @@
-//! Gives a node's [`Succession`] what its connections see, and what its URL states.
+//! Remembers the servers that a node's address has led to, so that the client can tell a restart from a failover.
+//!
+//! [`Succession`] makes the decisions. This file gives it what the connections see and what the URL states, and keeps a
+//! connection to the previous server while that may give evidence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +11,8 @@ use redis::Pipeline;
 
 use super::access::Addressing;
 use super::connect::connection::Connection;
-use super::connect::connector::connect_timeout;
 use super::connect::info::{Info, text};
-use super::connect::link::ConnectAt;
+use super::connect::{ConnectAt, connect_timeout};
 use super::look_up::sentinel::Sentinels;
 use super::marker;
 use crate::clock::Moment;
@@ -25,7 +27,7 @@ use crate::protocol::members::succession::{Fence, Succession, WayToServer};
 use crate::protocol::vote::Fault;
 
 /// The servers that one node has had.
-pub(crate) struct Lineage {
+pub(crate) struct ServerHistory {
     pub(crate) statements: Statements,
     addressing: Addressing,
     sentinels: Option<Arc<Sentinels>>,
@@ -34,7 +36,7 @@ pub(crate) struct Lineage {
     old_server: Option<OldServerAccess>,
 }
 
-/// The ways to a server that the node's address has left.
+/// The means to reach a server that the node's address no longer leads to.
 struct OldServerAccess {
     /// The last connection to the predecessor.
     connection: Mutex<Option<Connection>>,
@@ -42,7 +44,7 @@ struct OldServerAccess {
     timeout: Duration,
 }
 
-impl Lineage {
+impl ServerHistory {
     pub(super) fn new(
         statements: Statements,
         addressing: Addressing,
@@ -52,7 +54,7 @@ impl Lineage {
     }
 
     /// Lets the client gather evidence, if the node `is_alone` and has no fence.
-    pub(super) fn asking_old_servers(
+    pub(super) fn with_old_server_access(
         self,
         is_alone: bool,
         connect_at: Option<ConnectAt>,
@@ -64,8 +66,8 @@ impl Lineage {
         Self { old_server: (is_alone && is_unfenced).then_some(access), ..self }
     }
 
-    /// Lets a new connection pass on what its server says about replication.
-    pub(super) fn watching(&self, mut connection: Connection) -> Connection {
+    /// Makes a new connection report what its server says about replication.
+    pub(super) fn watch_replication(&self, mut connection: Connection) -> Connection {
         connection.watcher = self.old_server.as_ref().map(|_| Arc::clone(&self.succession));
         connection
     }
@@ -76,7 +78,7 @@ impl Lineage {
     }
 
     /// Keeps a connection whose session has ended, if it leads to the predecessor.
-    pub(super) fn keep(&self, connection: &Connection) {
+    pub(super) fn keep_old_connection(&self, connection: &Connection) {
         let visit = self.visit_to_ask(connection.clock.now());
         if let Some(access) = &self.old_server
             && visit.is_some_and(|it| it.run_id == connection.run_id)
@@ -86,16 +88,16 @@ impl Lineage {
     }
 
     /// Closes the connection to an old server once the client has no question for it.
-    pub(super) fn close_needless(&self, present: &Connection) {
+    pub(super) fn close_unneeded_connection(&self, present: &Connection) {
         let visit = self.visit_to_ask(present.clock.now()).filter(|it| it.run_id != present.run_id);
         if let Some(access) = &self.old_server {
             access.connection.lock().take_if(|old| visit.is_none_or(|it| it.run_id != old.run_id));
         }
     }
 
-    /// A connection to the predecessor. A new one is opened only while a stale address could still lead to its place, since
-    /// that may soon be someone else's.
-    pub(super) async fn old_server(&self, present: &Connection) -> Option<Connection> {
+    /// Returns a connection to the predecessor. It opens a new one only within the stale time, since the predecessor's IP
+    /// address may soon belong to another server.
+    pub(super) async fn connect_to_old_server(&self, present: &Connection) -> Option<Connection> {
         let (access, now) = (self.old_server.as_ref()?, present.clock.now());
         let open = access.connection.lock().clone();
         if let Some(open) = open.filter(|it| !it.has_failed()) {
@@ -130,6 +132,7 @@ impl Lineage {
         }
     }
 
+    /// Describes how the client reaches the server of this connection.
     fn way(&self, connection: &Connection) -> WayToServer {
         // The statement of a fence has no effect in a Redis Cluster.
         let is_stated = self.statements.is_fenced && !connection.is_slot;
@@ -145,8 +148,8 @@ impl Lineage {
     }
 
     /// Notes the server of a new connection, whose look-up began at `found_at`. If it looks like a restart in place, and
-    /// the `earlier` connection still works, the server of that one has this `time` to show that it runs on.
-    pub(super) async fn arrive(
+    /// the `earlier` connection still works, the server of that one gets this `time` to show that it still runs.
+    pub(super) async fn note_connection(
         &self,
         connection: &Connection,
         found_at: Moment,
@@ -162,7 +165,7 @@ impl Lineage {
         };
         let is_restart = self.succession().is_restart(&arrival);
         if let Some(mut earlier) = earlier.filter(|_| is_restart) {
-            // A relay may keep the connection, and pass the question to the new server.
+            // A relay may keep the connection, and forward the question to the new server.
             let mut question = Pipeline::new();
             let answer =
                 tokio::time::timeout(time, earlier.send(question.cmd("INFO").arg("server")));
@@ -174,12 +177,12 @@ impl Lineage {
     }
 
     /// Notes the server that has given this answer.
-    pub(super) fn see(&self, connection: &Connection, marked: &Marked) {
+    pub(super) fn note_marker(&self, connection: &Connection, marked: &Marked) {
         let way = self.way(connection);
         self.succession().see(marked, &way);
     }
 
-    /// Whether this client would make the server of this answer outwait an old one.
+    /// Whether this client would make the server of this answer wait until an old server has stopped.
     pub(super) fn doubts(&self, connection: &Connection, marked: &Marked) -> bool {
         let way = self.way(connection);
         self.succession().doubts(marked, &way)
@@ -191,34 +194,42 @@ impl Lineage {
         refusal.filter(|_| !environment.settings.init.is_some_and(Init::has_pause))
     }
 
-    /// Adds to a change that the node also outwaits an old server that may still run.
-    pub(super) fn outwaiting(&self, change: Change, connection: &Connection) -> Change {
+    /// Extends the wait of a change, if an old server may still grant locks.
+    pub(super) fn with_wait_for_old_server(
+        &self,
+        change: Change,
+        connection: &Connection,
+    ) -> Change {
         let way = self.way(connection);
         change.outwaiting(self.succession().old_server(&way))
     }
 
     /// The change for the server of this answer, if it votes too early for the leases of the last one.
-    pub(super) fn objection(&self, connection: &Connection, marked: &Marked) -> Option<Change> {
+    pub(super) fn change_for_early_vote(
+        &self,
+        connection: &Connection,
+        marked: &Marked,
+    ) -> Option<Change> {
         let (way, now) = (self.way(connection), connection.clock.now());
         let change = self.succession().object(marked, &way, now)?;
-        Some(self.outwaiting(change, connection))
+        Some(self.with_wait_for_old_server(change, connection))
     }
 
     /// The change for the server of this answer, which was replaced and is back.
-    pub(super) fn returned(
+    pub(super) fn change_for_return(
         &self,
         generation: u64,
         connection: &Connection,
         marked: &Marked,
     ) -> Change {
-        self.see(connection, marked);
+        self.note_marker(connection, marked);
         let way = self.way(connection);
         self.succession().see_return(marked, &way);
-        self.outwaiting(Change::Returned { generation }, connection)
+        self.with_wait_for_old_server(Change::Returned { generation }, connection)
     }
 
     /// Completes a change of the maintenance or of an operator, if it records a loss of data.
-    pub(super) async fn complete(
+    pub(super) async fn complete_change(
         &self,
         change: Change,
         connection: &mut Connection,
@@ -226,12 +237,12 @@ impl Lineage {
         Ok(match change {
             Change::Returned { generation } => {
                 let marked = marker::find(connection, true).await?.marked;
-                self.returned(generation, connection, &marked)
+                self.change_for_return(generation, connection, &marked)
             }
             Change::Guard(..) => {
                 let marked = marker::find(connection, true).await?.marked;
-                self.see(connection, &marked);
-                self.outwaiting(change, connection)
+                self.note_marker(connection, &marked);
+                self.with_wait_for_old_server(change, connection)
             }
             change => change,
         })
