@@ -23,14 +23,25 @@ async function serve(greeting, lock) {
     const moved = lock.setTimeLimit(Number(value.split(" ")[1]));
     await serve(await moved.then(() => `moved ${Math.floor(lock.remainingMs)}`, describe), lock);
   } else if (value === "hang") {
-    await (lock.signal.aborted || once(lock.signal, "abort"));
-    await serve(`told ${lock.signal.reason.reason ?? "other"}`, lock);
+    await serve(await awaitLoss(lock), lock);
   } else if (value !== "release") {
     const [key, kind, ...times] = value.split(" ");
     const [wait, lease, minHold, timeLimit] = times.map(Number);
     const options = { key, ...kinds[kind], wait: wait < 0 ? Infinity : wait, lease: lease || undefined, minHold, timeLimit };
     await serve(await everlock.withLock(options, (held) => serve("held", held)).then(() => "done", describe), lock);
   }
+}
+
+async function awaitLoss(lock) {
+  // Each read of `lock.signal` may abort it, and a listener that is added afterwards never runs.
+  const { signal } = lock;
+  try {
+    // This ends before the situation gives up. The rest of the validity shows whether the lock or only its report is late.
+    await (signal.aborted || once(signal, "abort", { signal: AbortSignal.timeout(80_000) }));
+  } catch {
+    return `untold with ${lock.remainingMs} ms of validity left`;
+  }
+  return `told ${signal.reason.reason ?? "other"}`;
 }
 
 async function turnsUntil(end) {
