@@ -39,7 +39,11 @@ impl Control for Holding {
     }
 
     fn expiry(&self) -> Option<Loss> {
-        let term = self.term().filter(|term| !term.grant.is_valid())?;
+        // Another thread may have signalled the loss since the caller has looked at the signal.
+        let Some(term) = self.term() else { return self.signal.loss() };
+        if term.grant.is_valid() {
+            return None;
+        }
         let ended = term.renewals.end(&term.grant, self.renewer.group.now());
         let loss = ended.err().map_or(Loss::EXPIRED, |reason| Loss { reason, is_revoked: false });
         // A release and a conversion end the validity, too, but only after the term.
@@ -86,5 +90,24 @@ impl Holding {
                 },
             };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Redlock;
+    use crate::protocol::validity::LossReason;
+
+    /// `Held::loss` first finds no signal, and then asks for an expiry. The loss may be signalled between the two.
+    #[tokio::test(start_paused = true)]
+    async fn an_expiry_is_also_found_after_its_signal() {
+        let redlock = Redlock::builder().memory_nodes(1).connect().await.unwrap();
+        let guard = redlock.mutex("a").time_limit(Duration::from_secs(1)).lock().await.unwrap();
+        let held = guard.held();
+        let hold = held.hold.upgrade().unwrap();
+        assert!(hold.expiry().is_none());
+        held.lost().await;
+        assert_eq!(hold.expiry().map(|loss| loss.reason), Some(LossReason::HeldTooLong));
     }
 }
