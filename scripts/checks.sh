@@ -26,11 +26,12 @@ check_lints() {
 # The library has no warnings without features, or with any single one, and its documentation has no broken link.
 check_features() {
     local feature
-    for feature in "" cluster internal kubernetes metrics sentinel test-util tracing; do
-        cargo clippy --quiet -p everlock --features "$feature" -- -D warnings || return
+    for feature in "" cluster internal kubernetes metrics sentinel test-util tls tls-no-provider tracing; do
+        cargo clippy --quiet -p everlock --no-default-features --features "$feature" -- -D warnings || return
     done
-    for feature in "" cluster,kubernetes,metrics,sentinel,tracing; do
-        RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps -p everlock --features "$feature" || return
+    for feature in "" cluster,kubernetes,metrics,sentinel,tls,tracing; do
+        RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps -p everlock --no-default-features --features "$feature" ||
+            return
     done
 }
 

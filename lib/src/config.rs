@@ -17,8 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use derive_setters::Setters;
-
 pub use self::credentials::Credentials;
 pub(crate) use self::credentials::Provider;
 pub use self::kinds::KindOptions;
@@ -27,9 +25,6 @@ pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub(crate) use self::namespace::{Namespace, identity};
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
-pub(crate) use self::tls::files as tls_files;
-pub(crate) use self::tls::provider::crypto_provider;
-pub(crate) use self::tls::system::SystemAuthorities;
 use crate::names::OwnerId;
 pub use crate::protocol::hold::default_lease::DEFAULT_LEASE;
 use crate::protocol::members::init::{Init, PrefixMistake};
@@ -72,97 +67,24 @@ pub const DEFAULT_PATIENCE: Duration = Duration::from_secs(1);
 ///
 /// The bounds are checked by the operation that is given the options. Its error names the option and
 /// the bounds.
-#[derive(Clone, Debug, Setters)]
-#[setters(strip_option)]
+#[derive(Clone, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct AcquireOptions {
-    /// How long the lock is held unless it is extended or released: 10 ms to the cluster's
-    /// maximum lease. A guard has [the default of the handles](crate::sync::Mutex::lease). For a lock that nothing renews,
-    /// it is 10 s, or the maximum if that is shorter.
     pub(crate) lease: Option<Duration>,
-    /// How long to wait for the lock. The last attempt is made at the end of this time. With zero,
-    /// there is one attempt.
-    ///
-    /// If [`retries`](Self::retries) are given too, the request ends at the earlier of both limits.
-    /// Otherwise the number of retries is unlimited.
     pub(crate) wait: Option<Duration>,
-    /// The number of retries after the first attempt, at most 100,000. By default
-    /// 10, unless [`wait`](Self::wait) is given.
     pub(crate) retries: Option<u32>,
-    /// The time between attempts: 1 ms to one hour, by default 200 ms.
     pub(crate) delay: Duration,
-    /// The longest random time that is added to each delay: up to one hour, by default 100 ms.
     pub(crate) jitter: Duration,
-    /// An attempt only succeeds if more than this validity is left at its end. Otherwise it is undone and
-    /// retried, and the last one fails with [`Error::Unavailable`](crate::Error::Unavailable). It must be
-    /// less than the lease, and can't be combined with permits, `shared` or `exclusive`. By default zero.
     pub(crate) min_validity: Duration,
-    /// The owner id; by default a new UUID of version 7. If this owner holds the lock already, the
-    /// acquire succeeds with a new, higher token.
-    ///
-    /// Two holders must not share an owner id: both get the lock, and each can release it. Only within one client does
-    /// a later guard [take over](crate::Redlock::lock) from an earlier one.
     pub(crate) owner: Option<OwnerId>,
-    /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires, with the default lease within
-    /// 10 s. By default there is no limit. Locks without a guard ignore this.
     pub(crate) max_hold: Option<Duration>,
-    /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to 31 days. The lock is
-    /// free when this time is over and the guard is released or dropped. If the process dies, it is free when this
-    /// time and the lease are over. By default zero. A request without a guard fails if it has one.
-    ///
-    /// Use it for a job that several machines start at about the same time, and that must run once.
-    ///
-    /// With permits, `shared` or `exclusive`, the limit is the cluster's maximum lease.
-    /// After an earlier release, the lock then stays until its lease ends, if that is later.
     pub(crate) min_hold: Duration,
-    /// Whether to wait in strict order: first in, first out, across all processes.
-    ///
-    /// Each waiter has a ticket on the nodes, which it renews once a second. If a waiter dies, those
-    /// behind it wait for three to four seconds more. At most
-    /// 1,000 wait for one lock. Acquires without this option may
-    /// take the lock first.
     pub(crate) fifo: bool,
-    /// Lets up to this many owners hold the lock at the same time, 1 to 10,000, like a semaphore.
-    ///
-    /// There are never more holders than any of them has asked for. So the number can change while the lock is in
-    /// use: a request with a higher one gets no more than the lowest number of the present holders.
-    ///
-    /// A request without this option waits until no permit is held, and no new ones are given out meanwhile.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # use everlock::AcquireOptions;
-    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
-    /// // All workers together make at most three requests to this partner at the same time.
-    /// let permit = redlock.lock("partner-api", AcquireOptions::new().permits(3)).await?;
-    /// assert!((1..=3).contains(&permit.permit().expect("the lock has permits")));
-    /// permit.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     pub(crate) permits: Option<u32>,
-    /// How many of the [`permits`](Self::permits) the request takes, all or none. By default one.
     pub(crate) take: u32,
-    /// Acquires the lock as a writer: waits until no owner holds it with [`shared`](Self::shared) or
-    /// [`permits`](Self::permits). New requests of others wait until the lock is released. A plain lock does the same, but
-    /// ignores permits that `everlock cluster upgrade` has not converted.
-    ///
-    /// ```
-    /// # async fn example(redlock: everlock::Redlock) -> Result<(), everlock::Error> {
-    /// # use everlock::AcquireOptions;
-    /// let reader = redlock.lock("page:7", AcquireOptions::new().shared()).await?;
-    /// drop(reader);
-    /// let writer = redlock.lock("page:7", AcquireOptions::new().exclusive()).await?;
-    /// # drop(writer); Ok(()) }
-    /// ```
-    #[setters(bool)]
     pub(crate) exclusive: bool,
-    #[setters(skip)]
     pub(crate) upgradable: bool,
-    #[setters(skip)]
     pub(crate) upgrade: bool,
-    #[setters(skip)]
     pub(crate) downgrade: bool,
 }
 
@@ -193,6 +115,152 @@ impl AcquireOptions {
     /// The defaults: see the constants of this module.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// How long the lock is held unless it is extended or released: 10 ms to the cluster's
+    /// maximum lease. A guard has [the default of the handles](crate::sync::Mutex::lease). For a lock that nothing renews,
+    /// it is 10 s, or the maximum if that is shorter.
+    #[must_use]
+    pub fn lease(mut self, value: Duration) -> Self {
+        self.lease = Some(value);
+        self
+    }
+
+    /// How long to wait for the lock. The last attempt is made at the end of this time. With zero,
+    /// there is one attempt.
+    ///
+    /// If [`retries`](Self::retries) are given too, the request ends at the earlier of both limits.
+    /// Otherwise the number of retries is unlimited.
+    #[must_use]
+    pub fn wait(mut self, value: Duration) -> Self {
+        self.wait = Some(value);
+        self
+    }
+
+    /// The number of retries after the first attempt, at most 100,000. By default
+    /// 10, unless [`wait`](Self::wait) is given.
+    #[must_use]
+    pub fn retries(mut self, value: u32) -> Self {
+        self.retries = Some(value);
+        self
+    }
+
+    /// The time between attempts: 1 ms to one hour, by default 200 ms.
+    #[must_use]
+    pub fn delay(mut self, value: Duration) -> Self {
+        self.delay = value;
+        self
+    }
+
+    /// The longest random time that is added to each delay: up to one hour, by default 100 ms.
+    #[must_use]
+    pub fn jitter(mut self, value: Duration) -> Self {
+        self.jitter = value;
+        self
+    }
+
+    /// An attempt only succeeds if more than this validity is left at its end. Otherwise it is undone and
+    /// retried, and the last one fails with [`Error::Unavailable`](crate::Error::Unavailable). It must be
+    /// less than the lease, and can't be combined with permits, `shared` or `exclusive`. By default zero.
+    #[must_use]
+    pub fn min_validity(mut self, value: Duration) -> Self {
+        self.min_validity = value;
+        self
+    }
+
+    /// The owner id; by default a new UUID of version 7. If this owner holds the lock already, the
+    /// acquire succeeds with a new, higher token.
+    ///
+    /// Two holders must not share an owner id: both get the lock, and each can release it. Only within one client does
+    /// a later guard [take over](crate::Redlock::lock) from an earlier one.
+    #[must_use]
+    pub fn owner(mut self, value: OwnerId) -> Self {
+        self.owner = Some(value);
+        self
+    }
+
+    /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires, with the default lease within
+    /// 10 s. By default there is no limit. Locks without a guard ignore this.
+    #[must_use]
+    pub fn max_hold(mut self, value: Duration) -> Self {
+        self.max_hold = Some(value);
+        self
+    }
+
+    /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to 31 days. The lock is
+    /// free when this time is over and the guard is released or dropped. If the process dies, it is free when this
+    /// time and the lease are over. By default zero. A request without a guard fails if it has one.
+    ///
+    /// Use it for a job that several machines start at about the same time, and that must run once.
+    ///
+    /// With permits, `shared` or `exclusive`, the limit is the cluster's maximum lease.
+    /// After an earlier release, the lock then stays until its lease ends, if that is later.
+    #[must_use]
+    pub fn min_hold(mut self, value: Duration) -> Self {
+        self.min_hold = value;
+        self
+    }
+
+    /// Whether to wait in strict order: first in, first out, across all processes.
+    ///
+    /// Each waiter has a ticket on the nodes, which it renews once a second. If a waiter dies, those
+    /// behind it wait for three to four seconds more. At most
+    /// 1,000 wait for one lock. Acquires without this option may
+    /// take the lock first.
+    #[must_use]
+    pub fn fifo(mut self, value: bool) -> Self {
+        self.fifo = value;
+        self
+    }
+
+    /// Lets up to this many owners hold the lock at the same time, 1 to 10,000, like a semaphore.
+    ///
+    /// There are never more holders than any of them has asked for. So the number can change while the lock is in
+    /// use: a request with a higher one gets no more than the lowest number of the present holders.
+    ///
+    /// A request without this option waits until no permit is held, and no new ones are given out meanwhile.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use everlock::AcquireOptions;
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// // All workers together make at most three requests to this partner at the same time.
+    /// let permit = redlock.lock("partner-api", AcquireOptions::new().permits(3)).await?;
+    /// assert!((1..=3).contains(&permit.permit().expect("the lock has permits")));
+    /// permit.release().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn permits(mut self, value: u32) -> Self {
+        self.permits = Some(value);
+        self
+    }
+
+    /// How many of the [`permits`](Self::permits) the request takes, all or none. By default one.
+    #[must_use]
+    pub fn take(mut self, value: u32) -> Self {
+        self.take = value;
+        self
+    }
+
+    /// Acquires the lock as a writer: waits until no owner holds it with [`shared`](Self::shared) or
+    /// [`permits`](Self::permits). New requests of others wait until the lock is released. A plain lock does the same, but
+    /// ignores permits that `everlock cluster upgrade` has not converted.
+    ///
+    /// ```
+    /// # async fn example(redlock: everlock::Redlock) -> Result<(), everlock::Error> {
+    /// # use everlock::AcquireOptions;
+    /// let reader = redlock.lock("page:7", AcquireOptions::new().shared()).await?;
+    /// drop(reader);
+    /// let writer = redlock.lock("page:7", AcquireOptions::new().exclusive()).await?;
+    /// # drop(writer); Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn exclusive(mut self) -> Self {
+        self.exclusive = true;
+        self
     }
 }
 

@@ -19,11 +19,11 @@ use crate::runtime::misuse::advice_for_loss;
 /// Why an operation failed.
 ///
 /// Its `Debug` output is the message, with the responses of the nodes.
-#[derive(Clone, thiserror::Error)]
+#[derive(Clone, derive_more::Display)]
 #[non_exhaustive]
 pub enum Error {
     /// Others held the lock during all attempts. Nothing is held. [`holder`](Self::holder) says who has it.
-    #[error("the lock is held by {}{}", holder_in(report), try_again(*.retry_after))]
+    #[display("the lock is held by {}{}", holder_in(report), try_again(*retry_after))]
     Contended {
         /// Attempts made.
         attempts: u32,
@@ -33,7 +33,7 @@ pub enum Error {
         report: Report,
     },
     /// The lock's queue is full.
-    #[error("the queue for the lock is full: {length} wait already")]
+    #[display("the queue for the lock is full: {length} wait already")]
     QueueFull {
         /// Attempts made.
         attempts: u32,
@@ -44,7 +44,7 @@ pub enum Error {
     },
     /// The lock's key holds another Redis type on so many nodes that no quorum is left. Nothing was changed,
     /// and a retry would fail as well.
-    #[error("the lock's key holds something that is no lock: another Redis type")]
+    #[display("the lock's key holds something that is no lock: another Redis type")]
     NotALock {
         /// Attempts made; zero unless this is the answer to an acquire.
         attempts: u32,
@@ -55,7 +55,7 @@ pub enum Error {
     /// nodes may have granted are released in the background.
     ///
     /// The nodes may be healthy if the client [is overloaded](Self::is_overloaded).
-    #[error("{}", unavailable(report))]
+    #[display("{}", unavailable(report))]
     Unavailable {
         /// Attempts made; zero unless this is the answer to an acquire.
         attempts: u32,
@@ -63,13 +63,13 @@ pub enum Error {
         report: Report,
     },
     /// The lock does not exist: it never did, has expired, or was released.
-    #[error("the lock is not held: it never was, has expired, or was released")]
+    #[display("the lock is not held: it never was, has expired, or was released")]
     NotHeld {
         /// The response of each node.
         report: Report,
     },
     /// The lock is held under another owner id.
-    #[error("the lock is held by another owner{}", try_again(*.retry_after))]
+    #[display("the lock is held by another owner{}", try_again(*retry_after))]
     HeldByAnother {
         /// When that holder's lease ends unless it is renewed, if that is known.
         retry_after: Option<Duration>,
@@ -78,25 +78,33 @@ pub enum Error {
     },
     /// The lock was [revoked](crate::Redlock::revoke), so its holder can't extend it or acquire it again. It is valid as
     /// before: end the work within that time, and then release it.
-    #[error("the lock was revoked: end the work, and then release it")]
+    #[display("the lock was revoked: end the work, and then release it")]
     #[non_exhaustive]
     Revoked {
         /// The response of each node.
         report: Report,
     },
     /// The lock was held, and its validity has ended.
-    #[error("the lock was lost: its validity ended{}", cause_of_loss())]
+    #[display("the lock was lost: its validity ended{}", cause_of_loss())]
     Lost,
     /// The owner has the lock with a later step than the request has named. Only requests to the proxy name
     /// steps.
-    #[error("the lock was extended or acquired again after this step")]
+    #[display("the lock was extended or acquired again after this step")]
     StepOutdated {
         /// The present step.
         step: Step,
     },
     /// An option is out of its bounds, or the nodes don't support it.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
+    #[display("{_0}")]
+    Config(ConfigError),
+}
+
+impl std::error::Error for Error {}
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Self {
+        Self::Config(error)
+    }
 }
 
 fn unavailable(report: &Report) -> String {
@@ -249,14 +257,14 @@ impl From<std::convert::Infallible> for Error {
 /// Why options or nodes can't be used. Names the option and its bounds.
 ///
 /// Its `Debug` output is the message.
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, derive_more::Display)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// A name is empty, too long or reserved.
-    #[error(transparent)]
-    Name(#[from] InvalidName),
+    #[display("{_0}")]
+    Name(InvalidName),
     /// A value lies outside its bounds.
-    #[error("{field} is {value}: it takes {bounds}")]
+    #[display("{field} is {value}: it takes {bounds}")]
     OutOfBounds {
         /// The name of the option.
         field: &'static str,
@@ -266,7 +274,7 @@ pub enum ConfigError {
         bounds: String,
     },
     /// [`extend_by`](crate::Redlock::extend_by) can't add its whole time. The lock is valid as before.
-    #[error(
+    #[display(
         "{} ms can't be added to the {} ms that the lock has left, since the maximum lease is {} ms. The lock is still \
          held as before: extend it with `lease` instead, which counts from now",
         by.as_millis(), remaining.as_millis(), max_lease.as_millis()
@@ -281,22 +289,22 @@ pub enum ConfigError {
         max_lease: Duration,
     },
     /// A [list](crate::Redlock::list) can't continue at this cursor.
-    #[error("the cursor {problem}: list again without a cursor")]
+    #[display("the cursor {problem}: list again without a cursor")]
     #[non_exhaustive]
     BadCursor {
         /// The reason.
         problem: &'static str,
     },
     /// A lock can't be [revoked](crate::Redlock::revoke), since another Redlock client holds it.
-    #[error(
+    #[display(
         "another Redlock client holds the lock, and would ignore a revocation: stop that client"
     )]
     ForeignLock,
     /// No nodes were given.
-    #[error("no nodes: give the URL of at least one Redis server")]
+    #[display("no nodes: give the URL of at least one Redis server")]
     NoNodes,
     /// A node's URL can't be read.
-    #[error("node {index}: {problem}")]
+    #[display("node {index}: {problem}")]
     BadUrl {
         /// The number of the node, counted from 1.
         index: usize,
@@ -304,19 +312,19 @@ pub enum ConfigError {
         problem: String,
     },
     /// The certificates for nodes behind TLS can't be used.
-    #[error("TLS to the nodes: {problem}{}", messages::pem_remedy(problem))]
+    #[display("TLS to the nodes: {problem}{}", messages::pem_remedy(problem))]
     BadTls {
         /// The problem.
         problem: &'static str,
     },
     /// The file with the nodes' password can't be used.
-    #[error("the nodes' password file {problem}")]
+    #[display("the nodes' password file {problem}")]
     BadPasswordFile {
         /// The problem; without the file's content.
         problem: String,
     },
     /// Servers that can't be nodes of this cluster, and are needed.
-    #[error("{}", messages::of_unfit(need, nodes))]
+    #[display("{}", messages::of_unfit(need, nodes))]
     UnfitNodes {
         /// The purpose that they are needed for.
         need: &'static str,
@@ -325,7 +333,7 @@ pub enum ConfigError {
     },
     /// The nodes are new: they have not been initialised. Programs can do that with
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
-    #[error(
+    #[display(
         "Redis is not initialised: it is new, or has lost its data. For one new server, add `?init=30s` to the URL (with & \
          after another parameter, and before any #), or 60s with Sentinel. If it has lost its data, give init its earlier \
          maximum lease, which is 5m unless you have chosen another. For several servers, run `everlock cluster init` with \
@@ -334,37 +342,45 @@ pub enum ConfigError {
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.
-    #[error("the nodes can't be initialised: {problem}")]
+    #[display("the nodes can't be initialised: {problem}")]
     CannotInitialise {
         /// The reason.
         problem: String,
     },
     /// A method of the [blocking API](crate::blocking) was called where it must not block.
-    #[error("a blocking method can't run: {problem}")]
+    #[display("a blocking method can't run: {problem}")]
     #[non_exhaustive]
     CannotBlock {
         /// The reason, and the remedy.
         problem: &'static str,
     },
     /// No server of a Redis Cluster answers, so its nodes are not known. A later attempt may succeed.
-    #[error("the Redis Cluster does not answer: {problem}")]
+    #[display("the Redis Cluster does not answer: {problem}")]
     #[non_exhaustive]
     Unreachable {
         /// The last failure.
         problem: String,
     },
     /// The nodes are prepared for a [move](crate::cluster::Move). A later attempt succeeds once that is finished.
-    #[error(
+    #[display(
         "the nodes are prepared for a move, and can be used once `everlock cluster move` is finished"
     )]
     AwaitsMove,
     /// The client's settings, its variables or its nodes leave open which locks it should have.
-    #[error("{problem}")]
+    #[display("{problem}")]
     #[non_exhaustive]
     Ambiguous {
         /// The cause, and both ways out.
         problem: String,
     },
+}
+
+impl std::error::Error for ConfigError {}
+
+impl From<InvalidName> for ConfigError {
+    fn from(error: InvalidName) -> Self {
+        Self::Name(error)
+    }
 }
 
 impl fmt::Debug for ConfigError {

@@ -24,11 +24,11 @@ const NOTE_MARK: char = '#';
 const COMPANION_MARK: char = '~';
 
 /// The reason why a name is invalid. Its `Debug` output is the message.
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, derive_more::Display)]
 #[non_exhaustive]
 pub enum InvalidName {
     /// The name is empty.
-    #[error("{field} is empty: it takes 1 to {max} bytes")]
+    #[display("{field} is empty: it takes 1 to {max} bytes")]
     Empty {
         /// The name of the field.
         field: &'static str,
@@ -36,7 +36,7 @@ pub enum InvalidName {
         max: usize,
     },
     /// The name is too long.
-    #[error("{field} has {len} bytes: it takes 1 to {max}")]
+    #[display("{field} has {len} bytes: it takes 1 to {max}")]
     TooLong {
         /// The name of the field.
         field: &'static str,
@@ -46,9 +46,11 @@ pub enum InvalidName {
         max: usize,
     },
     /// A key with `~` in its first segment could collide with everlock's own keys.
-    #[error("resource has '~' before its first ':': everlock uses these keys itself")]
+    #[display("resource has '~' before its first ':': everlock uses these keys itself")]
     Reserved,
 }
+
+impl std::error::Error for InvalidName {}
 
 impl fmt::Debug for InvalidName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use derive_setters::Setters;
-
 use crate::error::ConfigError;
 use crate::protocol::members::init::Init;
 use crate::protocol::members::layout::Shape;
@@ -11,14 +9,10 @@ use crate::protocol::members::marker::{DEFAULT_MAX_LEASE, MIN_MAX_LEASE};
 use crate::protocol::members::settings::LONGEST_MAX_LEASE;
 
 /// The limits of a cluster. Those that are not set keep their values, or get their defaults in a new cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Setters)]
-#[setters(strip_option)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Limits {
-    /// The longest lease that clients may ask for: up to seven days, by default five minutes.
     pub(super) max_lease: Option<Duration>,
-    /// How long a node waits after a loss of data if it can't be rebuilt from the others. By default it is the
-    /// maximum lease. A shorter one protects only leases up to its length from such a loss.
     pub(super) recovery_wait: Option<Duration>,
 }
 
@@ -26,6 +20,19 @@ impl Limits {
     /// No limit is set.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The longest lease that clients may ask for: up to seven days, by default five minutes.
+    pub fn max_lease(mut self, value: Duration) -> Self {
+        self.max_lease = Some(value);
+        self
+    }
+
+    /// How long a node waits after a loss of data if it can't be rebuilt from the others. By default it is the
+    /// maximum lease. A shorter one protects only leases up to its length from such a loss.
+    pub fn recovery_wait(mut self, value: Duration) -> Self {
+        self.recovery_wait = Some(value);
+        self
     }
 
     /// The maximum lease and the recovery wait after a change from the `present` ones. A wait that was the
@@ -44,27 +51,14 @@ impl Limits {
 }
 
 /// The options of [`Cluster::init_with`](super::Cluster::init_with). They only affect a new cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Setters)]
-#[setters(strip_option)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct InitOptions {
-    /// The limits of the cluster.
     pub(crate) limits: Limits,
-    /// The format of the nodes. A single server gets 5, or 4 while a client of 0.10.0 is connected. With both, its holders
-    /// keep their locks if it loses its data. All other clusters have 3.
     pub(super) format: Option<u32>,
-    /// States that no lock has ever been held on these servers, so that the cluster begins without the pause.
-    ///
-    /// **Servers that have lost their data look like new ones**, and would grant locks that are still held. So a program
-    /// that initialises them at each start must not set this, except in tests.
     pub(crate) new_servers: bool,
-    /// Whether an existing cluster may have another maximum lease, which it keeps. Otherwise that is an error.
     keep_limits: bool,
-    /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most
-    /// as many primaries as all groups have nodes. The default is 2 for three primaries; otherwise two thirds of the primaries, and at least 4.
     groups: Option<usize>,
-    /// The number of nodes in each group of a Redis Cluster: 1, 3 or 5. The default is 3, or 1 if there are fewer than
-    /// three primaries.
     group_size: Option<usize>,
 }
 
@@ -72,6 +66,48 @@ impl InitOptions {
     /// The defaults.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The limits of the cluster.
+    pub fn limits(mut self, value: Limits) -> Self {
+        self.limits = value;
+        self
+    }
+
+    /// The format of the nodes. A single server gets 5, or 4 while a client of 0.10.0 is connected. With both, its holders
+    /// keep their locks if it loses its data. All other clusters have 3.
+    pub fn format(mut self, value: u32) -> Self {
+        self.format = Some(value);
+        self
+    }
+
+    /// States that no lock has ever been held on these servers, so that the cluster begins without the pause.
+    ///
+    /// **Servers that have lost their data look like new ones**, and would grant locks that are still held. So a program
+    /// that initialises them at each start must not set this, except in tests.
+    pub fn new_servers(mut self, value: bool) -> Self {
+        self.new_servers = value;
+        self
+    }
+
+    /// Whether an existing cluster may have another maximum lease, which it keeps. Otherwise that is an error.
+    pub fn keep_limits(mut self, value: bool) -> Self {
+        self.keep_limits = value;
+        self
+    }
+
+    /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most
+    /// as many primaries as all groups have nodes. The default is 2 for three primaries; otherwise two thirds of the primaries, and at least 4.
+    pub fn groups(mut self, value: usize) -> Self {
+        self.groups = Some(value);
+        self
+    }
+
+    /// The number of nodes in each group of a Redis Cluster: 1, 3 or 5. The default is 3, or 1 if there are fewer than
+    /// three primaries.
+    pub fn group_size(mut self, value: usize) -> Self {
+        self.group_size = Some(value);
+        self
     }
 
     /// The defaults, with this maximum lease if there is one.

@@ -2,13 +2,19 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The limit of each file. It is enough for about 100,000 licences.
 const MAX_FILE_MIB: u64 = 16;
 
 /// The byte order mark. It is invisible, and is not white space.
 pub const MARK: char = '\u{feff}';
+
+/// A path that names this file also after a change of the working directory. Links are kept, since they may get another
+/// target.
+pub(crate) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
 
 /// The content of a file. A larger one than the limit is an error.
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
@@ -27,9 +33,13 @@ pub fn read_all(source: impl Read) -> io::Result<Vec<u8>> {
 
 /// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as Windows PowerShell saves it. The mark is removed.
 pub fn decode(bytes: &[u8]) -> Option<String> {
-    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let text = match bytes {
+        [0xFF, 0xFE, rest @ ..] => String::from_utf16le(rest).ok()?,
+        [0xFE, 0xFF, rest @ ..] => String::from_utf16be(rest).ok()?,
+        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => str::from_utf8(rest).ok()?.to_owned(),
+    };
     // UTF-16 without a mark, and UTF-32, would be read as text with NUL between its characters.
-    (!is_malformed && !text.contains('\0')).then(|| text.into_owned())
+    (!text.contains('\0')).then_some(text)
 }
 
 /// The content of a PEM file as UTF-8, without marks and indentation, and with each section on its own lines.
@@ -69,6 +79,18 @@ mod tests {
     fn a_source_may_have_the_limit_and_no_more() {
         assert_eq!(read_all(io::repeat(0).take(16 << 20)).unwrap().len(), 16 << 20);
         assert_eq!(read_all(io::repeat(0)).unwrap_err().to_string(), "it has more than 16 MiB");
+    }
+
+    #[test]
+    fn the_byte_order_mark_selects_the_encoding() {
+        for good in
+            [&b"\xC3\xA4"[..], b"\xEF\xBB\xBF\xC3\xA4", b"\xFF\xFE\xE4\0", b"\xFE\xFF\0\xE4"]
+        {
+            assert_eq!(decode(good).as_deref(), Some("ä"), "{good:?}");
+        }
+        for bad in [&b"\xE4"[..], b"a\0", b"\xFF\xFEa", b"\xFF\xFE\0\xD8", b"\xFF\xFE\0\0a\0\0\0"] {
+            assert_eq!(decode(bad), None, "{bad:?}");
+        }
     }
 
     #[test]

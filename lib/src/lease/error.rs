@@ -11,31 +11,39 @@ type BackendError = Arc<dyn std::error::Error + Send + Sync>;
 /// error.
 ///
 /// Its `Debug` output is the message.
-#[derive(Clone, thiserror::Error)]
+#[derive(Clone, derive_more::Display)]
 #[non_exhaustive]
 pub enum LeaseError {
     /// The backend did not respond. The request may have taken effect.
-    #[error("the lease's backend is unavailable: {cause}")]
+    #[display("the lease's backend is unavailable: {cause}")]
     Unavailable {
         /// The failure.
         cause: BackendError,
     },
     /// The backend refuses the request, for example because a permission is missing. Do not repeat
     /// it.
-    #[error("the lease's backend refuses the request: {cause}")]
+    #[display("the lease's backend refuses the request: {cause}")]
     Refused {
         /// The backend's response.
         cause: BackendError,
     },
     /// The lease was released while it was being acquired.
-    #[error("the lease was released while it was being acquired")]
+    #[display("the lease was released while it was being acquired")]
     Superseded,
     /// The backend has no tokens: [`supports_tokens`](super::Lease::supports_tokens) is false.
-    #[error("the lease's backend has no fencing tokens")]
+    #[display("the lease's backend has no fencing tokens")]
     NoTokens,
     /// An option is out of its bounds, or the backend does not support it.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
+    #[display("{_0}")]
+    Config(ConfigError),
+}
+
+impl std::error::Error for LeaseError {}
+
+impl From<ConfigError> for LeaseError {
+    fn from(error: ConfigError) -> Self {
+        Self::Config(error)
+    }
 }
 
 impl fmt::Debug for LeaseError {

@@ -5,8 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use derive_setters::Setters;
-
 use super::backend::Defaults;
 use crate::config::MAX_DELAY;
 use crate::error::ConfigError;
@@ -29,28 +27,15 @@ pub(crate) const MAX_RETRY_DELAY: Duration = MAX_DELAY;
 pub struct LeaseOptions(pub(super) LeaseOptionsBuilder);
 
 /// Options that are not checked yet.
-#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug, Setters)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
 #[debug("LeaseOptionsBuilder(ttl: {ttl:?})")]
-#[setters(strip_option)]
 #[must_use]
 pub struct LeaseOptionsBuilder {
-    #[setters(skip)]
     name: Arc<str>,
-    #[setters(skip)]
     owner: Arc<str>,
-    /// How long the lease lasts unless it is renewed: 1 ms to 24 hours. Backends have
-    /// limits of their own. By default 15 s. On Redis, the default is [that of a lock](crate::sync::Mutex::lease) if that is
-    /// longer, and never above the cluster's maximum lease.
     pub(super) ttl: Option<Duration>,
-    /// The time between renewals, at most half of the ttl. By default a third of the ttl, but at
-    /// least 100 ms (Kubernetes: 500 ms), and never more than half of the ttl.
     renewal_interval: Option<Duration>,
-    /// The total number of attempts of an acquire, 1 to 100,000. By default 1 (Kubernetes:
-    /// 3). An attempt is repeated while another owner has the lease (memory, Redis), or after a
-    /// conflict with another request (Kubernetes).
     pub(super) acquire_retries: Option<u32>,
-    /// The time between attempts, at most one hour. By default 50 ms (Kubernetes:
-    /// 100 ms).
     pub(super) acquire_retry_delay: Option<Duration>,
 }
 
@@ -92,6 +77,36 @@ impl LeaseOptions {
 }
 
 impl LeaseOptionsBuilder {
+    /// How long the lease lasts unless it is renewed: 1 ms to 24 hours. Backends have
+    /// limits of their own. By default 15 s. On Redis, the default is [that of a lock](crate::sync::Mutex::lease) if that is
+    /// longer, and never above the cluster's maximum lease.
+    pub fn ttl(mut self, value: Duration) -> Self {
+        self.ttl = Some(value);
+        self
+    }
+
+    /// The time between renewals, at most half of the ttl. By default a third of the ttl, but at
+    /// least 100 ms (Kubernetes: 500 ms), and never more than half of the ttl.
+    pub fn renewal_interval(mut self, value: Duration) -> Self {
+        self.renewal_interval = Some(value);
+        self
+    }
+
+    /// The total number of attempts of an acquire, 1 to 100,000. By default 1 (Kubernetes:
+    /// 3). An attempt is repeated while another owner has the lease (memory, Redis), or after a
+    /// conflict with another request (Kubernetes).
+    pub fn acquire_retries(mut self, value: u32) -> Self {
+        self.acquire_retries = Some(value);
+        self
+    }
+
+    /// The time between attempts, at most one hour. By default 50 ms (Kubernetes:
+    /// 100 ms).
+    pub fn acquire_retry_delay(mut self, value: Duration) -> Self {
+        self.acquire_retry_delay = Some(value);
+        self
+    }
+
     /// Checks the options. An error names the option and its limits.
     pub fn build(self) -> Result<LeaseOptions, ConfigError> {
         bounded("name", &self.name, MAX_RESOURCE_BYTES)?;

@@ -6,7 +6,7 @@
 //! Invariant: each new connection is checked before a command for a lock is sent on it. The redis crate never
 //! reconnects by itself.
 //!
-//! Each folder uses only those before it: `codec/` and `dns/`, then `connect/`, then `ops/` and `look_up/`, then
+//! Each folder uses only those before it: `codec/` and `dns/`, then `tls/` and `connect/`, then `ops/` and `look_up/`, then
 //! `inspect/`, and last `session/`, which is that task.
 
 mod access;
@@ -25,6 +25,8 @@ mod ops;
 pub(crate) mod scripts;
 pub(crate) mod server;
 mod session;
+#[cfg_attr(not(feature = "tls-no-provider"), path = "redis/no_tls.rs")]
+mod tls;
 mod url;
 
 #[cfg(feature = "test-util")]
@@ -42,7 +44,6 @@ use tokio::sync::{Mutex, mpsc, watch};
 
 pub(crate) use self::client_context::ClientContext;
 use self::codec::keys::Keys;
-pub(crate) use self::connect::certificates::ClientCertificates;
 use self::connect::connection::Connection;
 use self::connect::connector::Connector;
 pub(crate) use self::connect::link::{Connect, from_function};
@@ -62,6 +63,7 @@ use self::session::hints::{self, Hints};
 use self::session::reconnect::{self, along_with};
 use self::session::status::{SharedStatus, Status, StatusWriter};
 use self::session::task::{NodeTask, QueuedOp};
+pub(crate) use self::tls::{ClientCertificates, check_certificates};
 pub(crate) use self::url::Target;
 #[cfg(feature = "internal")]
 pub use self::url::advice::not_initialised;

@@ -96,6 +96,7 @@ fn each_dependency_is_used_only_where_it_belongs() {
     let quorum = "crate::client crate::node crate::cluster";
     absent("src/lease", quorum, "src/lease/redlock.rs");
     absent("src", "kube:: k8s_openapi", "src/lease/kubernetes");
+    absent("src", "rustls webpki", "src/node/redis/tls src/node/redis/no_tls.rs");
 }
 
 /// Below the public methods, a request is a `Spec`. A lease is a caller like any other.

@@ -23,7 +23,7 @@ use crate::entropy::check_process;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
-use crate::node::redis::{ClientCertificates, HashSlots, Located, RedisNode};
+use crate::node::redis::{ClientCertificates, HashSlots, Located, RedisNode, check_certificates};
 use crate::observe::contained::contained;
 use crate::protocol::members::init::Init;
 use crate::protocol::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
@@ -159,7 +159,7 @@ impl RedlockBuilder {
             return Err(ConfigError::BadUrl { index: 1, problem: problem.to_owned() });
         }
         let init = self.url_init()?;
-        self.node_tls.check()?;
+        check_certificates(&self.node_tls)?;
         self.credentials.iter().try_for_each(Provider::check)?;
         let timeouts = MIN_NODE_TIMEOUT..=MAX_NODE_TIMEOUT;
         ConfigError::check("node timeout", self.node_timeout, timeouts)?;

@@ -14,7 +14,8 @@ use crate::error::ConfigError;
 use crate::names::NodeId;
 use crate::node::Node;
 use crate::node::redis::{
-    Asker, ClientCertificates, Connect, Endpoint, Located, Target, from_function,
+    Asker, ClientCertificates, Connect, Endpoint, Located, Target, check_certificates,
+    from_function,
 };
 use crate::protocol::members::init::{Init, PrefixMistake};
 use crate::protocol::vote::majority;
@@ -138,6 +139,18 @@ impl RedlockBuilder {
     }
 
     /// Adds the Redis node of this configuration, as its URL would. The settings of the pool are not used.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// use everlock::Redlock;
+    /// use everlock::deadpool_redis::{Config, Runtime};
+    ///
+    /// let config = Config::from_url("redis://127.0.0.1:6379?init=test&prefix=test:");
+    /// let pool = config.create_pool(Some(Runtime::Tokio1))?; // for your own commands
+    /// let redlock = Redlock::builder().node_config(&config).connect().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn node_config(mut self, config: &deadpool_redis::Config) -> Self {
         self.sources.push(NodeSource::Target(Target::of_config(config)));
         self
@@ -277,7 +290,7 @@ impl RedlockBuilder {
         }
         problems.extend(self.url_init().err());
         problems.extend(GivenScope::default().with_identities(self.url_identities()).err());
-        problems.extend(self.node_tls.check().err());
+        problems.extend(check_certificates(&self.node_tls).err());
         problems.extend(self.credentials.as_ref().and_then(|provider| provider.check().err()));
         problems
     }

@@ -2,13 +2,11 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::{Credentials, NodeTls};
+use crate::config::Credentials;
 use crate::protocol::members::statements::Statements;
-
-const TWO_AUTHORITIES: &str = "the URL's ssl_ca_certs differs from the authorities in the other settings: remove one of the two";
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -101,32 +99,4 @@ pub(crate) struct TlsFiles {
     pub(super) ca: Option<String>,
     pub(super) certificate: Option<String>,
     pub(super) key: Option<String>,
-}
-
-impl TlsFiles {
-    /// Reads the files, and adds them to the certificates that all nodes have.
-    pub(crate) fn added_to(&self, common: &NodeTls) -> Result<NodeTls, String> {
-        let read = |name: &str, path: &String| {
-            crate::config::text::read_file(path.as_ref())
-                .map_err(|error| format!("the URL's {name} can't be read: {error}"))
-        };
-        let mut tls = common.clone();
-        if let Some(path) = &self.ca {
-            tls = tls.ca_of_file(Path::new(path), &read("ssl_ca_certs", path)?);
-            // The same file may have been renewed since it was read for the other settings.
-            if common.ca.is_some() && common.ca != tls.ca && common.ca_path != tls.ca_path {
-                return Err(TWO_AUTHORITIES.to_owned());
-            }
-        }
-        if let Some(path) = &self.certificate {
-            // One file may have both.
-            let key_path = self.key.as_ref().unwrap_or(path);
-            let (certificate, key) = (read("ssl_certfile", path)?, read("ssl_keyfile", key_path)?);
-            tls = tls.identity_of_files([path, key_path].map(Path::new), &certificate, &key);
-        }
-        if self.ca.is_some() || self.certificate.is_some() {
-            tls.check().map_err(|error| error.to_string())?;
-        }
-        Ok(tls)
-    }
 }

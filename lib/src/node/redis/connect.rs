@@ -1,12 +1,10 @@
 //! Opens a connection to a server, logs in, and receives what the server publishes.
 
 mod addresses;
-pub(crate) mod certificates;
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod dialer;
 pub(crate) mod feed;
-mod handshake;
 pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;

@@ -1,4 +1,4 @@
-//! An application whose pool has TLS only through everlock's features.
+//! An application whose pool has TLS only through everlock's default features.
 
 #[path = "../../work.rs"]
 mod work;

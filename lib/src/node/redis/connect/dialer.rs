@@ -20,9 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::addresses::first_that_answers;
-use super::certificates::ClientCertificates;
 use super::feed::{Feed, Heard};
-use super::handshake::Handshakes;
 use super::link::{Connect, ConnectAt, Link};
 use super::listener::Listener;
 use super::login::{Login, auth};
@@ -33,6 +31,7 @@ use crate::node::redis::access::{Address, ServerAccess};
 use crate::node::redis::codec::errors;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::dns::resolver::Resolver;
+use crate::node::redis::tls::{ClientCertificates, Handshakes};
 use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 

@@ -8,12 +8,12 @@ use super::{NamedServers, Target};
 use crate::config::Provider;
 use crate::names::NodeId;
 use crate::node::redis::access::{Address, Encryption, ServerAccess};
-use crate::node::redis::connect::certificates::ClientCertificates;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::login::Login;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::look_up::endpoint::Endpoint;
 use crate::node::redis::look_up::sentinel::{Asker, Sentinels};
+use crate::node::redis::tls::ClientCertificates;
 use crate::protocol::members::statements::Statements;
 
 /// The ways to the servers of a target.

@@ -20,8 +20,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::certificates::{Certificates, ClientCertificates};
+use super::files::with_files;
+use super::settings::{UsedCertificates, crypto_provider};
 use crate::config::mistakes::{certificate_remedy, unknown_authority};
-use crate::config::{NodeTls, crypto_provider};
 use crate::node::redis::access::{Encryption, ServerAccess};
 use crate::node::redis::codec::errors::{NO_TLS, NOT_IN_FILE};
 
@@ -29,10 +30,10 @@ use crate::node::redis::codec::errors::{NO_TLS, NOT_IN_FILE};
 const SLOW: Duration = Duration::from_millis(300);
 
 /// A connector, and the certificates that it was made of.
-type TrustingConnector = (Arc<NodeTls>, TlsConnector);
+type TrustingConnector = (Arc<UsedCertificates>, TlsConnector);
 
 #[derive(Clone)]
-pub(super) struct Handshakes {
+pub(crate) struct Handshakes {
     certificates: Arc<Certificates>,
     is_insecure: bool,
     hosts: Arc<[String]>,
@@ -44,7 +45,7 @@ pub(super) struct Handshakes {
 
 impl Handshakes {
     /// `None` without TLS. A server at an IP address may also have a certificate for one of these `hosts`.
-    pub(super) fn new(
+    pub(crate) fn new(
         access: &ServerAccess,
         all: &ClientCertificates,
         hosts: &[&str],
@@ -54,7 +55,7 @@ impl Handshakes {
         }
         let is_insecure = access.encryption == Encryption::Insecure;
         let this = Self {
-            certificates: all.follow(access.files.added_to(&all.common)?, is_insecure),
+            certificates: all.follow(with_files(&all.common, &access.files)?, is_insecure),
             is_insecure,
             hosts: hosts.iter().copied().map(str::to_owned).collect(),
             connector: Arc::default(),
@@ -78,7 +79,7 @@ impl Handshakes {
         Ok(known.insert((tls, settings.into())).1.clone())
     }
 
-    pub(super) async fn connect(
+    pub(crate) async fn connect(
         &self,
         host: &str,
         socket: TcpStream,
@@ -118,7 +119,7 @@ impl Handshakes {
     /// The error for an unknown authority if the client has a file of authorities. A second one would be refused.
     fn not_in_file(&self, error: &str) -> Option<io::Error> {
         let name = unknown_authority(error)?;
-        let path = self.certificates.used().ca_path.as_ref()?.display().to_string();
+        let path = self.certificates.used().given.ca_path.as_ref()?.display().to_string();
         let error = format!("invalid peer certificate: {name}, since {NOT_IN_FILE} {path}");
         Some(io::Error::other(error))
     }

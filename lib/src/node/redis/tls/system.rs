@@ -17,8 +17,8 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-use super::files::{Files, absolute};
-use crate::config::text::{CUT_OFF, is_cut_off, read_file, strict_pem};
+use super::files::Files;
+use crate::config::text::{CUT_OFF, absolute, is_cut_off, read_file, strict_pem};
 
 type Roots = Arc<[CertificateDer<'static>]>;
 
@@ -35,26 +35,26 @@ static FIRST: LazyLock<Arc<SystemAuthorities>> = LazyLock::new(|| {
 });
 
 /// The default authorities at one time.
-pub(crate) struct SystemAuthorities {
+pub(super) struct SystemAuthorities {
     places: Arc<Places>,
     files: BTreeMap<PathBuf, Known>,
     /// The pointer changes only with the certificates.
-    pub(crate) store: Arc<RootCertStore>,
+    pub(super) store: Arc<RootCertStore>,
 }
 
 impl SystemAuthorities {
     /// Those that the process has read first.
-    pub(crate) fn first() -> &'static Arc<Self> {
+    pub(super) fn first() -> &'static Arc<Self> {
         &FIRST
     }
 
     /// The file or folder that takes further authorities. `None` if the system keeps them elsewhere.
-    pub(crate) fn place(&self) -> Option<&Path> {
+    pub(super) fn place(&self) -> Option<&Path> {
         self.places.file.iter().chain(&self.places.folders).next().map(PathBuf::as_path)
     }
 
     /// Reads the files that have changed, which may block. Also returns a warning for each new problem.
-    pub(crate) fn renewed(&self) -> (Self, Vec<String>) {
+    pub(super) fn renewed(&self) -> (Self, Vec<String>) {
         let files = self.places.read(&self.files);
         let warning = |(path, known): (&PathBuf, &Known)| {
             let is_new = self.files.get(path).is_none_or(|it| it.problem != known.problem);

@@ -1,4 +1,4 @@
-//! Reads the files of certificates again, and decides whether their content replaces the one in use.
+//! Reads the files of certificates, and decides whether a new content replaces the one in use.
 //!
 //! Changes are found by content, since a mounted file changes behind a link, and may keep its time.
 //!
@@ -8,28 +8,57 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::NodeTls;
+use super::settings::check_certificates;
+use crate::config::NodeTls;
 use crate::config::text::{CUT_OFF, is_cut_off, read_file};
 use crate::error::ConfigError;
+use crate::node::redis::access::TlsFiles;
+
+const TWO_AUTHORITIES: &str = "the URL's ssl_ca_certs differs from the authorities in the other settings: remove one of the two";
+
+/// Reads the files of a URL, and adds them to the certificates that all nodes have.
+pub(super) fn with_files(common: &NodeTls, files: &TlsFiles) -> Result<NodeTls, String> {
+    let read = |name: &str, path: &String| {
+        read_file(path.as_ref()).map_err(|error| format!("the URL's {name} can't be read: {error}"))
+    };
+    let mut tls = common.clone();
+    if let Some(path) = &files.ca {
+        tls = tls.ca_of_file(Path::new(path), &read("ssl_ca_certs", path)?);
+        // The same file may have been renewed since it was read for the other settings.
+        if common.ca.is_some() && common.ca != tls.ca && common.ca_path != tls.ca_path {
+            return Err(TWO_AUTHORITIES.to_owned());
+        }
+    }
+    if let Some(path) = &files.certificate {
+        // One file may have both.
+        let key_path = files.key.as_ref().unwrap_or(path);
+        let (certificate, key) = (read("ssl_certfile", path)?, read("ssl_keyfile", key_path)?);
+        tls = tls.identity_of_files([path, key_path].map(Path::new), &certificate, &key);
+    }
+    if files.ca.is_some() || files.certificate.is_some() {
+        check_certificates(&tls).map_err(|error| error.to_string())?;
+    }
+    Ok(tls)
+}
 
 /// Files that change together. Their paths are absolute.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Files {
+pub(super) enum Files {
     Authorities(PathBuf),
     /// A certificate and its key.
     Identity([PathBuf; 2]),
 }
 
 /// The bytes of each file, or why one can't be read.
-pub(crate) type Content = Result<Vec<Vec<u8>>, String>;
-
-/// A path that names this file also after a change of the working directory. Links are kept, since they may get another
-/// target.
-pub(super) fn absolute(path: &Path) -> PathBuf {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
-}
+pub(super) type Content = Result<Vec<Vec<u8>>, String>;
 
 impl Files {
+    /// The files of these certificates, which are read again.
+    pub(super) fn of(tls: &NodeTls) -> Vec<Self> {
+        let ca = tls.ca_path.clone().map(Self::Authorities);
+        ca.into_iter().chain(tls.identity_paths.clone().map(Self::Identity)).collect()
+    }
+
     fn paths(&self) -> &[PathBuf] {
         match self {
             Self::Authorities(path) => std::slice::from_ref(path),
@@ -38,7 +67,7 @@ impl Files {
     }
 
     /// Reads the files, which may block. `None` if they still have the `known` content.
-    pub(crate) fn read_if_changed(&self, known: Option<&Content>) -> Option<Content> {
+    pub(super) fn read_if_changed(&self, known: Option<&Content>) -> Option<Content> {
         // A pipe, as in `<(command)`, gives its content only once, and a second read may wait for ever.
         let is_stream =
             |path: &PathBuf| fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir());
@@ -57,7 +86,7 @@ impl Files {
     }
 
     /// The certificates in use, with this content of the files. `None` if that changes nothing. The error is a warning.
-    pub(crate) fn renewed(
+    pub(super) fn renewed(
         &self,
         used: &NodeTls,
         content: &Content,
@@ -78,7 +107,7 @@ impl Files {
         if content.iter().any(|pem| is_cut_off(pem)) {
             return Err(self.warning(&format!("a file {CUT_OFF}")));
         }
-        match part.check() {
+        match check_certificates(&part) {
             Ok(()) => Ok(Some(renewed)),
             Err(ConfigError::BadTls { problem }) => Err(self.warning(problem)),
             Err(error) => Err(self.warning(&error.to_string())),

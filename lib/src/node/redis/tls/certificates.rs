@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::config::tls_files::{Content, Files};
-use crate::config::{NodeTls, SystemAuthorities};
+use super::files::{Content, Files};
+use super::settings::UsedCertificates;
+use super::system::SystemAuthorities;
+use crate::config::NodeTls;
 use crate::observer::{Event, Observer};
 
 /// A slower read takes effect for a later connection.
@@ -36,19 +38,21 @@ impl ClientCertificates {
     /// Begins with the content that `tls` has, unless another URL has the same files. With `is_insecure`, no
     /// authorities are needed.
     pub(super) fn follow(&self, tls: NodeTls, is_insecure: bool) -> Arc<Certificates> {
-        let (files, mut followed) = (tls.files(), self.followed.lock());
+        let (files, mut followed) = (Files::of(&tls), self.followed.lock());
         let trusts_system = tls.ca.is_none() && !is_insecure;
         let is_same =
             |it: &&Arc<Certificates>| it.files == files && it.system.is_some() == trusts_system;
         if let Some(same) = followed.iter().find(is_same) {
             return Arc::clone(same);
         }
+        let system = trusts_system.then(SystemAuthorities::first);
+        let used = UsedCertificates { given: tls, system: system.map(|it| Arc::clone(&it.store)) };
         let new = Arc::new(Certificates {
             seen: Arc::new(vec![LastRead::default(); files.len()].into()),
             files,
-            system: trusts_system.then(|| Mutex::new(Arc::clone(SystemAuthorities::first()))),
+            system: system.cloned().map(Mutex::new),
             is_overdue: AtomicBool::new(false),
-            used: Mutex::new(Arc::new(tls)),
+            used: Mutex::new(Arc::new(used)),
             observer: self.observer.clone(),
         });
         followed.push(Arc::clone(&new));
@@ -65,7 +69,7 @@ pub(super) struct Certificates {
     seen: Arc<tokio::sync::Mutex<Vec<LastRead>>>,
     /// Whether the last connection has stopped waiting for a read.
     is_overdue: AtomicBool,
-    used: Mutex<Arc<NodeTls>>,
+    used: Mutex<Arc<UsedCertificates>>,
     observer: Option<Arc<dyn Observer>>,
 }
 
@@ -78,7 +82,7 @@ struct LastRead {
 
 impl Certificates {
     /// The last good certificates. The pointer changes only with their content.
-    pub(super) fn used(&self) -> Arc<NodeTls> {
+    pub(super) fn used(&self) -> Arc<UsedCertificates> {
         Arc::clone(&self.used.lock())
     }
 
@@ -86,7 +90,7 @@ impl Certificates {
     pub(super) fn place_of_authorities(&self) -> Option<PathBuf> {
         match &self.system {
             Some(system) => system.lock().place().map(PathBuf::from),
-            None => self.used().ca_path.clone(),
+            None => self.used().given.ca_path.clone(),
         }
     }
 
@@ -115,11 +119,15 @@ impl Certificates {
         let (own, known) = (files.clone(), seen.content.clone());
         let read = tokio::task::spawn_blocking(move || own.read_if_changed(known.as_deref()));
         let Ok(Some(content)) = read.await else { return };
-        let renewed = files.renewed(&self.used(), &content);
+        let used = self.used();
+        let renewed = files.renewed(&used.given, &content);
         seen.content = Some(Arc::new(content));
         let earlier = std::mem::replace(&mut seen.warning, renewed.as_ref().err().cloned());
         match renewed {
-            Ok(Some(renewed)) => *self.used.lock() = Arc::new(renewed),
+            Ok(Some(given)) => {
+                *self.used.lock() =
+                    Arc::new(UsedCertificates { given, system: used.system.clone() });
+            }
             Err(warning) if earlier.as_ref() != Some(&warning) => self.warn(&warning),
             _ => {}
         }
@@ -132,9 +140,8 @@ impl Certificates {
         let read = tokio::task::spawn_blocking(move || known.renewed());
         let Ok((renewed, warnings)) = read.await else { return };
         if !Arc::ptr_eq(&earlier, &renewed.store) {
-            let mut tls = NodeTls::clone(&self.used());
-            tls.system = Some(Arc::clone(&renewed.store));
-            *self.used.lock() = Arc::new(tls);
+            let (given, system) = (self.used().given.clone(), Some(Arc::clone(&renewed.store)));
+            *self.used.lock() = Arc::new(UsedCertificates { given, system });
         }
         *system.lock() = Arc::new(renewed);
         for warning in &warnings {
