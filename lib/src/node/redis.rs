@@ -6,7 +6,7 @@
 //! Invariant: each new connection is checked before a command for a lock is sent on it. The redis crate never
 //! reconnects by itself.
 //!
-//! Each folder uses only those before it: `codec/` and `dns/`, then `connect/`, then `ops/` and `look_up/`, then
+//! Each folder uses only those before it: `codec/` and `dns/`, then `tls/` and `connect/`, then `ops/` and `look_up/`, then
 //! `inspect/`, and last `session/`, which is that task.
 
 mod access;
@@ -25,6 +25,8 @@ pub(crate) mod scripts;
 pub(crate) mod server;
 mod server_history;
 mod session;
+#[cfg_attr(not(feature = "tls-no-provider"), path = "redis/no_tls.rs")]
+mod tls;
 mod url;
 
 #[cfg(feature = "test-util")]
@@ -43,7 +45,6 @@ use tokio::sync::{Mutex, mpsc, watch};
 pub(crate) use self::client_context::ClientContext;
 use self::codec::keys::Keys;
 use self::connect::Connector;
-pub(crate) use self::connect::certificates::ClientCertificates;
 use self::connect::connection::Connection;
 pub(crate) use self::connect::{Connect, from_function};
 #[cfg(feature = "test-util")]
@@ -64,6 +65,7 @@ use self::session::task::{
     BackOff, LONGEST_BACK_OFF, LONGEST_WATCHED_BACK_OFF, NodeTask, along_with,
 };
 use self::session::writes::{Queue, QueuedOp};
+pub(crate) use self::tls::{ClientCertificates, check_certificates};
 pub(crate) use self::url::Target;
 #[cfg(feature = "internal")]
 pub use self::url::advice::not_initialised;

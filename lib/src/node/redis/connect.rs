@@ -4,7 +4,6 @@
 //! [`Connector`] turns it into a [`Connection`], which knows its server and has the scripts.
 
 mod addresses;
-pub(crate) mod certificates;
 pub(crate) mod connection;
 pub(crate) mod dialer;
 mod handshake;

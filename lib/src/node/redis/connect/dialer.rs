@@ -20,7 +20,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::addresses::first_that_answers;
-use super::certificates::ClientCertificates;
 use super::handshake::Handshakes;
 use super::login::{Login, auth};
 use super::pub_sub::{Listener, PubSubConnection, PubSubEvent};
@@ -31,6 +30,7 @@ use crate::node::redis::access::{Address, ServerAccess};
 use crate::node::redis::codec::errors;
 use crate::node::redis::dns::previous_answer::PreviousAnswer;
 use crate::node::redis::dns::resolver::Resolver;
+use crate::node::redis::tls::{ClientCertificates, Handshakes};
 use crate::protocol::members::succession::visit::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 
