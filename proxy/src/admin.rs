@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
-use everlock_api::Code;
+use everlock_http_api::Code;
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};

@@ -12,7 +12,7 @@ use everlock::internal::prelude::*;
 use everlock::observer::{Event, Observer, Trace};
 use everlock::operator::Readiness;
 use everlock::{ConfigError, Redlock, Resource};
-use everlock_api::Code;
+use everlock_http_api::Code;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

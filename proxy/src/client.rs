@@ -26,7 +26,7 @@ use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE, Schedule};
 use everlock::{Redlock, StopReason};
-use everlock_api::{AcquireResponse, RunEnd, StatusResponse, millis, millis_up};
+use everlock_http_api::{AcquireResponse, RunEnd, StatusResponse, millis, millis_up};
 use serde_json::{Value, json};
 
 pub(crate) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};

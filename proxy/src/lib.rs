@@ -24,7 +24,7 @@
 //! 15. `audit`: the audit log.
 //! 16. `printable`: the escaping of users' text. `timestamp`: points in time.
 //!
-//! The requests and responses of the lock routes are in the crate `everlock-api`.
+//! The requests and responses of the lock routes are in the crate `everlock-http-api`.
 //!
 //! Handlers use only the library's API. `identity` has its own connections to Redis, for data that is
 //! not a lock.
@@ -59,7 +59,7 @@ pub use telemetry::metrics::Metrics;
 #[cfg(feature = "test-util")]
 pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, String> {
     use everlock::clock::{Clock as _, SystemClock};
-    use everlock_api::{AcquireRequest, ExtendRequest, Held, ReleaseRequest};
+    use everlock_http_api::{AcquireRequest, ExtendRequest, Held, ReleaseRequest};
 
     let longest = std::time::Duration::from_mins(5);
     let held = |held: Held| json!({"key": held.key, "uuid": held.owner.as_str()});

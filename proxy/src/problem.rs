@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use everlock::clock::Moment;
-use everlock_api::{Code, Invalid};
+use everlock_http_api::{Code, Invalid};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderName, HeaderValue};

@@ -23,7 +23,7 @@ pub(crate) mod usage;
 
 use std::borrow::Cow;
 
-use everlock_api::{
+use everlock_http_api::{
     AcquireRequest, AcquireResponse, Code, ExtendRequest, ExtendResponse, ListRequest,
     ListResponse, ReleaseRequest, ReleaseResponse, RevokeRequest, RevokeResponse, StatusRequest,
     StatusResponse,

@@ -23,7 +23,7 @@ use everlock::metrics::MetricsObserver;
 use everlock::observer::{Event, Observer, Trace};
 use everlock::operator::Cause;
 use everlock::protocol::{FaultKind, Report, Vote};
-use everlock_api::millis;
+use everlock_http_api::millis;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use parking_lot::Mutex;

@@ -9,7 +9,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use everlock_api::Code;
+use everlock_http_api::Code;
 use hyper::HeaderMap;
 use hyper::header::{self, HeaderName};
 use hyper::http::uri::Authority;

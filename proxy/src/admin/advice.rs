@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use everlock::internal::DEFAULT_DRIFT_MARGIN;
-use everlock_api::millis;
+use everlock_http_api::millis;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::{Value, json};

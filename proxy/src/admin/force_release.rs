@@ -8,7 +8,7 @@
 
 use everlock::internal::prelude::*;
 use everlock::{Error, FencingToken, LockRef, OwnerId};
-use everlock_api::{Code, check_acquisition, millis};
+use everlock_http_api::{Code, check_acquisition, millis};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;

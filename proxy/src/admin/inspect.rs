@@ -10,7 +10,7 @@ use everlock::internal::majority;
 use everlock::internal::prelude::*;
 use everlock::protocol::Vote;
 use everlock::{NodeId, Resource};
-use everlock_api::{MAX_KEY_BYTES, check_length, millis_up};
+use everlock_http_api::{MAX_KEY_BYTES, check_length, millis_up};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use everlock::Error;
 use everlock::operator::LockPage;
-use everlock_api::{
+use everlock_http_api::{
     Code, ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length, millis,
 };
 use hyper::StatusCode;

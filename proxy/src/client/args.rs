@@ -15,7 +15,7 @@ use everlock::internal::scope::{
 };
 use everlock::internal::{MAX_OWNER_BYTES, MAX_PERMITS};
 use everlock::{ConfigError, Redlock, RedlockBuilder};
-use everlock_api::MAX_KEY_BYTES;
+use everlock_http_api::MAX_KEY_BYTES;
 use tokio::time::Instant;
 
 use super::{Backend, Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result};

@@ -2,7 +2,7 @@
 
 use everlock::Error;
 use everlock::operator::Acquisition;
-use everlock_api::{HAS_ENDED, ListResponse, NOT_HELD, RevokeResponse};
+use everlock_http_api::{HAS_ENDED, ListResponse, NOT_HELD, RevokeResponse};
 use serde_json::json;
 
 use super::{Backend, Failure, LockClient, Result, nodes};

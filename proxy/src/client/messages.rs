@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock_api::StatusResponse;
+use everlock_http_api::StatusResponse;
 
 use super::Failure;
 use crate::settings::shown;

@@ -10,7 +10,7 @@ use everlock::internal::{AttemptCounter, CallState, LONGEST_MAX_LEASE, Want};
 use everlock::observer::{Event, Observer};
 use everlock::protocol::{Report, Step};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource};
-use everlock_api::{AcquireRequest, AcquireResponse, RunEnd, millis, receipt};
+use everlock_http_api::{AcquireRequest, AcquireResponse, RunEnd, millis, receipt};
 use serde_json::Map;
 
 use super::releasing::follow_steps;

@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock_api::{ReleaseResponse, RunEnd, StatusResponse, millis};
+use everlock_http_api::{ReleaseResponse, RunEnd, StatusResponse, millis};
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock_api::{AcquireResponse, ExtendResponse};
+use everlock_http_api::{AcquireResponse, ExtendResponse};
 use hyper::HeaderMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

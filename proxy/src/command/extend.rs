@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args};
 use everlock::internal::{LONGEST_MAX_LEASE, MIN_LEASE};
-use everlock_api::millis;
+use everlock_http_api::millis;
 use serde_json::json;
 
 use super::held::{HeldArgs, left};

@@ -4,7 +4,7 @@
 use clap::{ArgMatches, Args};
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::{Error, OwnerId};
-use everlock_api::millis;
+use everlock_http_api::millis;
 
 use super::PATIENCE;
 use crate::client::{ClientArgs, KeyArgs, LockClient, Owner, note, step};

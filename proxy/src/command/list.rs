@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Args};
-use everlock_api::ListedLock;
+use everlock_http_api::ListedLock;
 
 use super::PATIENCE;
 use crate::client::{ClientArgs, ListClient};

@@ -25,7 +25,7 @@ use everlock::internal::{
     LONGEST_MAX_LEASE, MAX_JOB_RETRIES, MAX_MIN_HOLD, MAX_PERIOD, MIN_PERIOD, Schedule, schedule,
 };
 use everlock::{Error, OwnerId, RunOutcome};
-use everlock_api::RunEnd;
+use everlock_http_api::RunEnd;
 
 use self::audit::Audit;
 use self::held::HeldLock;

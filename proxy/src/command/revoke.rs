@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Args};
 use everlock::OwnerId;
 use everlock::operator::Acquisition;
-use everlock_api::ListedHolder;
+use everlock_http_api::ListedHolder;
 use serde_json::json;
 
 use super::PATIENCE;

@@ -7,7 +7,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use everlock_api::Code;
+use everlock_http_api::Code;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::{HeaderMap, header};

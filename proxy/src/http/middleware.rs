@@ -20,7 +20,7 @@ use std::sync::Once;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::AttemptCounter;
-use everlock_api::{Code, millis};
+use everlock_http_api::{Code, millis};
 use futures_util::FutureExt as _;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use everlock::Redlock;
 use everlock::internal::AttemptCounter;
 use everlock::internal::prelude::*;
-use everlock_api::Code;
+use everlock_http_api::Code;
 
 use super::Identity;
 use super::api_key::{Secrets, Verified};

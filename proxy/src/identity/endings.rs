@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock_api::millis;
+use everlock_http_api::millis;
 
 use super::Identity;
 use super::api_key::{Secrets, Verified, now_millis};

@@ -2,7 +2,7 @@
 //!
 //! Invariant: if the proxy has an admin token, an API key alone never suffices.
 
-use everlock_api::Code;
+use everlock_http_api::Code;
 use subtle::ConstantTimeEq as _;
 
 use crate::problem::Problem;

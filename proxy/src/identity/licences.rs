@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock_api::Code;
+use everlock_http_api::Code;
 use hyper::header::RETRY_AFTER;
 use jiff::civil::date;
 use jiff::fmt::temporal::Pieces;

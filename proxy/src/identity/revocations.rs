@@ -22,7 +22,7 @@ use std::time::Duration;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::scope::sign_of_api_keys;
 use everlock::internal::{Entropy as _, SystemEntropy, majority};
-use everlock_api::{Code, millis};
+use everlock_http_api::{Code, millis};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::sync::watch;

@@ -13,7 +13,7 @@ use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock_api::Code;
+use everlock_http_api::Code;
 use hyper::header::RETRY_AFTER;
 use parking_lot::Mutex;
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::{AttemptCounter, Entropy as _, SystemEntropy};
-use everlock_api::Code;
+use everlock_http_api::Code;
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock_api::millis;
+use everlock_http_api::millis;
 use serde::Serialize;
 
 use super::advisor::Histogram;
@@ -202,7 +202,7 @@ impl Insights {
 mod tests {
     use std::time::Duration;
 
-    use everlock_api::Code;
+    use everlock_http_api::Code;
 
     use super::*;
     use crate::insights::advisor::Setting;

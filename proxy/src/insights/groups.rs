@@ -8,7 +8,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock_api::millis_up;
+use everlock_http_api::millis_up;
 
 use super::advisor::{Group, Histogram, Samples, Used};
 use super::busiest::Busiest;

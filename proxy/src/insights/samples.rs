@@ -4,7 +4,7 @@ use std::ops::AddAssign;
 use std::time::Duration;
 
 use everlock::clock::Moment;
-use everlock_api::millis_up;
+use everlock_http_api::millis_up;
 use serde::{Deserialize, Serialize};
 
 /// The samples of the current period and of the previous one.

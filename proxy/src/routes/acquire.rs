@@ -8,7 +8,7 @@ use everlock::Error;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{AskAgain, AttemptCounter, CallState, Spec, Tentative};
-use everlock_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
+use everlock_http_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
 use futures_util::future::{Either, FutureExt as _, TryFutureExt as _};
 use hyper::StatusCode;
 

@@ -1,6 +1,6 @@
 //! `POST /api-key` and `DELETE /api-key`: the holder of a licence creates and deletes API keys.
 
-use everlock_api::check_length;
+use everlock_http_api::check_length;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -3,7 +3,7 @@
 use everlock::Error;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
-use everlock_api::{ExtendRequest, ExtendResponse};
+use everlock_http_api::{ExtendRequest, ExtendResponse};
 use hyper::StatusCode;
 
 use super::common::failure::failure;

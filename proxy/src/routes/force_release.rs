@@ -4,7 +4,7 @@
 
 use everlock::Error;
 use everlock::operator::{Acquisition, Occupants};
-use everlock_api::{Code, Leftover, ListedHolder, MAX_KEY_BYTES, check_length};
+use everlock_http_api::{Code, Leftover, ListedHolder, MAX_KEY_BYTES, check_length};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -15,7 +15,7 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::majority;
 use everlock::internal::prelude::*;
 use everlock::protocol::{FaultKind, Vote};
-use everlock_api::{Code, millis_up};
+use everlock_http_api::{Code, millis_up};
 use hyper::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use everlock_api::{ListRequest, ListResponse, ListedLock};
+use everlock_http_api::{ListRequest, ListResponse, ListedLock};
 use hyper::StatusCode;
 
 use super::common::failure::failure;

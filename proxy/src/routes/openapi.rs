@@ -12,7 +12,7 @@ pub(crate) mod page;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use everlock_api::Code;
+use everlock_http_api::Code;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};

@@ -1,7 +1,7 @@
 //! `POST /lock/release`: releases a lock under its owner's uuid.
 
 use everlock::Error;
-use everlock_api::{ReleaseRequest, ReleaseResponse};
+use everlock_http_api::{ReleaseRequest, ReleaseResponse};
 use hyper::StatusCode;
 
 use super::common::failure::failure;

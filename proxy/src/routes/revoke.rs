@@ -5,7 +5,7 @@
 use everlock::Error;
 use everlock::internal::prelude::*;
 use everlock::operator::{Acquisition, Revocation};
-use everlock_api::{Code, HAS_ENDED, NOT_HELD, RevokeRequest, RevokeResponse};
+use everlock_http_api::{Code, HAS_ENDED, NOT_HELD, RevokeRequest, RevokeResponse};
 use hyper::StatusCode;
 
 use super::common::audit;

@@ -1,6 +1,6 @@
 //! `POST /lock/status`: the state of one lock.
 
-use everlock_api::{StatusRequest, StatusResponse};
+use everlock_http_api::{StatusRequest, StatusResponse};
 use hyper::StatusCode;
 
 use super::common::failure::failure;

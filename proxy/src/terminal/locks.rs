@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock_api::{LastRun, Leftover, ListedLock, StatusResponse};
+use everlock_http_api::{LastRun, Leftover, ListedLock, StatusResponse};
 
 use super::table::columns;
 use crate::settings::shown;

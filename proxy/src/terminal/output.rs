@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::Args;
 use everlock::ConfigError;
 use everlock::internal::mistakes::{NEEDS_CLUSTER_INIT, NO_CLIENT_CERTIFICATE, UNKNOWN_AUTHORITY};
-use everlock_api::Invalid;
+use everlock_http_api::Invalid;
 use serde_json::{Value, json};
 
 use crate::printable;

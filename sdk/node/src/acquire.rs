@@ -10,7 +10,7 @@ use everlock::internal::{
     AskAgain, AttemptCounter, CallState, Caller, Locks, Minimum, Schedule, Spec, Want,
 };
 use everlock::{Error, Grant, Guard, OwnerId, Redlock, Resource};
-use everlock_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
+use everlock_http_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

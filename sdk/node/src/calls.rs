@@ -11,7 +11,7 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::LossCause;
 use everlock::internal::binding::{Connection, Question};
 use everlock::internal::prelude::*;
-use everlock_api::Code;
+use everlock_http_api::Code;
 use foldhash::fast::RandomState;
 use serde_json::json;
 use tokio::runtime::Handle;

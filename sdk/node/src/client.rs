@@ -13,7 +13,7 @@ use everlock::internal::binding::{Ask, ClientSettings, Connection, File, Warning
 use everlock::internal::text::read_file;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::observer::{self, Observer};
-use everlock_api::millis;
+use everlock_http_api::millis;
 use napi_derive::napi;
 use serde::Deserialize;
 use tokio::runtime::Handle;

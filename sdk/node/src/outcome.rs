@@ -3,7 +3,7 @@
 use everlock::internal::binding::is_misconfigured;
 use everlock::internal::prelude::*;
 use everlock::{ConfigError, Error, Held};
-use everlock_api::{Code, Invalid, free_in, millis_up};
+use everlock_http_api::{Code, Invalid, free_in, millis_up};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use everlock::internal::binding::start_thread;
 use everlock::internal::prelude::*;
 use everlock::{Error, RunOutcome};
-use everlock_api::Ending;
+use everlock_http_api::Ending;
 use napi::bindgen_prelude::{Function, ObjectFinalize};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Result};

@@ -7,7 +7,7 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::binding::Connection;
 use everlock::internal::prelude::*;
 use everlock::{Error, Resource};
-use everlock_api::{
+use everlock_http_api::{
     Code, ExtendRequest, ExtendResponse, HAS_ENDED, ListRequest, ListResponse, NOT_HELD,
     ReleaseRequest, ReleaseResponse, RevokeRequest, RevokeResponse, StatusRequest, StatusResponse,
 };
@@ -26,7 +26,7 @@ pub(crate) async fn extend(connection: &Arc<Connection>, body: &str) -> Outcome 
     let redlock = connection.redlock(Duration::ZERO).await?.clone();
     let (held, lease) = request.check(max_lease(&redlock), called)?;
     let lock = held.lock(resource, held.step.as_ref());
-    let extension = everlock_api::extend(&redlock, lock, held.receipt.as_ref(), lease).await?;
+    let extension = everlock_http_api::extend(&redlock, lock, held.receipt.as_ref(), lease).await?;
     Ok(Success::Timed(Box::new(move || {
         text(&ExtendResponse::of(&redlock, &extension, extension.step()))
     })))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock_api::millis;
+use everlock_http_api::millis;
 
 use super::{ATTEMPTS, Failed, Failure, Next, NextRequest, Options, Policy, Refused};
 use crate::client::RetryArgs;

@@ -12,7 +12,7 @@ use everlock::internal::mistakes::url_with;
 use everlock::internal::prelude::*;
 use everlock::protocol::FaultKind;
 use everlock::{ConfigError, NodeId};
-use everlock_api::{millis, millis_up};
+use everlock_http_api::{millis, millis_up};
 use serde_json::json;
 use tokio::time::Instant;
 

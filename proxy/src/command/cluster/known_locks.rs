@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use everlock::internal::Pause;
-use everlock_api::{ListResponse, ListedLock};
+use everlock_http_api::{ListResponse, ListedLock};
 use serde::Serialize;
 
 use crate::routes::list::{by_age, keep_first};

@@ -8,7 +8,7 @@ use clap::Args;
 use everlock::ConfigError;
 use everlock::cluster::{Cluster, Move, MovePlan, MoveStep, Moved, Recovery};
 use everlock::internal::prelude::*;
-use everlock_api::{millis, millis_up};
+use everlock_http_api::{millis, millis_up};
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use serde_json::json;

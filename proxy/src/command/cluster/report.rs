@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use everlock::cluster::Cluster;
 use everlock::observer::{Event, Observer};
-use everlock_api::millis;
+use everlock_http_api::millis;
 use parking_lot::Mutex;
 use serde_json::json;
 

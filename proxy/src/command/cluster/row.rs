@@ -4,7 +4,7 @@ use everlock::cluster::{NodeOverview, Overview, Recovery};
 use everlock::internal::prelude::*;
 use everlock::internal::{NodeStatus, NotVoting, Primary, ServerFacts};
 use everlock::protocol::FaultKind;
-use everlock_api::{millis, millis_up};
+use everlock_http_api::{millis, millis_up};
 use serde::Serialize;
 
 use super::assessment::Assessment;

@@ -10,7 +10,7 @@ use everlock::cluster::{NodeUpgrade, Upgrade};
 use everlock::internal::Connected;
 use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind};
-use everlock_api::millis;
+use everlock_http_api::millis;
 use serde::Serialize;
 use serde_json::json;
 

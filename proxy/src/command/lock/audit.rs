@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use everlock::OwnerId;
-use everlock_api::millis;
+use everlock_http_api::millis;
 
 use crate::audit::{AuditLog, Entry, Event};
 use crate::client::KeyArgs;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use everlock_api::ListedHolder;
+use everlock_http_api::ListedHolder;
 use serde_json::json;
 
 use crate::client::LockClient;

@@ -4,7 +4,7 @@
 //! connection after a chunked body that also has a `Content-Length`.
 
 use everlock::internal::{Entropy as _, SystemEntropy};
-use everlock_api::Code;
+use everlock_http_api::Code;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode, Version};

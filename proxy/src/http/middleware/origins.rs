@@ -8,7 +8,7 @@
 
 use std::net::IpAddr;
 
-use everlock_api::Code;
+use everlock_http_api::Code;
 use hyper::Method;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
-use everlock_api::Code;
+use everlock_http_api::Code;
 use tokio::sync::Semaphore;
 
 use crate::app::App;

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::LazyLock;
 
-use everlock_api::{
+use everlock_http_api::{
     AcquireRequest, ExtendRequest, ListRequest, ReleaseRequest, RevokeRequest, StatusRequest,
 };
 use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use everlock_api::Code;
+use everlock_http_api::Code;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Request, Response};

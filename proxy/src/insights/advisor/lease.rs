@@ -3,7 +3,7 @@
 //! Invariant: the lease without renewal is never below the 99.9th percentile of the holds.
 
 use everlock::internal::{MAX_DRIFT_FACTOR, MIN_LEASE};
-use everlock_api::millis;
+use everlock_http_api::millis;
 
 use super::advice::{LeaseAdvice, Renewal};
 use super::histogram::{LONGEST, float, integer};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use everlock::internal::Schedule;
 use everlock::internal::prelude::*;
-use everlock_api::AcquireConfig;
+use everlock_http_api::AcquireConfig;
 
 use crate::app::App;
 use crate::identity::{Caller, Stored};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use everlock::operator::ListedHolder;
 use everlock::{Error, Grant, OwnerId};
-use everlock_api::{AcquireConfig, Code, Held, millis};
+use everlock_http_api::{AcquireConfig, Code, Held, millis};
 
 use crate::app::App;
 use crate::audit::{Entry, Event};

@@ -1,7 +1,7 @@
 //! Converts the errors of the library into those of the HTTP API.
 
 use everlock::Error;
-use everlock_api::{Code, free_in};
+use everlock_http_api::{Code, free_in};
 
 use super::outage;
 use crate::app::App;

@@ -8,7 +8,7 @@ use everlock::internal::Presence;
 use everlock::internal::prelude::*;
 use everlock::protocol::Report;
 use everlock::{Error, LockRef, Redlock};
-use everlock_api::Held;
+use everlock_http_api::Held;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

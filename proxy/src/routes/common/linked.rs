@@ -29,7 +29,7 @@ use everlock::internal::{CallState, MIN_LEASE, NewLease, Spec, Tentative, Wait, 
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, LockRef};
-use everlock_api::{AcquireConfig, Held, receipt};
+use everlock_http_api::{AcquireConfig, Held, receipt};
 
 use super::names::{Ended, NamedGrant, Names};
 

@@ -5,7 +5,7 @@ use everlock::internal::{NewLease, Presence};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, LockRef};
-use everlock_api::Held;
+use everlock_http_api::Held;
 use futures_util::future::join_all;
 
 use super::linked;

@@ -7,7 +7,7 @@ use everlock::internal::{CallState, NewLease, Spec, Tentative, Want};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, Grant, LockRef, Receipt, Released};
-use everlock_api::Held;
+use everlock_http_api::Held;
 
 use crate::app::App;
 use crate::identity::Identity;
@@ -57,7 +57,7 @@ impl<'a> Names<'a> {
         (step, receipt): (Option<&Step>, Option<&Receipt>),
         lease: NewLease,
     ) -> Result<Extension, Error> {
-        everlock_api::extend(&self.app.redlock, self.lock(held, step), receipt, lease).await
+        everlock_http_api::extend(&self.app.redlock, self.lock(held, step), receipt, lease).await
     }
 
     pub(in crate::routes) async fn release(

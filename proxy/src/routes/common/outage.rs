@@ -5,7 +5,7 @@
 use everlock::internal::mistakes::unknown_authority;
 use everlock::internal::prelude::*;
 use everlock::protocol::{Fault, FaultKind, Report, Vote};
-use everlock_api::{Code, millis_up};
+use everlock_http_api::{Code, millis_up};
 use hyper::header::RETRY_AFTER;
 
 use crate::problem::{OF_UNKNOWN_AUTHORITY, Problem};

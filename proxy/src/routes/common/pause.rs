@@ -8,7 +8,7 @@ use everlock::clock::WallTime;
 use everlock::internal::Pause;
 use everlock::internal::prelude::*;
 use everlock::{Error, Redlock};
-use everlock_api::millis_up;
+use everlock_http_api::millis_up;
 use serde::Serialize;
 
 /// The pause, for people and for tools.

@@ -3,9 +3,8 @@
 use everlock::operator::LockStatus;
 use serde::{Deserialize, Serialize};
 
-use crate::fields::{MAX_KEY_BYTES, check_length};
+use crate::fields::{Invalid, MAX_KEY_BYTES, check_length};
 use crate::holders::Leftover;
-use crate::invalid::Invalid;
 use crate::job::LastRun;
 use crate::millis::{millis, millis_up};
 

@@ -10,8 +10,9 @@ use everlock::{Error, LockRef, OwnerId, Receipt, Redlock, Resource};
 use serde::de::IgnoredAny;
 use serde_json::Number;
 
-use crate::fields::{MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer};
-use crate::invalid::Invalid;
+use crate::fields::{
+    Invalid, MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer,
+};
 use crate::job::RunEnd;
 use crate::millis::millis;
 

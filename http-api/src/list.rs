@@ -5,9 +5,8 @@
 use everlock::operator::LockPage;
 use serde::{Deserialize, Serialize};
 
-use crate::fields::{MAX_KEY_BYTES, check_length};
+use crate::fields::{Invalid, MAX_KEY_BYTES, check_length};
 use crate::holders::{Leftover, ListedHolder};
-use crate::invalid::Invalid;
 use crate::job::LastRun;
 
 /// A request for a page of the held locks.

@@ -1,5 +1,6 @@
-//! Checks the fields that the requests of several routes have.
+//! Checks the fields that the requests of several routes have, and defines the error of all checks.
 
+use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use everlock::internal::prelude::*;
@@ -8,10 +9,26 @@ use everlock::protocol::Step;
 use serde::de::IgnoredAny;
 use serde_json::Number;
 
-use crate::invalid::Invalid;
-
 /// The longest key, in bytes.
 pub const MAX_KEY_BYTES: usize = 512;
+
+/// A request is malformed, or a field is out of bounds. Its code is [`InvalidRequest`](crate::Code::InvalidRequest).
+#[derive(Clone, Debug)]
+pub struct Invalid {
+    /// Names the field and its bounds.
+    pub message: Cow<'static, str>,
+    /// The longest wait in milliseconds, if the request has asked for more.
+    pub max_wait: Option<u64>,
+    /// The maximum lease in milliseconds, if a time in the request is above it.
+    pub max_lease: Option<u64>,
+}
+
+impl Invalid {
+    /// An error that names no limit of the deployment.
+    pub fn new(message: impl Into<Cow<'static, str>>) -> Self {
+        Self { message: message.into(), max_wait: None, max_lease: None }
+    }
+}
 
 /// Reads the `step` of a request. A program that knows no steps may send the whole response to its acquire with each
 /// request, which the field `acquired` shows. That step is outdated after the first extension, so it is ignored, unless

@@ -2,9 +2,6 @@
 //!
 //! Invariant: the name of a code never changes, since clients depend on it. Messages are for people, and may change.
 
-#[cfg(feature = "openapi")]
-mod schema;
-
 use everlock::{ConfigError, Error};
 use serde::{Deserialize, Serialize};
 
@@ -124,5 +121,38 @@ pub fn free_in(error: &Error) -> Option<u64> {
             retry_after.map(millis_up)
         }
         _ => None,
+    }
+}
+
+/// The schema of the codes in the OpenAPI document.
+#[cfg(feature = "openapi")]
+mod schema {
+    use std::borrow::Cow;
+
+    use serde_json::json;
+    use utoipa::openapi::RefOr;
+    use utoipa::openapi::extensions::Extensions;
+    use utoipa::openapi::schema::{ObjectBuilder, Schema, Type};
+    use utoipa::{PartialSchema, ToSchema};
+
+    use super::Code;
+
+    impl ToSchema for Code {
+        fn name() -> Cow<'static, str> {
+            "ErrorCode".into()
+        }
+    }
+
+    impl PartialSchema for Code {
+        /// A plain string, so that generated clients accept codes that are added later.
+        fn schema() -> RefOr<Schema> {
+            let about = "The reason, for programs. More codes may be added: treat one that you \
+                         don't know by its HTTP status.";
+            let schema = ObjectBuilder::new()
+                .schema_type(Type::String)
+                .description(Some(about))
+                .extensions(Some(Extensions::from_iter([("x-extensible-enum", json!(Self::ALL))])));
+            RefOr::T(schema.into())
+        }
     }
 }

@@ -3,9 +3,8 @@
 use everlock::operator::{Acquisition, Revocation};
 use serde::{Deserialize, Serialize};
 
-use crate::fields::{MAX_KEY_BYTES, check_length};
+use crate::fields::{Invalid, MAX_KEY_BYTES, check_length};
 use crate::holders::ListedHolder;
-use crate::invalid::Invalid;
 
 /// The message of a revocation that finds no holder.
 pub const NOT_HELD: &str = "no lock with this key is held, so nothing was revoked: a list shows the held ones, and \

@@ -1,4 +1,4 @@
-//! The requests and responses of everlock's API, and the checks of their fields.
+//! The requests and responses of everlock's HTTP API, and the checks of their fields.
 //!
 //! **This crate has no public interface for Rust.** Any release may change each of its items.
 //!
@@ -12,7 +12,6 @@ mod extend;
 mod fields;
 mod held;
 mod holders;
-mod invalid;
 mod job;
 mod list;
 mod millis;
@@ -23,10 +22,9 @@ mod status;
 pub use acquire::{AcquireConfig, AcquireRequest, AcquireResponse};
 pub use code::{Code, free_in};
 pub use extend::{ExtendRequest, ExtendResponse, extend};
-pub use fields::{MAX_KEY_BYTES, check_length};
+pub use fields::{Invalid, MAX_KEY_BYTES, check_length};
 pub use held::{Held, receipt};
 pub use holders::{Leftover, ListedHolder};
-pub use invalid::Invalid;
 pub use job::{Ending, LastRun, RunEnd};
 pub use list::{ListRequest, ListResponse, ListedLock};
 pub use millis::{millis, millis_up};

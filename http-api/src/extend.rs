@@ -13,9 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
 use crate::code::Code;
-use crate::fields::{integer, lease_time};
+use crate::fields::{Invalid, integer, lease_time};
 use crate::held::{Held, HeldFields};
-use crate::invalid::Invalid;
 use crate::millis::millis;
 
 /// A request to extend a lock. Either `lease` or `extendBy` is required.

@@ -8,8 +8,7 @@ use everlock::{RunOutcome, StopReason};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
-use crate::fields::integer;
-use crate::invalid::Invalid;
+use crate::fields::{Invalid, integer};
 use crate::millis::millis;
 
 /// Reads `period` and `retries`. Without a period, a request is not that of a job.

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
 use crate::code::Code;
+use crate::fields::Invalid;
 use crate::held::{Held, HeldFields};
-use crate::invalid::Invalid;
 use crate::job::{Ending, RunEnd, check_schedule};
 
 /// A request to release a lock.
