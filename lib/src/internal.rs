@@ -1,8 +1,7 @@
-//! What the proxy, the command line and the packages for Python and Node.js need beyond the public interface.
+//! What the proxy, the command line and the packages for other languages need beyond the public interface.
 //!
 //! It needs the feature `internal`. Any release may change it, so applications must not use it.
 
-pub mod binding;
 pub(crate) mod methods;
 pub mod prelude;
 
@@ -20,15 +19,18 @@ pub use crate::config::{
     MIN_NODE_TIMEOUT, QueuePlace, duration, mistakes, scope, text,
 };
 pub use crate::entropy::{Entropy, SystemEntropy};
+pub use crate::error::messages::MAY_HAVE_LOST;
 pub use crate::names::MAX_OWNER_BYTES;
 pub use crate::node::redis::server::clients::Connected;
-pub use crate::node::redis::{DataNode, not_initialised};
+pub use crate::node::redis::{DataNode, Target, not_initialised};
+pub use crate::observe::warning::{Reported, Warning};
 pub use crate::observer::health::{ClusterMonitor, NodeHealth};
 pub use crate::protocol::job::{AskAgain, MAX_JOB_RETRIES, MAX_PERIOD, MIN_PERIOD, Schedule};
-pub use crate::protocol::members::admission::ServerFacts;
+pub use crate::protocol::members::admission::{IS_REPLICA, ServerFacts};
 pub use crate::protocol::members::marker::{
     DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE, NotVoting,
 };
+pub use crate::protocol::members::moving::AWAITS_MOVE;
 pub use crate::protocol::members::settings::LONGEST_MAX_LEASE;
 pub use crate::protocol::op::NewLease;
 pub use crate::protocol::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, MAX_DRIFT_FACTOR};

@@ -35,13 +35,17 @@ pub(crate) struct Sign {
 
 /// The parts that the client's code has set.
 #[derive(Clone)]
-pub(crate) struct GivenScope {
-    pub(crate) global_prefix: Option<String>,
-    pub(crate) identity: Option<String>,
-    pub(crate) prefix: Option<String>,
-    pub(crate) spelling: Spelling,
+pub struct GivenScope {
+    /// The first part of each key.
+    pub global_prefix: Option<String>,
+    /// The second part of each key.
+    pub identity: Option<String>,
+    /// The beginning of each name.
+    pub prefix: Option<String>,
+    /// How messages write a setting.
+    pub spelling: Spelling,
     /// Whether the client goes on with the work of an earlier one, so that the sign of API keys must not stop it.
-    pub(crate) ignores_sign: bool,
+    pub ignores_sign: bool,
 }
 
 impl Default for GivenScope {
@@ -85,8 +89,13 @@ impl GivenScope {
         Namespace::new(self.global_prefix(), identity)?.with_prefix(&prefix)
     }
 
+    /// Fails if one of the parts can't be in a key.
+    pub fn check_parts(&self) -> Result<(), ConfigError> {
+        self.namespace().map(drop)
+    }
+
     /// Fails if one of these variables gives other clients a part on which this client's code is silent.
-    pub(crate) fn check_variables(
+    pub fn check_variables(
         &self,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<(), ConfigError> {

@@ -45,7 +45,8 @@ pub(super) fn pem_remedy(problem: &str) -> &'static str {
     }
 }
 
-pub(crate) const MAY_HAVE_LOST: &str = "is new or may have lost data";
+/// What a message says after the name of a server that does not vote yet.
+pub const MAY_HAVE_LOST: &str = "is new or may have lost data";
 
 /// Such as `new locks are paused for 40 s`.
 pub(crate) fn paused(left: Option<Duration>) -> String {

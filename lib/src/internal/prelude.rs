@@ -50,6 +50,7 @@ methods! {
 methods! {
     ConfigErrorInternal for ConfigError;
     fn remedy_for_too_long(field: &str) -> &'static str;
+    fn to_fault(self: &Self) -> Fault;
 }
 
 methods! {
@@ -64,6 +65,9 @@ methods! {
     fn unsent(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self;
     fn cause(self: &Self) -> &'static str;
     fn explained(self: &Self) -> String;
+    fn needs_operator(self: &Self) -> bool;
+    fn is_of_settings(self: &Self) -> bool;
+    fn is_of_tls(self: &Self) -> bool;
 }
 
 methods! {

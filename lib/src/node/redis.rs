@@ -62,7 +62,7 @@ use self::session::hints::{self, Hints};
 use self::session::reconnect::{self, along_with};
 use self::session::status::{SharedStatus, Status, StatusWriter};
 use self::session::task::{NodeTask, QueuedOp};
-pub(crate) use self::url::Target;
+pub use self::url::Target;
 #[cfg(feature = "internal")]
 pub use self::url::advice::not_initialised;
 pub(crate) use self::url::locate::Located;

@@ -18,7 +18,8 @@ use crate::protocol::vote::{Fault, Vote};
 const PAUSE_GROWS_BY: Duration = Duration::from_secs(1);
 
 /// What a log must tell. The fault of a command is shown by its kind only, since its text may quote the command.
-pub(crate) enum Warning<'a> {
+#[allow(missing_docs, reason = "the events of the same names explain the variants and fields")]
+pub enum Warning<'a> {
     LockLost {
         name: &'a str,
         reason: LossReason,
@@ -64,7 +65,7 @@ pub(crate) enum Warning<'a> {
 
 /// Remembers what one client has reported, since many events are repeated until something changes.
 #[derive(Default)]
-pub(crate) struct Reported {
+pub struct Reported {
     monitor: ClusterMonitor,
     has_one_node: AtomicBool,
     /// The last rest of each pause that was reported. This kind of mutex keeps the type unwind safe.
@@ -73,7 +74,7 @@ pub(crate) struct Reported {
 
 impl Reported {
     /// The warning for this event, unless it needs none or repeats an earlier one. It must get all events of its client.
-    pub(crate) fn warning<'a>(&self, event: &Event<'a>) -> Option<Warning<'a>> {
+    pub fn warning<'a>(&self, event: &Event<'a>) -> Option<Warning<'a>> {
         if let Event::Opened { quorum, .. } = *event {
             self.has_one_node.store(quorum == 1, Ordering::Relaxed);
         }

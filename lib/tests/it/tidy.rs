@@ -91,6 +91,7 @@ fn each_dependency_is_used_only_where_it_belongs() {
     absent("src/node", "crate::client::", "");
     let clocks = "Instant::now SystemTime clock_gettime elapsed()";
     absent("src", clocks, "src/clock.rs");
+    absent("../sdk/binding/src", clocks, "../sdk/binding/src/calls.rs");
     let randomness = "rand:: getrandom now_v7 new_v4";
     absent("src", randomness, "src/entropy.rs");
     let quorum = "crate::client crate::node crate::cluster";
@@ -107,6 +108,7 @@ fn only_one_file_below_the_public_methods_reads_the_options() {
     absent("src", "Spec::of(", "src/api/methods/");
     absent("../http-api/src", "AcquireOptions Spec::of(", "");
     absent("../proxy/src/routes", "AcquireOptions Spec::of(", "");
+    absent("../sdk/binding/src", "AcquireOptions Spec::of(", "");
     absent("../sdk/node/src", "AcquireOptions Spec::of(", "");
     absent("../sdk/python/src", "AcquireOptions Spec::of(", "");
 }
@@ -141,8 +143,14 @@ fn one_enum_says_how_a_client_runs() {
 /// An item is public and documented, or private, or in `internal` or `testing`.
 #[test]
 fn nothing_is_hidden_or_deprecated() {
-    for folder in ["src", "../http-api/src", "../proxy/src", "../sdk/node/src", "../sdk/python/src"]
-    {
+    for folder in [
+        "src",
+        "../http-api/src",
+        "../proxy/src",
+        "../sdk/binding/src",
+        "../sdk/node/src",
+        "../sdk/python/src",
+    ] {
         absent(folder, "doc(hidden) #[deprecated", "src/lib.rs");
     }
     let root = include_str!("../../src/lib.rs");
@@ -170,7 +178,7 @@ fn each_part_of_the_client_uses_only_those_below_it() {
 /// So the imports of a file show whose methods it can call, and the check for circles sees these calls.
 #[test]
 fn the_methods_of_each_type_are_in_its_folder() {
-    for root in ["", "../http-api", "../proxy", "../sdk/node", "../sdk/python"] {
+    for root in ["", "../http-api", "../proxy", "../sdk/binding", "../sdk/node", "../sdk/python"] {
         let strays = imports::stray_methods(&sources(root));
         assert!(strays.is_empty(), "{}", strays.join("\n"));
     }
@@ -178,7 +186,8 @@ fn the_methods_of_each_type_are_in_its_folder() {
 
 #[test]
 fn no_modules_import_each_other_in_a_circle() {
-    for root in ["", "../http-api", "../proxy", "../sdk/node", "../testing/chaos"] {
+    for root in ["", "../http-api", "../proxy", "../sdk/binding", "../sdk/node", "../testing/chaos"]
+    {
         let circles = imports::circles(&sources(root));
         assert!(circles.is_empty(), "{}", circles.join("\n"));
     }
@@ -189,9 +198,15 @@ fn no_modules_import_each_other_in_a_circle() {
 fn a_test_is_ignored_only_if_it_needs_another_program() {
     // Split, so that this file does not match.
     let ignored = concat!("#[ig", "nore");
-    for folder in
-        ["src", "tests", "../http-api/src", "../proxy/src", "../proxy/tests/it", "../testing/kit"]
-    {
+    for folder in [
+        "src",
+        "tests",
+        "../http-api/src",
+        "../proxy/src",
+        "../proxy/tests/it",
+        "../sdk/binding/src",
+        "../testing/kit",
+    ] {
         for (path, text) in files(folder, "rs") {
             for reason in text.split(ignored).skip(1) {
                 assert!(reason.starts_with(" = \"needs "), "{}", path.display());
@@ -202,7 +217,7 @@ fn a_test_is_ignored_only_if_it_needs_another_program() {
 
 #[test]
 fn every_file_begins_with_a_description() {
-    for folder in ["src", "tests"] {
+    for folder in ["src", "tests", "../sdk/binding/src"] {
         for (path, text) in files(folder, "rs") {
             let good = text.starts_with("//! ") || text.starts_with("#![doc = include_str!");
             assert!(good, "{}", path.display());

@@ -1,4 +1,4 @@
-/** The classes of the addon. `src/port.rs` explains their methods. */
+/** The classes of the addon. `src/port.rs` and `sdk/binding/src/calls.rs` explain their methods. */
 
 /** A client of the library. */
 export interface NativeClient {

@@ -104,7 +104,7 @@ function isUrls(value: unknown): value is Urls {
   return typeof value !== "object" || value === null || Array.isArray(value) || value instanceof URL;
 }
 
-/** The fields of `Options` in `src/client.rs`. For locks in memory, `urls` is null. */
+/** The fields of `Options` in `sdk/binding/src/calls/client.rs`. For locks in memory, `urls` is null. */
 export function nativeOptions(options: ClientOptions): { readonly urls: string[] | null } {
   const { globalPrefix, identity, nodeTimeoutMs, certFile, keyFile } = options;
   const patienceMs = options.patienceMs === Infinity ? FOREVER : options.patienceMs;

@@ -111,7 +111,7 @@ function withPrefix(options: HeldLock, prefix: string): HeldLock {
   return { ...heldLock(options), key: prefix + options.key, also: options.also?.map((key) => prefix + key) };
 }
 
-/** The fields of the HTTP API, and those of `Extras` in `src/acquire.rs`. */
+/** The fields of the HTTP API, and those of `Extras` in `sdk/binding/src/calls/acquire.rs`. */
 function requestOf(options: LockOptions & AcquireOptions, { prefix, isPatient }: Settings, defaultNote: string | undefined): object {
   const { key, also, uuid, wait, retryAttempts, maxHold, timeLimit, period } = options;
   const request = {

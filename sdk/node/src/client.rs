@@ -1,163 +1,83 @@
-//! A client: its settings, and the way of its warnings to JavaScript.
+//! The class of a client. It disconnects the clients that a reload has replaced.
+//!
+//! A development server creates a client with each edit, and Jest with each file. Nothing closes the earlier ones, and
+//! the garbage collector may not come for hours. So the first call of a client disconnects the idle ones with the
+//! same options. One that is still in use connects again.
+//!
+//! The first client of the same evaluation is spared. It is usually the program's main one, and must keep watching its
+//! servers: otherwise the pause after a restart would begin only with its next call.
+//!
+//! Invariant: this happens to a client once at most, and never while it has a call or a lock.
 
-use std::collections::HashMap;
-use std::path::PathBuf;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::cell::{RefCell, RefMut};
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use everlock::Redlock;
-use everlock::clock::{Clock as _, SystemClock};
-use everlock::internal::binding::{Ask, ClientSettings, Connection, File, Warnings};
-use everlock::internal::text::read_file;
-use everlock::internal::{LONGEST_MAX_LEASE, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
-use everlock::observer::{self, Observer};
-use everlock_http_api::millis;
+use everlock_binding::calls::{self, Calls};
 use napi_derive::napi;
-use serde::Deserialize;
-use tokio::runtime::Handle;
 
-use crate::outcome::parse;
-use crate::queue::{Event, Queue};
-use crate::replaced::{Origin, Slot, replace_with};
-use crate::session::Session;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Options {
-    /// `None` for nodes in memory.
-    urls: Option<Vec<String>>,
-    global_prefix: Option<String>,
-    identity: Option<String>,
-    node_timeout_ms: Option<u64>,
-    patience_ms: Option<u64>,
-    password_file: Option<PathBuf>,
-    #[serde(default)]
-    has_credentials: bool,
-    ca_file: Option<PathBuf>,
-    cert_file: Option<PathBuf>,
-    key_file: Option<PathBuf>,
-    /// Those of `process.env` that name other locks.
-    #[serde(default)]
-    variables: HashMap<String, String>,
+/// Where a client comes from.
+struct Origin {
+    options: String,
+    /// Each evaluation of the package has its own calls.
+    calls: Weak<RefCell<Calls>>,
 }
 
-impl Options {
-    fn settings(self) -> Result<ClientSettings, String> {
-        let node_timeout = self.node_timeout_ms.map(Duration::from_millis);
-        if let Some(time) =
-            node_timeout.filter(|it| !(MIN_NODE_TIMEOUT..=MAX_NODE_TIMEOUT).contains(it))
-        {
-            let [time, least, most] = [time, MIN_NODE_TIMEOUT, MAX_NODE_TIMEOUT].map(millis);
-            return Err(format!("nodeTimeoutMs is {time}: it takes {least} to {most}"));
-        }
-        let settings = ClientSettings {
-            urls: self.urls,
-            global_prefix: self.global_prefix,
-            identity: self.identity,
-            // JavaScript makes the note, as it does for the HTTP client.
-            process_note: Some(false),
-            node_timeout,
-            patience: self.patience_ms.map(Duration::from_millis),
-            password_file: self.password_file,
-            ca: read("caFile", self.ca_file)?,
-            certificate: read("certFile", self.cert_file)?.zip(read("keyFile", self.key_file)?),
-            spelling: |setting, value| format!("{}: {value:?}", setting.replace("_p", "P")),
-        };
-        settings.check().map_err(|error| error.to_string())?;
-        let variable = |name: &str| self.variables.get(name).cloned();
-        settings.check_scope(variable).map_err(|error| error.to_string())?;
-        Ok(settings)
-    }
-}
-
-fn read(option: &str, path: Option<PathBuf>) -> Result<Option<File>, String> {
-    let read = |path: PathBuf| match read_file(&path) {
-        Ok(content) => Ok((path, content)),
-        Err(error) => Err(format!("{option} can't be read: {}: {error}", path.display())),
-    };
-    path.map(read).transpose()
-}
-
-/// A client that has started in an outage does not know it yet. The library then checks the lease later.
-pub(crate) fn max_lease(redlock: &Redlock) -> Duration {
-    redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE)
-}
-
-/// Passes on the events that concern the servers.
-struct OfServers<O>(O);
-
-impl<O: Observer> Observer for OfServers<O> {
-    fn event(&self, event: &observer::Event<'_>) {
-        use observer::Event::{LockLost, Revoking};
-        // The signal of a lock tells of its loss, and a revocation is what the caller has asked for.
-        if !matches!(event, LockLost { .. } | Revoking { .. }) {
-            self.0.event(event);
-        }
-    }
+thread_local! {
+    /// The clients that may be replaced, from the oldest on. The list keeps nothing alive.
+    static CLIENTS: RefCell<Vec<(Origin, Weak<RefCell<calls::Client>>)>> = RefCell::default();
 }
 
 /// A client, which connects at its first call, and again at the first call after `close`.
 #[napi]
 pub struct Client {
-    /// It is empty before these calls.
-    session: Rc<Slot>,
-    /// Its origin, until its first call. A client in memory has none, since its session has its locks.
+    shared: Rc<RefCell<calls::Client>>,
+    /// Its origin, until its first call. A client in memory has none, since it would lose its locks.
     origin: Option<Origin>,
-    new_session: Box<dyn Fn() -> Arc<Session>>,
 }
 
 impl Client {
     /// The error is the message for the user.
     pub(crate) fn new(
-        runtime: &Handle,
-        queue: &Arc<Queue>,
+        calls: &Rc<RefCell<Calls>>,
         number: u32,
-        options: &str,
+        options: String,
     ) -> Result<Self, String> {
-        let parsed = parse::<Options>(options).map_err(|invalid| invalid.message)?;
-        let asked = parsed.has_credentials.then(|| Arc::clone(queue));
-        let settings = parsed.settings()?;
-        let origin = || Origin { options: options.to_owned(), queue: Arc::clone(queue) };
-        let origin = settings.urls.is_some().then(origin);
-        let (settings, has_started) = (Arc::new(settings), Arc::<AtomicBool>::default());
-        let (runtime, queue) = (runtime.clone(), Arc::clone(queue));
-        let warn = move |line| queue.push(Event::Warning(number, line, SystemClock.now()));
-        let new_session = move || {
-            let observer = Arc::new(OfServers(Warnings::new(warn.clone())));
-            let (settings, has_started) = (Arc::clone(&settings), Arc::clone(&has_started));
-            let warn = warn.clone();
-            let warn = move |line: &str| warn(line.to_owned());
-            let ask = asked.clone().map(|queue| -> Ask {
-                Box::new(move |question| queue.push(Event::Question(number, question)))
-            });
-            let connection = Connection::asking(settings, has_started, observer, warn, ask);
-            Session::new(connection, runtime.clone())
-        };
-        Ok(Self { session: Rc::default(), origin, new_session: Box::new(new_session) })
+        let client = calls.borrow().client(number, &options)?;
+        let origin =
+            (!client.is_in_memory()).then(|| Origin { options, calls: Rc::downgrade(calls) });
+        Ok(Self { shared: Rc::new(RefCell::new(client)), origin })
     }
 
-    /// The present session. `on_new` gets the connection of a new one.
-    pub(crate) fn session(&mut self, on_new: impl FnOnce(&Arc<Connection>)) -> Arc<Session> {
+    /// The client for a call. At its first call, it replaces the earlier ones.
+    pub(crate) fn for_call(&mut self) -> RefMut<'_, calls::Client> {
         if let Some(origin) = self.origin.take() {
-            replace_with(origin, &self.session);
+            self.replace_earlier(origin);
         }
-        Arc::clone(self.session.borrow_mut().get_or_insert_with(|| {
-            let session = (self.new_session)();
-            on_new(&session.connection);
-            session
-        }))
+        self.shared.borrow_mut()
     }
 
-    /// The maximum lease, as far as the present session knows it.
     pub(crate) fn max_lease(&self) -> Duration {
-        let known = self.session.borrow().as_ref().and_then(|it| it.connection.max_lease());
-        known.unwrap_or(LONGEST_MAX_LEASE)
+        self.shared.borrow().max_lease()
     }
 
-    /// Leaves the present session to the calls and locks that have it.
-    pub(crate) fn leave_session(&self) {
-        self.session.take();
+    fn replace_earlier(&self, origin: Origin) {
+        let mut has_spared = false;
+        CLIENTS.with_borrow_mut(|clients| {
+            clients.retain(|(theirs, earlier)| {
+                let Some(earlier) = earlier.upgrade() else { return false };
+                if theirs.options != origin.options {
+                    return true;
+                }
+                let mut earlier = earlier.borrow_mut();
+                if !has_spared && theirs.calls.ptr_eq(&origin.calls) && earlier.is_open() {
+                    has_spared = true;
+                } else {
+                    earlier.disconnect_if_idle();
+                }
+                earlier.is_open()
+            });
+            clients.push((origin, Rc::downgrade(&self.shared)));
+        });
     }
 }

@@ -11,11 +11,10 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
+use everlock_binding::calls::Calls;
 use napi::bindgen_prelude::{FnArgs, Function, FunctionRef, JsObjectValue as _, Object};
 use napi::{Env, Result};
 use napi_derive::napi;
-
-use crate::calls::Calls;
 
 const EXIT_WITHIN: Duration = Duration::from_secs(6);
 /// The first wait leaves this much for the releases that later listeners of `exit` begin.

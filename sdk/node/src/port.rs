@@ -4,34 +4,15 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use everlock::internal::binding::start_thread;
-use everlock::internal::prelude::*;
-use everlock::{Error, RunOutcome};
-use everlock_http_api::Ending;
+use everlock_binding::calls::{Calls, Wake};
 use napi::bindgen_prelude::{Function, ObjectFinalize};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Result};
 use napi_derive::napi;
-use parking_lot::Mutex;
-use tokio::runtime::Handle;
 
-use crate::acquire::{self, duration};
-use crate::calls::Calls;
 use crate::client::Client;
-use crate::outcome::{Failure, Success, parse};
-use crate::queue::Wake;
-use crate::{exit, steps};
-
-/// The library's thread. The worker threads of a process share it.
-fn runtime() -> std::io::Result<Handle> {
-    static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
-    match &mut *RUNTIME.lock() {
-        Some(runtime) => Ok(runtime.clone()),
-        none => Ok(none.insert(start_thread()?).clone()),
-    }
-}
+use crate::exit;
 
 fn waker<const IS_WEAK: bool>(wake: &Function<'_, (), ()>) -> Result<Wake> {
     let wake = wake.build_threadsafe_function::<()>().weak::<IS_WEAK>().build()?;
@@ -58,7 +39,7 @@ impl Port {
     /// A port to which nothing listens yet.
     #[napi(constructor, catch_unwind)]
     pub fn new(env: Env) -> Result<Self> {
-        let calls = Rc::new(RefCell::new(Calls::new(runtime()?, Arc::default())));
+        let calls = Rc::new(RefCell::new(Calls::new()?));
         exit::add(env, &calls)?;
         Ok(Self(calls))
     }
@@ -69,109 +50,42 @@ impl Port {
     pub fn listen(&self, wake: Option<Function<'_, (), ()>>, keeps_alive: bool) -> Result<()> {
         let waker = if keeps_alive { waker::<false> } else { waker::<true> };
         let wake = wake.as_ref().map(waker).transpose()?;
-        self.0.borrow().queue.listen(wake);
+        self.0.borrow().listen(wake);
         Ok(())
     }
 
-    /// A client with these options, whose warnings have this number.
+    /// See [`Calls::client`].
     #[napi(catch_unwind)]
     pub fn client(&self, number: u32, options: String) -> Result<Client> {
-        let calls = self.0.borrow();
-        Client::new(&calls.runtime, &calls.queue, number, &options)
-            .map_err(napi::Error::from_reason)
+        Client::new(&self.0, number, options).map_err(napi::Error::from_reason)
     }
 
-    /// Begins a call of a client.
+    /// See [`Calls::begin`].
     #[napi(catch_unwind)]
     pub fn call(&self, number: u32, client: &mut Client, operation: String, body: String) {
-        let mut calls = self.0.borrow_mut();
-        let session = client.session(|connection| calls.add_client(connection));
-        match operation.as_str() {
-            "lock" => {
-                let queue = Arc::clone(&calls.queue);
-                calls.begin(number, true, move || async move {
-                    acquire::lock(session, &body, queue, number).await
-                });
-            }
-            "close" => {
-                client.leave_session();
-                calls.begin(number, false, move || async move {
-                    session.close().await;
-                    Ok(Success::empty())
-                });
-            }
-            _ => calls.begin(number, operation == "acquire", move || async move {
-                let connection = &session.connection;
-                match operation.as_str() {
-                    "acquire" => acquire::acquire(&session, &body).await,
-                    "extend" => steps::extend(connection, &body).await,
-                    "release" => steps::release(connection, &body).await,
-                    "status" => steps::status(connection, &body).await,
-                    "list" => steps::list(connection, &body).await,
-                    "revoke" => steps::revoke(connection, &body).await,
-                    "settle" => {
-                        connection.settle().await;
-                        Ok(Success::empty())
-                    }
-                    _ => unreachable!("{operation} is no operation of a client"),
-                }
-            }),
-        }
-        drop(calls);
+        self.0.borrow_mut().begin(number, &mut client.for_call(), operation, body);
         exit::wait_if_exiting(false);
     }
 
-    /// Begins a call of a lock. Some take a time.
+    /// See [`Calls::change`].
     #[napi(catch_unwind)]
     pub fn change(&self, number: u32, lock: u32, operation: String, millis: f64) {
-        if operation == "release" {
-            return self.release(number, lock, RunOutcome::Ended);
-        }
-        let (mut calls, time) = (self.0.borrow_mut(), duration(millis));
-        let found = calls.lock(lock).cloned();
-        let found = move || found.ok_or(Error::Lost);
-        match operation.as_str() {
-            "extend" => calls.begin(number, false, move || async move {
-                found()?.held.extend(time).await.map_err(Failure::of_lock)?;
-                Ok(Success::empty())
-            }),
-            "setTimeLimit" => calls.begin(number, false, move || async move {
-                found()?.held.set_time_limit(time).await.map_err(Failure::of_lock)?;
-                Ok(Success::empty())
-            }),
-            "upgrade" => calls.begin(number, true, move || async move {
-                let term = found()?.upgrade(time).await.map_err(Failure::of_lock)?;
-                Ok(Success::converted(lock, term))
-            }),
-            "downgrade" => calls.begin(number, false, move || async move {
-                let term = found()?.downgrade().await.map_err(Failure::of_lock)?;
-                Ok(Success::converted(lock, term))
-            }),
-            _ => unreachable!("{operation} is no operation of a lock"),
-        }
-        drop(calls);
-        exit::wait_if_exiting(false);
+        let had_locks = self.has_locks();
+        self.0.borrow_mut().change(number, lock, &operation, millis);
+        exit::wait_if_exiting(had_locks && !self.has_locks());
     }
 
-    /// Begins the release of a job's lock. The body has `outcome`, `exitCode` and `reason`, as a release over HTTP does.
+    /// See [`Calls::end_run`].
     #[napi(catch_unwind)]
     pub fn finish(&self, number: u32, lock: u32, body: String) -> Result<()> {
-        let outcome = parse::<Ending>(&body).and_then(Ending::check);
-        let outcome = outcome.map_err(|invalid| napi::Error::from_reason(invalid.message))?;
-        self.release(number, lock, outcome.unwrap_or(RunOutcome::Ended));
+        let had_locks = self.has_locks();
+        self.0.borrow_mut().end_run(number, lock, &body).map_err(napi::Error::from_reason)?;
+        exit::wait_if_exiting(had_locks && !self.has_locks());
         Ok(())
     }
 
-    fn release(&self, number: u32, lock: u32, outcome: RunOutcome) {
-        let mut calls = self.0.borrow_mut();
-        let found = calls.take_lock(lock);
-        let is_last = found.is_some() && !calls.has_locks();
-        calls.begin(number, false, move || async move {
-            found.ok_or(Error::Lost)?.release(outcome).await.map_err(Failure::of_lock)?;
-            Ok(Success::empty())
-        });
-        drop(calls);
-        exit::wait_if_exiting(is_last);
+    fn has_locks(&self) -> bool {
+        self.0.borrow().has_locks()
     }
 
     /// See [`Calls::cancel`].
@@ -205,7 +119,7 @@ impl Port {
     /// The milliseconds for which a lock is still valid.
     #[napi(catch_unwind)]
     pub fn remaining(&self, lock: u32) -> f64 {
-        self.0.borrow().lock(lock).map_or(0.0, |it| it.held.remaining().as_secs_f64() * 1_000.0)
+        self.0.borrow().remaining(lock).as_secs_f64() * 1_000.0
     }
 
     /// The milliseconds of the longest lease that the calls of a client may ask for.
@@ -215,10 +129,10 @@ impl Port {
         u32::try_from(client.max_lease().as_millis()).unwrap_or(u32::MAX)
     }
 
-    /// Why a lock is lost, if it is.
+    /// See [`Calls::loss`].
     #[napi(catch_unwind)]
     pub fn loss(&self, lock: u32) -> Option<&'static str> {
-        self.0.borrow().lock(lock)?.held.loss().map(Into::into)
+        self.0.borrow().loss(lock)
     }
 
     /// See [`Calls::disown`].

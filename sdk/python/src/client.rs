@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::internal::binding::{ClientSettings, Connection, File, Warnings};
 use everlock::{ConfigError, Error, Redlock};
+use everlock_binding::{ClientSettings, Connection, File, Warnings};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use everlock::internal::binding::{self, Ask};
+use everlock_binding::Ask;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -12,7 +12,7 @@ use crate::local::Local;
 use crate::locked;
 use crate::runtime::Runtime;
 
-type Receiver = Arc<tokio::sync::Mutex<UnboundedReceiver<binding::Question>>>;
+type Receiver = Arc<tokio::sync::Mutex<UnboundedReceiver<everlock_binding::Question>>>;
 
 /// The questions of one client. They don't keep it connected.
 #[pyclass(frozen)]
@@ -63,11 +63,11 @@ impl Questions {
 pub(crate) struct Question {
     #[pyo3(get)]
     server: String,
-    open: Local<Mutex<Option<binding::Question>>>,
+    open: Local<Mutex<Option<everlock_binding::Question>>>,
 }
 
 impl Question {
-    fn take(&self) -> Option<binding::Question> {
+    fn take(&self) -> Option<everlock_binding::Question> {
         locked(self.open.get()?).take()
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use everlock::internal::binding::start_thread;
+use everlock_binding::start_thread;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
 

@@ -67,7 +67,7 @@ pub(crate) enum NamedServers {
 
 /// All that a URL says.
 #[derive(Clone)]
-pub(crate) struct Target {
+pub struct Target {
     pub(crate) servers: NamedServers,
     /// For the servers that store locks.
     pub(super) access: ServerAccess,
@@ -118,7 +118,8 @@ impl Target {
         matches!(self.servers, NamedServers::Cluster(_))
     }
 
-    pub(crate) fn parse(url: &str) -> Result<Self, String> {
+    /// Reads a URL. The error is the message for the user.
+    pub fn parse(url: &str) -> Result<Self, String> {
         let url = url.trim();
         // Its options could pass for a part of the host, which reports show.
         if let Some(problem) = forms::connection_string(url) {
@@ -140,7 +141,7 @@ impl Target {
     }
 
     /// Whether clients that split a list at commas would read another prefix, and so lock other keys.
-    pub(crate) fn ends_prefix_with_comma(url: &str) -> bool {
+    pub fn ends_prefix_with_comma(url: &str) -> bool {
         let last = url.split_once('?').and_then(|(_, query)| query.rsplit('&').next());
         last.is_some_and(|it| it.starts_with("prefix=") && it.trim_end().ends_with(','))
     }

@@ -20,7 +20,7 @@ use crate::protocol::token::FencingToken;
 use crate::protocol::vote::majority;
 
 /// Why clients refuse a new node.
-pub(crate) const AWAITS_MOVE: &str = "it is prepared for a move: finish `everlock cluster move`, or \
+pub const AWAITS_MOVE: &str = "it is prepared for a move: finish `everlock cluster move`, or \
      empty the node if the move was given up";
 /// Why clients refuse an old node.
 const RETIRED: &str = "a move has retired it: finish `everlock cluster move`";

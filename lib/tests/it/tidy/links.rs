@@ -69,7 +69,15 @@ fn each_link_of_each_page_works() {
 
 #[test]
 fn each_page_that_a_program_or_a_deployment_file_names_exists() {
-    let folders = ["lib/src", "http-api/src", "proxy/src", "deploy", "scripts", "docs/examples"];
+    let folders = [
+        "lib/src",
+        "http-api/src",
+        "proxy/src",
+        "sdk/binding/src",
+        "deploy",
+        "scripts",
+        "docs/examples",
+    ];
     let others = ["lib/README.md", "CONTRIBUTING.md", "docker-compose.yml", "Dockerfile"];
     let sources = folders.iter().flat_map(|folder| files(&root().join(folder)));
     let mut count = 0;

@@ -1,19 +1,19 @@
-//! Takes events from the library's threads to the event loop.
+//! Takes events from the library's threads to the caller.
 //!
-//! Invariant: while the queue has events, JavaScript has been woken, or is about to be, unless it does not listen.
+//! Invariant: while the queue has events, the caller has been woken, or is about to be, unless it does not listen.
 
 use std::sync::Arc;
 
 use everlock::clock::Moment;
-use everlock::internal::binding::Question;
 use parking_lot::Mutex;
 
-use crate::outcome::{Failure, Outcome};
+use super::outcome::{Failure, Outcome};
+use crate::Question;
 
-/// While JavaScript collects nothing, warnings beyond this number of events are dropped.
+/// While the caller collects nothing, warnings beyond this number of events are dropped.
 const MOST_WITH_WARNINGS: usize = 100_000;
 
-pub(crate) enum Event {
+pub(super) enum Event {
     /// The call with this number has ended. Each call has one such event.
     Ended(u32, Outcome),
     /// The lock with this number is lost.
@@ -24,17 +24,18 @@ pub(crate) enum Event {
     Question(u32, Question),
 }
 
-pub(crate) type Wake = Box<dyn Fn() + Send>;
+/// Tells the caller that there are events to collect. It runs on any thread, and must neither block nor use the calls.
+pub type Wake = Box<dyn Fn() + Send>;
 
 #[derive(Default)]
-pub(crate) struct Queue {
+pub(super) struct Queue {
     events: Mutex<Vec<Event>>,
     wake: Mutex<Option<Wake>>,
 }
 
 impl Queue {
-    /// Sets the function that wakes JavaScript. Without one, the events wait.
-    pub(crate) fn listen(&self, wake: Option<Wake>) {
+    /// Sets the function that wakes the caller. Without one, the events wait.
+    pub(super) fn listen(&self, wake: Option<Wake>) {
         *self.wake.lock() = wake;
         if !self.events.lock().is_empty() {
             self.wake();
@@ -47,7 +48,7 @@ impl Queue {
         }
     }
 
-    pub(crate) fn push(&self, event: Event) {
+    pub(super) fn push(&self, event: Event) {
         let mut events = self.events.lock();
         let length = events.len();
         if length < MOST_WITH_WARNINGS || !matches!(event, Event::Warning(..)) {
@@ -59,31 +60,31 @@ impl Queue {
         }
     }
 
-    pub(crate) fn take(&self) -> Vec<Event> {
+    pub(super) fn take(&self) -> Vec<Event> {
         std::mem::take(&mut self.events.lock())
     }
 }
 
 /// Ends a call when it is dropped, so also after a cancellation or a panic.
-pub(crate) struct Completion {
+pub(super) struct Completion {
     queue: Arc<Queue>,
     call: u32,
     outcome: Option<Outcome>,
 }
 
 impl Completion {
-    pub(crate) const fn new(queue: Arc<Queue>, call: u32) -> Self {
+    pub(super) const fn new(queue: Arc<Queue>, call: u32) -> Self {
         Self { queue, call, outcome: None }
     }
 
-    pub(crate) fn finish(mut self, outcome: Outcome) {
+    pub(super) fn finish(mut self, outcome: Outcome) {
         self.outcome = Some(outcome);
     }
 }
 
 impl Drop for Completion {
     fn drop(&mut self) {
-        // JavaScript knows which calls it has cancelled, and shows the reason of their signal instead.
+        // The caller knows which calls it has cancelled, and shows its own reason for these.
         let panicked =
             || Err(Failure::new("panic", "everlock has panicked: see the standard error output"));
         self.queue.push(Event::Ended(self.call, self.outcome.take().unwrap_or_else(panicked)));

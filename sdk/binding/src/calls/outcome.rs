@@ -1,6 +1,5 @@
 //! How a call has ended. Its JSON is the body that the HTTP API would send.
 
-use everlock::internal::binding::is_misconfigured;
 use everlock::internal::prelude::*;
 use everlock::{ConfigError, Error, Held};
 use everlock_http_api::{Code, Invalid, free_in, millis_up};
@@ -8,13 +7,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::lock::Uncollected;
+use super::lock::Uncollected;
+use crate::is_misconfigured;
 
-pub(crate) type Outcome = Result<Success, Failure>;
+pub(super) type Outcome = Result<Success, Failure>;
 
-pub(crate) enum Success {
+pub(super) enum Success {
     Body(String),
-    /// A body with a validity. That must count from the time at which JavaScript gets it.
+    /// A body with a validity. That must count from the time at which the caller collects it.
     Timed(Box<dyn FnOnce() -> String + Send>),
     /// A new lock, which gets the number of its call.
     Locked(Uncollected, String),
@@ -23,12 +23,12 @@ pub(crate) enum Success {
 }
 
 impl Success {
-    pub(crate) fn of(body: &impl Serialize) -> Self {
+    pub(super) fn of(body: &impl Serialize) -> Self {
         Self::Body(text(body))
     }
 
     /// The body has the fields in which the new grant differs from the last one.
-    pub(crate) fn converted(lock: u32, term: Held) -> Self {
+    pub(super) fn converted(lock: u32, term: Held) -> Self {
         let body = json!({
             "fencingToken": term.token().as_u64(),
             "permit": term.permit(),
@@ -37,21 +37,21 @@ impl Success {
         Self::Converted(lock, Box::new(term), body.to_string())
     }
 
-    pub(crate) fn empty() -> Self {
+    pub(super) fn empty() -> Self {
         Self::Body("null".to_owned())
     }
 }
 
 /// A body with a `code` and a `message`.
-pub(crate) struct Failure(pub(crate) Value);
+pub(super) struct Failure(pub(super) Value);
 
 impl Failure {
-    pub(crate) fn new(code: &str, message: &str) -> Self {
+    pub(super) fn new(code: &str, message: &str) -> Self {
         Self(json!({ "code": code, "message": message }))
     }
 
     /// The failure of a call of a lock. To its holder, a wrong setting is an outage, in which the renewals go on.
-    pub(crate) fn of_lock(error: Error) -> Self {
+    pub(super) fn of_lock(error: Error) -> Self {
         if let Error::Config(error) = error {
             return error.into();
         }
@@ -101,7 +101,7 @@ impl From<Error> for Failure {
 }
 
 /// The milliseconds until the holder's lease ends, or else until the pause does.
-pub(crate) fn retry_after(error: &Error) -> Option<u64> {
+pub(super) fn retry_after(error: &Error) -> Option<u64> {
     let pause = error
         .report()
         .filter(|_| matches!(error, Error::Unavailable { .. }))
@@ -109,12 +109,12 @@ pub(crate) fn retry_after(error: &Error) -> Option<u64> {
     free_in(error).or(pause.map(millis_up))
 }
 
-pub(crate) fn text(value: &impl Serialize) -> String {
+pub(super) fn text(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("the keys of all bodies are strings")
 }
 
 /// Reads the options of a call or of a client. The error names the option.
-pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Invalid> {
+pub(super) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Invalid> {
     serde_json::from_str(json).map_err(|error| {
         // Only invalid options pay for the search.
         let found =
@@ -132,7 +132,7 @@ fn problem(option: &str, error: &serde_json::Error) -> String {
         Some((_, kind)) => {
             format!("{option} has the wrong type: it takes {}", kind.replace("JSON ", ""))
         }
-        // `JSON.stringify` writes nothing else that the parser refuses as text.
+        // The caller's writer of JSON produces no other text that the parser refuses.
         None if error.is_syntax() => {
             format!("{option} is not valid Unicode: it has half of a surrogate pair")
         }

@@ -7,10 +7,10 @@ use everlock::internal::prelude::*;
 use everlock::{Error, Guard, Held, RunOutcome};
 use tokio::sync::Mutex;
 
-use crate::session::Session;
+use super::session::Session;
 
-/// A guard that JavaScript has not collected yet. No work has run under it, so dropping it also ends its minimum hold.
-pub(crate) struct Uncollected {
+/// A guard that the caller has not collected yet. No work has run under it, so dropping it also ends its minimum hold.
+pub(super) struct Uncollected {
     guard: Option<Guard>,
     /// Whether dropping it releases the lock. Otherwise that ends with its lease.
     is_released: bool,
@@ -18,12 +18,12 @@ pub(crate) struct Uncollected {
 }
 
 impl Uncollected {
-    pub(crate) fn new(guard: Guard, is_released: bool, session: Arc<Session>) -> Self {
+    pub(super) fn new(guard: Guard, is_released: bool, session: Arc<Session>) -> Self {
         Self { guard: Some(guard), is_released, session }
     }
 
-    /// Fails if the lock has ended while it waited for the event loop.
-    pub(crate) fn collect(mut self) -> Result<Lock, Self> {
+    /// Fails if the lock has ended while it waited to be collected.
+    pub(super) fn collect(mut self) -> Result<Lock, Self> {
         let Some(guard) = self.guard.take_if(|guard| guard.is_valid()) else { return Err(self) };
         let (held, guard) = (guard.held(), Arc::new(Mutex::new(Some(guard))));
         Ok(Lock { held, guard, _session: Arc::clone(&self.session) })
@@ -40,23 +40,23 @@ impl Drop for Uncollected {
     }
 }
 
-/// A lock that JavaScript has. Its conversions and its release take turns.
+/// A lock that the caller has. Its conversions and its release take turns.
 #[derive(Clone)]
-pub(crate) struct Lock {
-    /// The last term that JavaScript has collected.
-    pub(crate) held: Held,
+pub(super) struct Lock {
+    /// The last term that the caller has collected.
+    pub(super) held: Held,
     /// It is empty after a release, and after a downgrade that has failed.
     guard: Arc<Mutex<Option<Guard>>>,
     _session: Arc<Session>,
 }
 
 impl Lock {
-    pub(crate) fn disown(self) {
+    pub(super) fn disown(self) {
         self.held.disown();
     }
 
     /// Returns the new term. If the future is dropped, the reader keeps its lock.
-    pub(crate) async fn upgrade(self, wait: Duration) -> Result<Held, Error> {
+    pub(super) async fn upgrade(self, wait: Duration) -> Result<Held, Error> {
         let mut guard = self.guard.lock().await;
         let guard = guard.as_mut().ok_or(Error::Lost)?;
         guard.become_writer(wait).await?;
@@ -64,14 +64,14 @@ impl Lock {
     }
 
     /// Returns the new term.
-    pub(crate) async fn downgrade(self) -> Result<Held, Error> {
+    pub(super) async fn downgrade(self) -> Result<Held, Error> {
         let mut guard = self.guard.lock().await;
         let reader = guard.take().ok_or(Error::Lost)?.downgrade().await?;
         Ok(guard.insert(reader).held())
     }
 
     /// The run of a job gets this outcome.
-    pub(crate) async fn release(self, outcome: RunOutcome) -> Result<(), Error> {
+    pub(super) async fn release(self, outcome: RunOutcome) -> Result<(), Error> {
         let Some(guard) = self.guard.lock().await.take() else { return Ok(()) };
         guard.finish(outcome).await
     }

@@ -1,4 +1,4 @@
-//! Takes calls from the event loop to the library's thread, which runs a task for each.
+//! Takes calls from the caller to the library's thread, which runs a task for each.
 //!
 //! A task that another thread spawns costs a system call. Here, only the first of a series of calls does.
 //!
@@ -12,16 +12,16 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 
-use crate::outcome::Outcome;
-use crate::queue::{Completion, Queue};
+use super::outcome::Outcome;
+use super::queue::{Completion, Queue};
 
 type Order = Box<dyn FnOnce(&mut Tasks) + Send>;
 
-/// The event loop's end.
-pub(crate) struct Orders(UnboundedSender<Order>);
+/// The caller's end of the channel.
+pub(super) struct Orders(UnboundedSender<Order>);
 
 impl Orders {
-    pub(crate) fn new(runtime: &Handle, queue: Arc<Queue>) -> Self {
+    pub(super) fn new(runtime: &Handle, queue: Arc<Queue>) -> Self {
         let (sender, mut orders) = unbounded_channel::<Order>();
         runtime.spawn(async move {
             let mut tasks =
@@ -34,22 +34,22 @@ impl Orders {
     }
 
     /// Calls a function on the library's thread. It must not panic.
-    pub(crate) fn give(&self, order: impl FnOnce(&mut Tasks) + Send + 'static) {
+    pub(super) fn give(&self, order: impl FnOnce(&mut Tasks) + Send + 'static) {
         let _ = self.0.send(Box::new(order));
     }
 }
 
-pub(crate) struct Task {
-    pub(crate) handle: JoinHandle<()>,
+pub(super) struct Task {
+    pub(super) handle: JoinHandle<()>,
     /// Whether it may wait for a lock, so that an exit ends it.
-    pub(crate) is_wait: bool,
+    pub(super) is_wait: bool,
 }
 
-/// The library's end.
-pub(crate) struct Tasks {
-    pub(crate) queue: Arc<Queue>,
+/// The library's end of the channel.
+pub(super) struct Tasks {
+    pub(super) queue: Arc<Queue>,
     /// The last task that an exit waits for. It waits for the one before it.
-    pub(crate) finishing: Option<JoinHandle<()>>,
+    pub(super) finishing: Option<JoinHandle<()>>,
     /// By the numbers of their calls. Some may have ended.
     running: HashMap<u32, Task, RandomState>,
     /// At this length, the tasks that have ended are forgotten.
@@ -59,7 +59,7 @@ pub(crate) struct Tasks {
 impl Tasks {
     /// The task makes its future itself, so that it has no room for a second copy of that. Without the box, tokio would
     /// copy its kilobytes several times, and keep them until the task is forgotten.
-    pub(crate) fn spawn<F>(
+    pub(super) fn spawn<F>(
         &mut self,
         number: u32,
         is_wait: bool,
@@ -77,14 +77,14 @@ impl Tasks {
         self.running.insert(number, Task { handle, is_wait });
     }
 
-    pub(crate) fn abort(&self, number: u32) {
+    pub(super) fn abort(&self, number: u32) {
         if let Some(task) = self.running.get(&number) {
             task.handle.abort();
         }
     }
 
     /// Hands over the tasks that have not ended.
-    pub(crate) fn take_all(&mut self) -> Vec<Task> {
+    pub(super) fn take_all(&mut self) -> Vec<Task> {
         self.running
             .drain()
             .map(|(_, task)| task)

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::faults::lasts;
-use crate::api::{Redlock, RedlockBuilder};
-use crate::config::NodeTls;
-use crate::config::scope::{GivenScope, Spelling};
-use crate::error::ConfigError;
-use crate::node::redis::{Target, not_initialised};
+use everlock::internal::prelude::*;
+use everlock::internal::scope::{GivenScope, Spelling};
+use everlock::internal::{Target, not_initialised};
+use everlock::{ConfigError, NodeTls, Redlock, RedlockBuilder};
+
+use crate::faults::lasts;
 
 const MEMORY_NODES: usize = 3;
 
@@ -41,7 +41,7 @@ impl ClientSettings {
     }
 
     /// Finds a global prefix or an identity that can't be part of a key, or that one of these variables contradicts. They
-    /// may differ from those of the process, as in a worker thread of Node.js.
+    /// come from the caller, since a language may keep variables that differ from those of the process.
     pub fn check_scope(
         &self,
         variable: impl Fn(&str) -> Option<String>,
@@ -54,11 +54,11 @@ impl ClientSettings {
             spelling: self.spelling,
             ignores_sign: false,
         };
-        scope.namespace()?;
+        scope.check_parts()?;
         self.urls.as_ref().map_or(Ok(()), |_| scope.check_variables(variable))
     }
 
-    pub(super) fn builder(&self) -> RedlockBuilder {
+    pub(crate) fn builder(&self) -> RedlockBuilder {
         let mut builder = match &self.urls {
             Some(urls) => Redlock::builder().node_urls(without_commas(urls)),
             None => Redlock::builder().memory_nodes(MEMORY_NODES),
@@ -82,7 +82,7 @@ impl ClientSettings {
 
     /// Replaces the advice for empty nodes by one that suits these URLs, and a user without the program. A Redis
     /// Cluster that is out of reach for a wrong setting is no outage.
-    pub(super) fn explain(&self, error: ConfigError) -> ConfigError {
+    pub(crate) fn explain(&self, error: ConfigError) -> ConfigError {
         if matches!(error, ConfigError::Unreachable { .. }) && lasts(&error.to_fault()) {
             return ConfigError::CannotInitialise { problem: error.to_string() };
         }

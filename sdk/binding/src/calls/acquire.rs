@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::internal::binding::{Connection, is_misconfigured};
 use everlock::internal::prelude::*;
 use everlock::internal::{
     AskAgain, AttemptCounter, CallState, Caller, Locks, Minimum, Schedule, Spec, Want,
@@ -15,14 +14,15 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::client::max_lease;
-use crate::lock::Uncollected;
-use crate::outcome::{Failure, Outcome, Success, parse, retry_after, text};
-use crate::queue::{Event, Queue};
-use crate::session::Session;
-use crate::steps::resource;
+use super::by_key::resource;
+use super::client::max_lease;
+use super::lock::Uncollected;
+use super::outcome::{Failure, Outcome, Success, parse, retry_after, text};
+use super::queue::{Event, Queue};
+use super::session::Session;
+use crate::{Connection, is_misconfigured};
 
-/// A hundred years, which JavaScript sends for a wait without a limit.
+/// A hundred years, which the caller sends for a wait without a limit.
 const MAX_WAIT: Duration = Duration::from_hours(24 * 365 * 100);
 
 /// What the HTTP client sees to by itself, so that the API has no field for it or hides whether it was given. Times are in
@@ -42,7 +42,7 @@ struct Extras {
     patient_for: Option<f64>,
 }
 
-pub(crate) fn duration(millis: f64) -> Duration {
+pub(super) fn duration(millis: f64) -> Duration {
     Duration::try_from_secs_f64(millis / 1_000.0).map_or(MAX_WAIT, |time| time.min(MAX_WAIT))
 }
 
@@ -80,7 +80,7 @@ impl<'a> Request<'a> {
 }
 
 /// Acquires a lock that nothing renews.
-pub(crate) async fn acquire(session: &Arc<Session>, body: &str) -> Outcome {
+pub(super) async fn acquire(session: &Arc<Session>, body: &str) -> Outcome {
     let Request { redlock, locks, spec, config, extras } =
         Request::read(&session.connection, body).await?;
     let state = CallState::new(AttemptCounter::default(), config.place.clone());
@@ -113,7 +113,7 @@ pub(crate) async fn acquire(session: &Arc<Session>, body: &str) -> Outcome {
 }
 
 /// Acquires a lock with a guard. It gets the number of this `call`.
-pub(crate) async fn lock(
+pub(super) async fn lock(
     session: Arc<Session>,
     body: &str,
     queue: Arc<Queue>,
@@ -148,7 +148,7 @@ pub(crate) async fn lock(
     Ok(Success::Locked(Uncollected::new(guard, !has_own_uuid, session), body))
 }
 
-/// The type `Locked` of `js/service.ts`. JavaScript reads it in a third of the time that a whole response takes.
+/// The result of `lock`. The caller reads this array in a third of the time that a whole response takes.
 fn locked(guard: &Guard, has_several_keys: bool) -> impl Serialize {
     let tokens = has_several_keys.then(|| {
         let tokens = guard.tokens().into_iter();
@@ -187,7 +187,7 @@ fn refused(mut config: AcquireConfig, error: Error, next: Option<AskAgain>) -> F
     Failure(json!(body.with_next(next)))
 }
 
-/// A grant that JavaScript has not collected yet.
+/// A grant that the caller has not collected yet.
 struct Unseen {
     redlock: Redlock,
     grant: Grant,

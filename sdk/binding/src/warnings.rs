@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::error::messages::MAY_HAVE_LOST;
-use crate::observe::warning::{Reported, Warning};
-use crate::observer::{Event, Observer};
-use crate::protocol::validity::LossReason;
-use crate::protocol::vote::Fault;
+use everlock::LossReason;
+use everlock::internal::prelude::*;
+use everlock::internal::{MAY_HAVE_LOST, Reported, Warning};
+use everlock::observer::{Event, Observer};
+use everlock::protocol::Fault;
 
 /// The observer of one client, which passes each warning to a function.
 pub struct Warnings<F> {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::internal::binding::Connection;
 use everlock::internal::prelude::*;
 use everlock::{Error, Resource};
 use everlock_http_api::{
@@ -12,14 +11,15 @@ use everlock_http_api::{
     ReleaseRequest, ReleaseResponse, RevokeRequest, RevokeResponse, StatusRequest, StatusResponse,
 };
 
-use crate::client::max_lease;
-use crate::outcome::{Failure, Outcome, Success, parse, text};
+use super::client::max_lease;
+use super::outcome::{Failure, Outcome, Success, parse, text};
+use crate::Connection;
 
-pub(crate) fn resource(key: &str) -> Resource {
+pub(super) fn resource(key: &str) -> Resource {
     Resource::new(key).expect("the API's keys are shorter than the longest name")
 }
 
-pub(crate) async fn extend(connection: &Arc<Connection>, body: &str) -> Outcome {
+pub(super) async fn extend(connection: &Arc<Connection>, body: &str) -> Outcome {
     let request: ExtendRequest = parse(body)?;
     // `validFor` counts from the call, so the time to connect must not be added to it.
     let called = SystemClock.now();
@@ -32,7 +32,7 @@ pub(crate) async fn extend(connection: &Arc<Connection>, body: &str) -> Outcome 
     })))
 }
 
-pub(crate) async fn release(connection: &Arc<Connection>, body: &str) -> Outcome {
+pub(super) async fn release(connection: &Arc<Connection>, body: &str) -> Outcome {
     let held = parse::<ReleaseRequest>(body)?.check()?;
     let redlock = connection.redlock(Duration::ZERO).await?;
     let is_lost = held.end_run(redlock, || resource(&held.key)).await?;
@@ -46,13 +46,13 @@ pub(crate) async fn release(connection: &Arc<Connection>, body: &str) -> Outcome
     Ok(Success::of(&ReleaseResponse::of(released, None)))
 }
 
-pub(crate) async fn status(connection: &Arc<Connection>, body: &str) -> Outcome {
+pub(super) async fn status(connection: &Arc<Connection>, body: &str) -> Outcome {
     let key = parse::<StatusRequest>(body)?.check()?;
     let status = connection.redlock(Duration::ZERO).await?.status(key).await?;
     Ok(Success::of(&StatusResponse::from(status)))
 }
 
-pub(crate) async fn list(connection: &Arc<Connection>, body: &str) -> Outcome {
+pub(super) async fn list(connection: &Arc<Connection>, body: &str) -> Outcome {
     let request: ListRequest = parse(body)?;
     let with_leftovers = request.leftovers == Some(true);
     let (prefix, cursor) = request.check()?;
@@ -65,7 +65,7 @@ pub(crate) async fn list(connection: &Arc<Connection>, body: &str) -> Outcome {
     Ok(Success::of(&ListResponse::of(page, 0)))
 }
 
-pub(crate) async fn revoke(connection: &Arc<Connection>, body: &str) -> Outcome {
+pub(super) async fn revoke(connection: &Arc<Connection>, body: &str) -> Outcome {
     let (key, acquisition) = parse::<RevokeRequest>(body)?.check()?;
     match connection.redlock(Duration::ZERO).await?.revoke(key, acquisition).await {
         Err(Error::NotHeld { .. }) => Err(Failure::new(Code::NotHeld.name(), NOT_HELD)),

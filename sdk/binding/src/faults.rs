@@ -1,9 +1,9 @@
 //! Tells wrong settings from outages, since a program must not wait for the first to pass.
 
-use crate::error::Error;
-use crate::protocol::members::admission::IS_REPLICA;
-use crate::protocol::members::moving::AWAITS_MOVE;
-use crate::protocol::vote::{Fault, Vote, majority};
+use everlock::Error;
+use everlock::internal::prelude::*;
+use everlock::internal::{AWAITS_MOVE, IS_REPLICA, majority};
+use everlock::protocol::{Fault, Vote};
 
 /// Whether no quorum can be reached until a setting changes, even if all outages end.
 pub fn is_misconfigured(error: &Error) -> bool {
@@ -14,7 +14,7 @@ pub fn is_misconfigured(error: &Error) -> bool {
 }
 
 /// An unknown error of a server may pass, and so do a failover and a move.
-pub(super) fn lasts(fault: &Fault) -> bool {
+pub(crate) fn lasts(fault: &Fault) -> bool {
     let mentions = |parts: [&str; 2]| parts.iter().any(|part| fault.detail.contains(part));
     (fault.needs_operator() && !mentions([IS_REPLICA, AWAITS_MOVE]))
         || fault.is_of_tls()

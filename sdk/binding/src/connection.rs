@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
+use everlock::internal::DEFAULT_NODE_TIMEOUT;
+use everlock::internal::prelude::*;
+use everlock::observer::Observer;
+use everlock::{ConfigError, Redlock};
 use tokio::sync::OnceCell;
 
-use super::ClientSettings;
-use super::credentials::{Ask, Callback, Warn};
-use crate::api::Redlock;
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::DEFAULT_NODE_TIMEOUT;
-use crate::error::ConfigError;
-use crate::observer::Observer;
+use crate::credentials::{Ask, Callback, Warn};
+use crate::settings::ClientSettings;
 
 const RECONNECT_EVERY: Duration = Duration::from_millis(250);
 /// How long the end of a client waits for its releases, and then for its rebuilds.
@@ -66,6 +66,10 @@ impl Connection {
     }
 
     /// Connects, unless it has done so before. While a Redis Cluster is out of reach, it tries `within` this time.
+    ///
+    /// # Panics
+    ///
+    /// If the task that connects has panicked.
     pub async fn redlock(self: &Arc<Self>, within: Duration) -> Result<&Redlock, ConfigError> {
         let mut began = None;
         loop {

@@ -11,14 +11,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::{Credentials, NodeId};
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-
-use crate::clock::{Clock as _, Moment, SystemClock};
-use crate::config::Credentials;
-use crate::names::NodeId;
 
 /// A question is given up after this time, and the next connection asks again.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -32,7 +30,7 @@ const MAX_BYTES: usize = 64 * 1024;
 type Answer = Result<Credentials, String>;
 type Asking = Shared<BoxFuture<'static, Answer>>;
 
-pub(super) type Warn = Arc<dyn Fn(&str) + Send + Sync>;
+pub(crate) type Warn = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Passes a question on to the callback. It runs on the library's thread, so it must not block.
 pub type Ask = Box<dyn Fn(Question) + Send + Sync>;
@@ -61,7 +59,9 @@ impl Question {
         } else if password.len() + user.as_ref().map_or(0, String::len) > MAX_BYTES {
             self.fail("it has returned more than 64 KiB: return only the user and the password");
         } else {
-            let _ = self.reply.send(Ok(Credentials { user, password }));
+            let credentials =
+                user.into_iter().fold(Credentials::password(password), Credentials::user);
+            let _ = self.reply.send(Ok(credentials));
         }
     }
 
@@ -82,7 +82,7 @@ struct Server {
 }
 
 /// The provider of one client.
-pub(super) struct Callback {
+pub(crate) struct Callback {
     ask: Ask,
     warn: Warn,
     /// How long a connection waits for an answer if there are earlier credentials.
@@ -91,11 +91,11 @@ pub(super) struct Callback {
 }
 
 impl Callback {
-    pub(super) fn new(ask: Ask, warn: Warn, node_timeout: Duration) -> Arc<Self> {
+    pub(crate) fn new(ask: Ask, warn: Warn, node_timeout: Duration) -> Arc<Self> {
         Arc::new(Self { ask, warn, grace: node_timeout / 4, servers: Mutex::default() })
     }
 
-    pub(super) async fn provide(self: Arc<Self>, node: NodeId) -> Answer {
+    pub(crate) async fn provide(self: Arc<Self>, node: NodeId) -> Answer {
         let (known, asking, age) = self.begin(&node);
         let Some(known) = known else { return asking.await };
         let answer = timeout(self.grace.saturating_sub(age), asking).await;
