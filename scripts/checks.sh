@@ -53,7 +53,7 @@ check_scripts() {
 # A unit test assembles the scripts, so this comes after the build of the tests.
 check_lua() {
     if have luacheck; then
-        testing/lua/lint "$@"
+        scripts/lint-lua "$@"
     else
         skip luacheck
     fi

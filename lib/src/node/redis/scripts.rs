@@ -231,7 +231,7 @@ pub(super) fn script<'a>(
 mod tests {
     use super::*;
 
-    /// `testing/lua/lint` names a folder, to which this test writes the scripts.
+    /// `scripts/lint-lua` names a folder, to which this test writes the scripts.
     #[test]
     fn each_part_is_included() {
         let folder = std::env::var_os("EVERLOCK_LUA_FOLDER").map(std::path::PathBuf::from);

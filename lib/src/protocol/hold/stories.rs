@@ -1,6 +1,6 @@
 //! Stories of releases and extensions. Each line is a round: what the client asks, and what each node answers.
 //!
-//! The caller's token clock reads 10. Several stories are the ends of histories in `testing/histories/`.
+//! The caller's token clock reads 10.
 
 use std::time::Duration;
 
@@ -159,7 +159,7 @@ fn a_node_that_has_lost_its_data_denies_no_release() {
     assert_eq!(released(&mut release(Some(5)), &story.replace("waits", "votes")), Err(NotHeld));
 }
 
-/// History 1501580. An aborted release of the same owner deletes the lock between the two rounds.
+/// An aborted release of the same owner deletes the lock between the two rounds.
 #[test]
 fn late_refusals_of_an_earlier_round_leave_no_doubt() {
     let story = "
@@ -169,7 +169,7 @@ fn late_refusals_of_an_earlier_round_leave_no_doubt() {
     assert_eq!(released(&mut release(None), story), Err(NotHeld));
 }
 
-/// Histories 1100407 and 1500505. Another request of the owner adopts the lock before each round, so it may be held.
+/// Another request of the owner adopts the lock before each round, so it may be held.
 /// That is why the attempt of a waiter that has left adopts nothing.
 #[test]
 fn a_release_gives_up_if_its_owner_keeps_acquiring() {
@@ -209,7 +209,7 @@ fn a_later_value_on_a_minority_counts_for_the_renewal() {
     assert_eq!(extended(&mut renewal(caller(3, Some(5))), story), Ok(12));
 }
 
-/// History 1403433. If the caller had left, only the first round would meet its owner's next value.
+/// If the caller had left, only the first round would meet its owner's next value.
 #[test]
 fn an_extension_needs_a_second_round_for_a_value_after_its_own_number() {
     let story = "
@@ -255,7 +255,7 @@ fn a_time_is_too_long_if_a_quorum_has_the_lock_but_has_not_added_it() {
     }
 }
 
-/// History 1303141. One node has missed the lock behind a cut link, and another one has restarted.
+/// One node has missed the lock behind a cut link, and another one has restarted.
 #[test]
 fn only_a_holder_that_states_its_validity_fills_a_free_node() {
     let first = "extend at 10 if begun by 10: waits, extended, free";
@@ -268,7 +268,7 @@ fn only_a_holder_that_states_its_validity_fills_a_free_node() {
     assert!(effects.iter().any(|it| matches!(it, Effect::Copy { node: 2, .. })), "{effects:?}");
 }
 
-/// History 1301227. Two nodes have missed the release of the last holder, and a third one is cut off. The extension is
+/// Two nodes have missed the release of the last holder, and a third one is cut off. The extension is
 /// rightly refused, but the revocation shows only if its nodes answer first.
 #[test]
 fn stale_keys_and_a_cut_link_can_hide_a_revocation() {
