@@ -30,6 +30,11 @@
     <module name="SimplifyBooleanExpression"/>
     <module name="SimplifyBooleanReturn"/>
     <module name="StringLiteralEquality"/>
+    <!-- What is public in these packages is not for applications, so it needs a comment only where that helps. -->
+    <module name="SuppressionXpathSingleFilter">
+      <property name="files" value="everlock[\\/]internal[\\/]"/>
+      <property name="checks" value="MissingJavadoc"/>
+    </module>
     <module name="TypeName"/>
     <module name="UnusedImports"/>
     <module name="UnusedLocalVariable"/>

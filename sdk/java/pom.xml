@@ -15,6 +15,8 @@
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- The same sources result in the same jar. -->
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
+    <!-- The javadoc leaves these packages out. -->
+    <excludePackageNames>everlock.internal:everlock.internal.*</excludePackageNames>
     <!-- The latest release of both shedlock-core and shedlock-spring. -->
     <shedlock.version>7.12.0</shedlock.version>
     <spring.version>7.1.1</spring.version>

@@ -1,6 +1,14 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Arguments;
+import everlock.internal.Json;
+import everlock.internal.Limits;
+import everlock.internal.Moment;
+import everlock.internal.Quotes;
+import everlock.internal.hold.HoldTimes;
+import everlock.internal.http.Reply;
+import everlock.internal.http.Transport;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Function;
@@ -39,13 +47,13 @@ final class Acquisition {
         this.request = request;
         this.wait = wait;
         this.isScheduled = Json.number(request, "period") > 0;
-        this.refusal = reply -> reply.exception(request);
+        this.refusal = reply -> Refusals.of(reply, request);
     }
 
     /** If the request has no lease, lets the proxy choose one of up to this time for a lock that is renewed. */
     static void allowDefaultLease(JsonObject request, long most) {
         if (!request.has("lease")) {
-            request.addProperty("leaseUpTo", Math.max(Math.min(most, LONGEST_LEASE), Lock.MIN_LEASE));
+            request.addProperty("leaseUpTo", Math.max(Math.min(most, LONGEST_LEASE), Limits.MIN_LEASE));
         }
     }
 
@@ -53,7 +61,7 @@ final class Acquisition {
     Acquisition within(HoldTimes times) {
         allowDefaultLease(request, times.hasTimeLimit() ? times.timeLimit() : times.withinMaxHold(LONGEST_LEASE, 0));
         long lease = Json.number(request, "lease");
-        if (times.hasTimeLimit() && times.timeLimit() < (lease > 0 ? lease : Lock.DEFAULT_LEASE)) {
+        if (times.hasTimeLimit() && times.timeLimit() < (lease > 0 ? lease : Limits.DEFAULT_LEASE)) {
             uncutLease = lease;
             request.addProperty("lease", times.timeLimit());
         }
@@ -120,7 +128,7 @@ final class Acquisition {
                 }
                 if (reply.validUntil().left() > Json.number(request, "lease") / 4) {
                     if (uncutLease != null) {
-                        request.addProperty("lease", uncutLease > 0 ? uncutLease : Lock.DEFAULT_LEASE);
+                        request.addProperty("lease", uncutLease > 0 ? uncutLease : Limits.DEFAULT_LEASE);
                     }
                     if (isScheduled) {
                         request.addProperty("minHold", Json.number(config, "minHold"));
@@ -153,7 +161,7 @@ final class Acquisition {
     /** The run that is going may fail. The wait begins anew with the next request. */
     private void standBy(JsonObject refused) throws InterruptedException {
         request.addProperty("standby", Json.flag(refused, "standby"));
-        Thread.sleep(Math.max(Json.number(refused, "askAgainIn"), Lock.MIN_LEASE));
+        Thread.sleep(Math.max(Json.number(refused, "askAgainIn"), Limits.MIN_LEASE));
         began = Moment.now();
     }
 
@@ -205,7 +213,7 @@ final class Acquisition {
         }
         if (reply.is("invalid_request") && reply.body().has("maxWait")) {
             allowed = Json.number(reply.body(), "maxWait");
-            return allowed < Lock.MIN_LEASE || allowed >= asked ? GIVE_UP : 0;
+            return allowed < Limits.MIN_LEASE || allowed >= asked ? GIVE_UP : 0;
         }
         if (reply.is("queue_full") || reply.isThrottled()) {
             if (reply.is("") && failures + 1 < transport.proxies()) {
@@ -216,7 +224,7 @@ final class Acquisition {
             long pause = Math.max(reply.retryAfter(), 1_000);
             return pause < left() || reply.is("queue_full") && left() > 0 ? pause : GIVE_UP;
         }
-        if (!reply.isTransient() || timeout(0) < Lock.MIN_LEASE) {
+        if (!reply.isTransient() || timeout(0) < Limits.MIN_LEASE) {
             return GIVE_UP;
         }
         // Each proxy gets a request, also after the wait, and one gets a second: its connection may have been stale.

@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.spring.Meters;
 import java.util.List;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.SmartInitializingSingleton;

@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.Quotes;
 import java.util.Optional;
 
 /** Others held the lock until the wait ended. */

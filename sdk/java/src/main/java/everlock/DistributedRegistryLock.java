@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.Arguments;
 import java.time.Duration;
 import java.util.concurrent.TimeUnit;
 import org.springframework.integration.support.locks.DistributedLock;

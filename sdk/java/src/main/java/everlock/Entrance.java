@@ -1,5 +1,12 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.Quotes;
+import everlock.internal.Warnings;
+import everlock.internal.hold.Holding;
+import everlock.internal.threads.Entries;
+import everlock.internal.threads.Entry;
+import everlock.internal.threads.Tenure;
 import java.time.Duration;
 import java.util.Set;
 

@@ -1,5 +1,15 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.Limits;
+import everlock.internal.hold.EarlyReleases;
+import everlock.internal.hold.Service;
+import everlock.internal.http.Releases;
+import everlock.internal.http.Transport;
+import everlock.internal.names.Prefix;
+import everlock.internal.names.PrefixRules;
+import everlock.internal.names.ProcessNote;
+import everlock.internal.threads.Entries;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
@@ -157,7 +167,7 @@ public final class Everlock implements AutoCloseable {
          */
         public Builder prefix(String value) {
             prefix = value == null ? null
-                    : PrefixRules.check(Arguments.text("prefix", value, 0, Lock.MAX_NAME_BYTES - 2));
+                    : PrefixRules.check(Arguments.text("prefix", value, 0, Limits.MAX_NAME_BYTES - 2));
             return this;
         }
 
@@ -176,7 +186,7 @@ public final class Everlock implements AutoCloseable {
          * {@code lockAtMostFor}.
          */
         public Builder lease(Duration time) {
-            lease = Duration.ofMillis(Arguments.millis("lease", time, Lock.MIN_LEASE));
+            lease = Duration.ofMillis(Arguments.millis("lease", time, Limits.MIN_LEASE));
             return this;
         }
 

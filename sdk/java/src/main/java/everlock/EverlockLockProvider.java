@@ -1,6 +1,9 @@
 package everlock;
 
 import com.google.gson.JsonPrimitive;
+import everlock.internal.Arguments;
+import everlock.internal.Limits;
+import everlock.internal.hold.JobHolding;
 import java.time.Duration;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
@@ -63,7 +66,7 @@ public final class EverlockLockProvider implements ExtensibleLockProvider, AutoC
         Lock lock = Lock.named(locks, job.getName()).note(locks.processNote().ofJob(HOST))
                 .minHold(job.getLockAtMostFor()).with("period", UNKNOWN_PERIOD);
         long most = job.getLockAtMostFor().toMillis();
-        if (most < Lock.DEFAULT_LEASE) {
+        if (most < Limits.DEFAULT_LEASE) {
             try {
                 return acquire(lock.lease(Duration.ofMillis(Math.max(most, SHORTEST_LEASE))));
             } catch (IllegalArgumentException e) {

@@ -1,5 +1,10 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.Limits;
+import everlock.internal.Quotes;
+import everlock.internal.hold.Holding;
+import everlock.internal.threads.Entry;
 import java.time.Duration;
 import java.util.Optional;
 import org.springframework.dao.CannotAcquireLockException;
@@ -33,13 +38,13 @@ public final class EverlockLockRegistry implements RenewableLockRegistry, Expira
 
     /** Each lock ends after the {@link Lock#timeLimit}, unless {@link #renewLock} or a nested attempt moves that. */
     public EverlockLockRegistry(Everlock client, String registryKey, Duration timeLimit) {
-        this(client, registryKey, Arguments.millis("timeLimit", timeLimit, Lock.MIN_LEASE));
+        this(client, registryKey, Arguments.millis("timeLimit", timeLimit, Limits.MIN_LEASE));
     }
 
     private EverlockLockRegistry(Everlock client, String registryKey, long timeLimit) {
         Arguments.require(client != null, "client must not be null");
         this.client = client;
-        this.registryKey = Arguments.text("registryKey", registryKey, 1, Lock.MAX_NAME_BYTES - 2);
+        this.registryKey = Arguments.text("registryKey", registryKey, 1, Limits.MAX_NAME_BYTES - 2);
         this.timeLimit = timeLimit;
     }
 
@@ -85,7 +90,7 @@ public final class EverlockLockRegistry implements RenewableLockRegistry, Expira
     }
 
     long timeLimit(Duration asked) {
-        long millis = Arguments.millis("timeLimit", asked, Lock.MIN_LEASE);
+        long millis = Arguments.millis("timeLimit", asked, Limits.MIN_LEASE);
         return ignoresLimits ? 0 : millis;
     }
 

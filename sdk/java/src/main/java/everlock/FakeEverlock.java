@@ -1,5 +1,9 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.Limits;
+import everlock.internal.names.Prefix;
+import everlock.internal.names.ProcessNote;
 import java.time.Duration;
 
 /**
@@ -33,7 +37,7 @@ public final class FakeEverlock {
      * without a limit goes on until the name is free. Present holders keep their locks.
      */
     public void setBusy(String name, boolean isBusy) {
-        service.setBusy(Arguments.text("name", name, 1, Lock.MAX_NAME_BYTES), isBusy);
+        service.setBusy(Arguments.text("name", name, 1, Limits.MAX_NAME_BYTES), isBusy);
     }
 
     /**
@@ -51,7 +55,7 @@ public final class FakeEverlock {
      * @throws IllegalStateException if the name is not held
      */
     public void lose(String name) {
-        service.lose(Arguments.text("name", name, 1, Lock.MAX_NAME_BYTES)).forEach(Runnable::run);
+        service.lose(Arguments.text("name", name, 1, Limits.MAX_NAME_BYTES)).forEach(Runnable::run);
     }
 
     /**

@@ -1,6 +1,10 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Arguments;
+import everlock.internal.Json;
+import everlock.internal.Limits;
+import everlock.internal.hold.HoldTimes;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.Set;
@@ -22,7 +26,7 @@ record FakeRequest(JsonObject fields, HoldTimes times) {
     }
 
     long lease() {
-        return fields.has("lease") ? Json.number(fields, "lease") : Lock.DEFAULT_LEASE;
+        return fields.has("lease") ? Json.number(fields, "lease") : Limits.DEFAULT_LEASE;
     }
 
     /** Without a time limit, the lock ends one lease after its last renewal. One follows each third of the lease. */
@@ -36,7 +40,7 @@ record FakeRequest(JsonObject fields, HoldTimes times) {
 
     /** The number of permits that it allows. A mutex shares its name with nobody, and has none. */
     long capacity() {
-        return fields.has("shared") ? Lock.MAX_PERMITS : Json.number(fields, "permits");
+        return fields.has("shared") ? Limits.MAX_PERMITS : Json.number(fields, "permits");
     }
 
     long take() {

@@ -1,6 +1,8 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Json;
+import everlock.internal.hold.RunEnd;
 import java.util.HashMap;
 import java.util.Map;
 

@@ -1,5 +1,8 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.Limits;
+import everlock.internal.hold.Holding;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -50,7 +53,7 @@ public final class Held implements AutoCloseable {
      * @throws IllegalStateException if the lock is released
      */
     public void setTimeLimit(Duration time) throws InterruptedException {
-        long millis = Arguments.millis("timeLimit", time, Lock.MIN_LEASE);
+        long millis = Arguments.millis("timeLimit", time, Limits.MIN_LEASE);
         Arguments.require(!lock.isJob(), "a job takes no time limit: use maxHold");
         if (Thread.interrupted()) {
             throw new InterruptedException();

@@ -1,5 +1,7 @@
 package everlock;
 
+import everlock.internal.Quotes;
+import everlock.internal.Warnings;
 import java.util.List;
 import java.util.stream.Stream;
 

@@ -1,6 +1,17 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Arguments;
+import everlock.internal.Json;
+import everlock.internal.Limits;
+import everlock.internal.Moment;
+import everlock.internal.Threads;
+import everlock.internal.Warnings;
+import everlock.internal.hold.JobHolding;
+import everlock.internal.hold.RenewalLimit;
+import everlock.internal.hold.RunEnd;
+import everlock.internal.http.Reply;
+import everlock.internal.http.Transport;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -91,7 +102,7 @@ final class Job implements JobHolding {
         synchronized (this) {
             if (loss == null && storedEnd != end) {
                 if (!failure.isTransient()) {
-                    throw failure.exception(request);
+                    throw Refusals.of(failure, request);
                 }
                 Warnings.log(request, "the extension is repeated in the background, and must succeed within "
                         + mayLast() / 1_000 + " s: " + failure.failure());
@@ -171,7 +182,7 @@ final class Job implements JobHolding {
             return CompletableFuture.completedFuture(null);
         }
         JsonObject fields = Json.held(request, Math.min(age() + end.left(), LONGEST_MINIMUM));
-        fields.addProperty("lease", Math.max(Math.min(lease, end.left()), Lock.MIN_LEASE));
+        fields.addProperty("lease", Math.max(Math.min(lease, end.left()), Limits.MIN_LEASE));
         if (valid > 0) {
             fields.addProperty("validFor", valid);
             fields.add("receipt", grant.get("receipt"));
@@ -213,8 +224,8 @@ final class Job implements JobHolding {
     private CompletableFuture<Void> store(Moment wanted) {
         JsonObject fields = Json.held(request, wanted.left() + 1);
         fields.addProperty("wait", 0);
-        if (wanted.left() < Lock.DEFAULT_LEASE) {
-            fields.addProperty("lease", Math.max(Math.min(lease, wanted.left()), Lock.MIN_LEASE));
+        if (wanted.left() < Limits.DEFAULT_LEASE) {
+            fields.addProperty("lease", Math.max(Math.min(lease, wanted.left()), Limits.MIN_LEASE));
         }
         Acquisition.allowDefaultLease(fields, wanted.left());
         unclear++;

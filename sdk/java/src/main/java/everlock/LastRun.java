@@ -1,6 +1,7 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Json;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Optional;

@@ -3,6 +3,13 @@ package everlock;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
+import everlock.internal.Arguments;
+import everlock.internal.Json;
+import everlock.internal.Limits;
+import everlock.internal.hold.HoldTimes;
+import everlock.internal.hold.Holding;
+import everlock.internal.spring.Transactions;
+import everlock.internal.threads.Entry;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.LinkedHashSet;
@@ -17,13 +24,6 @@ import java.util.stream.Stream;
  * {@link #asThreadLock} is.
  */
 public final class Lock {
-    /** The lease of a request that names none, unless the proxy raises it. */
-    static final long DEFAULT_LEASE = 10_000;
-    static final long MIN_LEASE = 10;
-    static final int MAX_PERMITS = 10_000;
-    static final int MAX_NAME_BYTES = 512;
-    static final int MAX_NOTE_BYTES = 91;
-
     private final Everlock client;
     /** The fields of an acquire, as in the HTTP API. */
     private final JsonObject fields;
@@ -55,7 +55,7 @@ public final class Lock {
     }
 
     Lock permits(int permits) {
-        Arguments.require(1 <= permits && permits <= MAX_PERMITS, "permits must be 1 to " + MAX_PERMITS);
+        Arguments.require(1 <= permits && permits <= Limits.MAX_PERMITS, "permits must be 1 to " + Limits.MAX_PERMITS);
         return with("permits", new JsonPrimitive(permits));
     }
 
@@ -69,7 +69,7 @@ public final class Lock {
      * the limits of the servers.
      */
     public Lock lease(Duration time) {
-        return with("lease", new JsonPrimitive(Arguments.millis("lease", time, MIN_LEASE)));
+        return with("lease", new JsonPrimitive(Arguments.millis("lease", time, Limits.MIN_LEASE)));
     }
 
     /** Keeps a mutex for at least this time, even after its release or a crash. */
@@ -88,7 +88,7 @@ public final class Lock {
      * of any loss. The limit may be longer than the maximum lease.
      */
     public Lock timeLimit(Duration time) {
-        long limit = Arguments.millis("timeLimit", time, MIN_LEASE);
+        long limit = Arguments.millis("timeLimit", time, Limits.MIN_LEASE);
         return new Lock(client, fields, note, new HoldTimes(times.maxHold(), limit));
     }
 
@@ -110,7 +110,7 @@ public final class Lock {
      * {@link Everlock.Builder#processNote}.
      */
     public Lock note(String text) {
-        return new Lock(client, fields, Arguments.text("note", text, 0, MAX_NOTE_BYTES), times);
+        return new Lock(client, fields, Arguments.text("note", text, 0, Limits.MAX_NOTE_BYTES), times);
     }
 
     /** Waits for the lock. It throws {@link UnavailableException} if no proxy has answered for 30 s. */

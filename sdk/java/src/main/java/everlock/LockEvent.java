@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.Quotes;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.OptionalLong;

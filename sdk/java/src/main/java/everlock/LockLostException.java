@@ -1,6 +1,8 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Quotes;
+import everlock.internal.hold.TimeLimit;
 
 /** The lock ended before its release, so another holder may have worked at the same time. */
 public final class LockLostException extends EverlockException {

@@ -3,6 +3,7 @@ package everlock;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
+import everlock.internal.Json;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;

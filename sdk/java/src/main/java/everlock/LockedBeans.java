@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.spring.Transactions;
 import java.lang.reflect.Proxy;
 import java.util.Map;
 import java.util.Set;

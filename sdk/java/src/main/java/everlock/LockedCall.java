@@ -1,5 +1,7 @@
 package everlock;
 
+import everlock.internal.spring.Transactions;
+import everlock.internal.threads.Entry;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;

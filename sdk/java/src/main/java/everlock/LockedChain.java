@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.spring.Transactions;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.HashMap;

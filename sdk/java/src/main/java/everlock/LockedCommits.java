@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.threads.Entry;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;

@@ -1,5 +1,9 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.Limits;
+import everlock.internal.spring.LockedKey;
+import everlock.internal.threads.Entry;
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.Optional;
@@ -24,7 +28,7 @@ final class LockedMethod {
             LockedRules.check(type, method, factory);
             key = new LockedKey(annotation.getString("key"), annotated, factory);
             wait = time("waitFor", annotation, factory, 0, Arguments.FOREVER);
-            timeLimit = time("timeLimit", annotation, factory, Lock.MIN_LEASE, 0);
+            timeLimit = time("timeLimit", annotation, factory, Limits.MIN_LEASE, 0);
         } catch (IllegalArgumentException e) {
             throw refusal(e.getMessage());
         }

@@ -1,5 +1,7 @@
 package everlock;
 
+import everlock.internal.Warnings;
+import everlock.internal.threads.Entry;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;

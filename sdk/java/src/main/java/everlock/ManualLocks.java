@@ -1,6 +1,9 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Arguments;
+import everlock.internal.Limits;
+import everlock.internal.hold.ManualCalls;
 import java.time.Duration;
 
 /**
@@ -34,7 +37,7 @@ public final class ManualLocks {
      */
     public Duration extend(String name, String owner, Duration lease) throws InterruptedException {
         JsonObject fields = heldBy(name, owner);
-        fields.addProperty("lease", Arguments.millis("lease", lease, Lock.MIN_LEASE));
+        fields.addProperty("lease", Arguments.millis("lease", lease, Limits.MIN_LEASE));
         return Duration.ofMillis(calls().extend(fields));
     }
 

@@ -1,6 +1,12 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Json;
+import everlock.internal.Quotes;
+import everlock.internal.Warnings;
+import everlock.internal.hold.ManualCalls;
+import everlock.internal.http.Releases;
+import everlock.internal.http.Reply;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /** Sends the requests of {@link ManualLocks} to the proxies. */
@@ -50,7 +56,7 @@ final class ProxyManualCalls implements ManualCalls {
     /** The proxy answers a lease above the maximum with the advice that leases are renewed. */
     private static RuntimeException refusalOf(JsonObject fields, Reply reply) {
         if (reply.maxLease() == 0) {
-            return reply.exception(fields);
+            return Refusals.of(reply, fields);
         }
         return new IllegalArgumentException(Quotes.key(fields) + ": the lease is " + Json.number(fields, "lease")
                 + " ms, but the maximum lease is " + reply.maxLease()

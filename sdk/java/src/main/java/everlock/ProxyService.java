@@ -1,6 +1,18 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Json;
+import everlock.internal.Moment;
+import everlock.internal.hold.HeldLocks;
+import everlock.internal.hold.HoldTimes;
+import everlock.internal.hold.Holders;
+import everlock.internal.hold.Holding;
+import everlock.internal.hold.JobHolding;
+import everlock.internal.hold.ManualCalls;
+import everlock.internal.hold.Service;
+import everlock.internal.http.Releases;
+import everlock.internal.http.Reply;
+import everlock.internal.http.Transport;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
@@ -50,7 +62,7 @@ final class ProxyService implements Service {
         request.addProperty("key", name);
         Reply reply = askEach("status", request);
         if (!reply.isSuccess()) {
-            throw reply.exception(request);
+            throw Refusals.of(reply, request);
         }
         return new LockStatus(reply.body());
     }

@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.Arguments;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 

@@ -1,5 +1,8 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.Quotes;
+import everlock.internal.threads.Entry;
 import java.util.ConcurrentModificationException;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;

@@ -3,6 +3,20 @@ package everlock;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
+import everlock.internal.Arguments;
+import everlock.internal.Json;
+import everlock.internal.Moment;
+import everlock.internal.Quotes;
+import everlock.internal.Threads;
+import everlock.internal.hold.HoldTimes;
+import everlock.internal.hold.Holding;
+import everlock.internal.hold.RenewalLimit;
+import everlock.internal.hold.RunEnd;
+import everlock.internal.hold.Schedule;
+import everlock.internal.hold.TimeLimit;
+import everlock.internal.http.Releases;
+import everlock.internal.http.Reply;
+import everlock.internal.http.Transport;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -115,7 +129,7 @@ final class RenewedLock implements Holding {
         }
         requireHeld();
         if (!reply.isSuccess()) {
-            throw reply.exception(TimeLimit.unconfirmed(request, reply.failure()));
+            throw Refusals.of(reply, TimeLimit.unconfirmed(request, reply.failure()));
         }
     }
 

@@ -1,6 +1,7 @@
 package everlock;
 
 import com.google.gson.JsonPrimitive;
+import everlock.internal.Arguments;
 import java.time.Duration;
 
 /** A job that a scheduler starts on several machines, of which one runs it. Each setting returns a copy. */

@@ -1,5 +1,7 @@
 package everlock;
 
+import everlock.internal.hold.Holding;
+import everlock.internal.hold.JobHolding;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;

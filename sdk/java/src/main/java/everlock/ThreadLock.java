@@ -1,5 +1,8 @@
 package everlock;
 
+import everlock.internal.Arguments;
+import everlock.internal.hold.Holding;
+import everlock.internal.threads.Entry;
 import java.time.Duration;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;

@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.hold.Holding;
 import java.util.List;
 import java.util.Map;
 

@@ -1,5 +1,8 @@
 package everlock;
 
+import everlock.internal.Threads;
+import everlock.internal.hold.JobHolding;
+
 /** Reports the end of a ShedLock job's hold. ShedLock passes no unlock on after an extension has failed. */
 final class WatchedJob implements JobHolding {
     private final JobHolding job;

@@ -2,6 +2,7 @@ package everlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import everlock.internal.Moment;
 import java.lang.management.ManagementFactory;
 import java.util.ArrayList;
 import java.util.Collections;

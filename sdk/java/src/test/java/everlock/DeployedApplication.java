@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import everlock.internal.Json;
+import everlock.internal.http.Backlog;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.URI;

@@ -1,5 +1,6 @@
 package everlock;
 
+import everlock.internal.Moment;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Arrays;

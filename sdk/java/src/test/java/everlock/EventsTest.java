@@ -16,6 +16,7 @@ import static org.junit.jupiter.api.Assertions.assertLinesMatch;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import everlock.internal.Moment;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;

@@ -5,6 +5,10 @@ import static everlock.Servers.together;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import everlock.internal.Limits;
+import everlock.internal.Moment;
+import everlock.internal.http.Releases;
+import everlock.internal.http.Transport;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
@@ -58,7 +62,7 @@ class InterruptionTest {
      */
     private static void checkSelectors(Set<Thread> before, Moment began) {
         List<String> selectors = threadsBesides(before).stream().filter(name -> name.matches(SELECTOR)).toList();
-        long sinceTimeout = began.elapsed() - (Releases.TIMEOUT - Lock.MIN_LEASE);
+        long sinceTimeout = began.elapsed() - (Releases.TIMEOUT - Limits.MIN_LEASE);
         long allowed = sinceTimeout < 0 ? 0 : 1 + sinceTimeout / 10_000;
         assertTrue(selectors.size() <= allowed, "no timeout explains these threads: " + selectors);
     }

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.params.provider.Arguments.arguments;
 
+import everlock.internal.spring.LockedKey;
 import java.math.BigDecimal;
 import java.nio.file.Path;
 import java.time.DayOfWeek;

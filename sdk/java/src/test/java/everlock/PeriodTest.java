@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import everlock.internal.Moment;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;

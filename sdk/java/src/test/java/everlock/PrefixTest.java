@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.Gson;
 import com.google.gson.annotations.SerializedName;
+import everlock.internal.spring.BootProperties;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -2,6 +2,7 @@ package everlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import everlock.internal.names.ProcessNote;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;

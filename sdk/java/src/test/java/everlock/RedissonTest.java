@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import everlock.Contender.Calls;
+import everlock.internal.Moment;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.Callable;

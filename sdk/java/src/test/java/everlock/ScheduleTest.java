@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
+import everlock.internal.Json;
+import everlock.internal.hold.Schedule;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

@@ -4,6 +4,7 @@ import static everlock.Servers.inThread;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import everlock.internal.Moment;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;

@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.JsonObject;
+import everlock.internal.Json;
+import everlock.internal.Moment;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.net.Socket;

@@ -9,6 +9,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.JsonParser;
 import com.sun.net.httpserver.HttpServer;
+import everlock.internal.Json;
+import everlock.internal.Moment;
 import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.time.Instant;

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
+import everlock.internal.Json;
 import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpRequest;

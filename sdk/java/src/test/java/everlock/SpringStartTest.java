@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import everlock.internal.Arguments;
+import everlock.internal.spring.BootProperties;
 import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.nio.file.Files;

@@ -11,6 +11,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import everlock.internal.Moment;
+import everlock.internal.hold.TimeLimit;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;

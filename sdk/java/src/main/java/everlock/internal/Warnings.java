@@ -1,0 +1,34 @@
+package everlock.internal;
+
+import com.google.gson.JsonObject;
+
+/** Writes to the logger {@code everlock}, and during the shutdown of the JVM also to standard error. */
+public final class Warnings {
+    private Warnings() {
+    }
+
+    /** Names the lock of these fields, and its note. The rest of the uuid is a secret. */
+    public static void log(JsonObject fields, String message) {
+        String note = Json.note(fields).isEmpty() ? "" : " of " + Quotes.around(Json.note(fields));
+        log(Quotes.key(fields) + note + ": " + message);
+    }
+
+    public static void log(String message) {
+        String line = Quotes.escape(message);
+        System.getLogger("everlock").log(System.Logger.Level.WARNING, line);
+        // A shutdown hook of java.util.logging removes all handlers, including Spring Boot's bridge to its own log.
+        if (isShuttingDown()) {
+            System.err.println("WARNING everlock: " + line);
+        }
+    }
+
+    private static boolean isShuttingDown() {
+        try {
+            // This thread has started, so it is no hook that could still run.
+            Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
+            return false;
+        } catch (IllegalStateException e) {
+            return true;
+        }
+    }
+}

@@ -1,0 +1,133 @@
+package everlock.internal.spring;
+
+import everlock.Everlock;
+import everlock.internal.Arguments;
+import everlock.internal.Warnings;
+import everlock.internal.names.PrefixRules;
+import java.time.Duration;
+import java.util.List;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
+import org.springframework.boot.context.properties.bind.BindException;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySource;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyState;
+import org.springframework.boot.context.properties.source.IterableConfigurationPropertySource;
+import org.springframework.context.annotation.Condition;
+import org.springframework.context.annotation.ConditionContext;
+import org.springframework.core.env.Environment;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
+import org.springframework.core.type.AnnotatedTypeMetadata;
+
+/**
+ * Makes a client of Spring Boot's properties. Spring Boot's report of a failed binding prints the value, which may be a
+ * secret. So no error here has such a failure as its cause, or any value but the prefix.
+ */
+public final class BootProperties {
+    private static final ConfigurationPropertyName ROOT = ConfigurationPropertyName.of("everlock");
+    private static final ConfigurationPropertyName URLS = ROOT.append("urls");
+    private static final ConfigurationPropertyName API_KEY = ROOT.append("api-key");
+    private static final ConfigurationPropertyName PREFIX = ROOT.append("prefix");
+    private static final ConfigurationPropertyName LEASE = ROOT.append("lease");
+
+    private final Environment environment;
+
+    public BootProperties(Environment environment) {
+        this.environment = environment;
+    }
+
+    public Everlock client() {
+        refuseUnknownNames();
+        Everlock.Builder builder = Everlock.builder();
+        apply(URLS, listed -> {
+            // A comma at the end leaves an empty item.
+            String[] urls = Stream.of(listed).filter(url -> !url.isBlank()).toArray(String[]::new);
+            Arguments.require(urls.length > 0, "it is empty. Give the URL of a proxy, such as http://127.0.0.1:8080. "
+                    + "If the application uses no lock, remove the property");
+            builder.urls(urls);
+        }, String[].class, new String[0]);
+        apply(API_KEY, builder::apiKey, String.class, null);
+        apply(PREFIX, text -> setPrefix(builder, text), String.class, null);
+        apply(LEASE, text -> setLease(builder, text), String.class, "");
+        return builder.build();
+    }
+
+    /** Spring Boot follows EVERLOCK_PREFIX, unless the application has changed how it reads variables. */
+    private static void setPrefix(Everlock.Builder builder, String text) {
+        if (text == null) {
+            PrefixRules.requireNoVariable("set " + PREFIX + " to %s, without the quotes");
+        }
+        try {
+            builder.prefix(text);
+        } catch (IllegalArgumentException e) {
+            throw new IllegalArgumentException(e.getMessage() + ". The variable EVERLOCK_PREFIX overrides "
+                    + "application.properties, and the argument --" + PREFIX + "= overrides both with an empty prefix");
+        }
+    }
+
+    /** A template may leave the property empty. */
+    private static void setLease(Everlock.Builder builder, String text) {
+        if (text.isBlank()) {
+            return;
+        }
+        Duration lease = Arguments.time(text).orElseThrow(() -> new IllegalArgumentException(
+                "it gives no time. Write a whole number with the unit ms, s or m, such as 30s"));
+        builder.lease(lease);
+        if (Arguments.lacksUnit(text) && lease.toSeconds() == 0) {
+            Warnings.log("the property %s has no unit, so it means %s ms. If you mean seconds, write %2$ss"
+                    .formatted(LEASE, lease.toMillis()));
+        }
+    }
+
+    private <T> void apply(ConfigurationPropertyName name, Consumer<T> setting, Class<T> type, T byDefault) {
+        try {
+            T value = Binder.get(environment).bind(name.toString(), type).orElse(byDefault);
+            // Spring Boot leaves a placeholder as it is if its property is missing.
+            Stream<?> texts = value instanceof String[] all ? Stream.of(all) : Stream.ofNullable(value);
+            Arguments.require(texts.noneMatch(text -> String.valueOf(text).contains("${")),
+                    "it has a placeholder without a value. Set the property or variable that this names");
+            setting.accept(value);
+        } catch (BindException e) {
+            throw wrong(name, "Spring Boot can't read it. Give it plain text, and number a list from 0 without gaps");
+        } catch (IllegalArgumentException e) {
+            throw wrong(name, e.getMessage());
+        }
+    }
+
+    /** A misspelt prefix would give this instance other locks. Other variables EVERLOCK_… are for the command. */
+    private void refuseUnknownNames() {
+        for (ConfigurationPropertySource source : ConfigurationPropertySources.get(environment)) {
+            if (source instanceof IterableConfigurationPropertySource names
+                    && !(source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource)) {
+                names.stream().filter(name -> ROOT.isAncestorOf(name) && !isKnown(name)).findAny().ifPresent(name -> {
+                    throw wrong(name, "everlock has no such property. Use " + URLS + ", " + API_KEY + ", " + PREFIX
+                            + " or " + LEASE + ". For other settings, declare an Everlock bean");
+                });
+            }
+        }
+    }
+
+    private static boolean isKnown(ConfigurationPropertyName name) {
+        return List.of(URLS, API_KEY, PREFIX, LEASE).contains(name) || URLS.isParentOf(name) && name.isNumericIndex(2);
+    }
+
+    private static IllegalArgumentException wrong(ConfigurationPropertyName name, String causeAndRemedy) {
+        return new IllegalArgumentException("the property " + name + " is wrong: " + causeAndRemedy);
+    }
+
+    /** Unlike Spring Boot's condition for a property, it also finds a list, and does not read the value. */
+    public static final class HasUrls implements Condition {
+        @Override
+        public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
+            for (ConfigurationPropertySource source : ConfigurationPropertySources.get(context.getEnvironment())) {
+                if (source.getConfigurationProperty(URLS) != null
+                        || source.containsDescendantOf(URLS) == ConfigurationPropertyState.PRESENT) {
+                    return true;
+                }
+            }
+            return false;
+        }
+    }
+}
