@@ -23,9 +23,12 @@ struct Origin {
     calls: Weak<RefCell<Calls>>,
 }
 
+/// A client with its origin. It keeps nothing alive.
+type Listed = (Origin, Weak<RefCell<calls::Client>>);
+
 thread_local! {
-    /// The clients that may be replaced, from the oldest on. The list keeps nothing alive.
-    static CLIENTS: RefCell<Vec<(Origin, Weak<RefCell<calls::Client>>)>> = RefCell::default();
+    /// The clients that may be replaced, from the oldest on.
+    static CLIENTS: RefCell<Vec<Listed>> = RefCell::default();
 }
 
 /// A client, which connects at its first call, and again at the first call after `close`.
