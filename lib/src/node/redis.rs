@@ -66,7 +66,7 @@ use self::session::task::{
 };
 use self::session::writes::{Queue, QueuedOp};
 pub(crate) use self::tls::{ClientCertificates, check_certificates};
-pub(crate) use self::url::Target;
+pub use self::url::Target;
 #[cfg(feature = "internal")]
 pub use self::url::advice::not_initialised;
 pub(crate) use self::url::locate::Located;
