@@ -60,8 +60,8 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(groups: PerGroup<Group>) -> Arc<Self> {
-        let waiters =
-            groups.map(|group| Waiters::new(|waiters| AttemptContext::new(Healer::new(group, waiters))));
+        let waiters = groups
+            .map(|group| Waiters::new(|waiters| AttemptContext::new(Healer::new(group, waiters))));
         let healers = waiters.map(|waiters| Arc::clone(&waiters.context.healer));
         let resolver = Resolver::new(&waiters);
         let (extender, releaser) = (Extender::new(resolver.clone()), Releaser::new(resolver));

@@ -101,8 +101,7 @@ impl Healer {
     pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
         Arc::new_cyclic(|healer| {
             let agenda = Agenda::new(&group.env, healer);
-            let cleanup =
-                Arc::new(Cleanup::new(&group.nodes, &group.env, healer, &agenda));
+            let cleanup = Arc::new(Cleanup::new(&group.nodes, &group.env, healer, &agenda));
             let leftovers = Arc::new(Leftovers::new(group, &cleanup, &agenda));
             Self {
                 group: Arc::clone(group),

@@ -306,8 +306,7 @@ impl Copies {
         } else if left.is_empty() && has_failed && sent.repeats < MAX_REPEATS {
             let mut sent = sent.clone();
             sent.repeats += 1;
-            let again =
-                (self.group.now() + REPEAT_AFTER, CopyAction::Check(lock.clone(), sent));
+            let again = (self.group.now() + REPEAT_AFTER, CopyAction::Check(lock.clone(), sent));
             self.undecided.lock().push_back(again);
         }
         // This leaves no tombstone: the lock may still be valid, if some nodes have lost it and others are silent.

@@ -175,7 +175,7 @@ async fn slot_to_extend(context: &HoldContext, held: &LockRef) -> Option<Slot> {
         .group
         .concurrency
         .extensions
-            .slot_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
+        .slot_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
         .await
 }
 

@@ -248,8 +248,11 @@ async fn release_key(
 ) -> Result<Ended, Error> {
     let (min_hold, mut slot) = (held.min_hold, None);
     let has_grant = held.validity().is_some();
-    let limit =
-        if has_grant { &context.group.concurrency.grant_releases } else { &context.group.concurrency.releases };
+    let limit = if has_grant {
+        &context.group.concurrency.grant_releases
+    } else {
+        &context.group.concurrency.releases
+    };
     let bypass = if has_grant { limit.bypass() } else { None };
     if bypass.is_none() {
         let mut unsent = Unsent(context, Some(&held));
@@ -270,10 +273,10 @@ async fn release_key(
     after_release();
     let (outcome, now) = driver.finish().await;
     drop(bypass);
-        if let Some(mut slot) = slot {
-            slot.took = Some(now.saturating_since(started));
+    if let Some(mut slot) = slot {
+        slot.took = Some(now.saturating_since(started));
         if has_grant && is_unanswered(&outcome) {
-                slot.record_outage(FailedAttempt::unanswered(now), PATIENCE_FOR_SLOT);
+            slot.record_outage(FailedAttempt::unanswered(now), PATIENCE_FOR_SLOT);
         }
     }
     let report = |outcome, acquired_at: Option<u64>| {

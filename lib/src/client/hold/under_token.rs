@@ -18,7 +18,7 @@ impl Drop for Unchecked<'_> {
     fn drop(&mut self) {
         let Some((held, number)) = self.1.take() else { return };
         let task = Arc::new((self.0.clone(), held));
-        self.0.resolver.first().background.spawn(move || {
+        self.0.resolver.first().env.background.spawn(move || {
             let task = Arc::clone(&task);
             async move {
                 let (releaser, held) = &*task;

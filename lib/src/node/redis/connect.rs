@@ -6,7 +6,6 @@
 mod addresses;
 pub(crate) mod connection;
 pub(crate) mod dialer;
-mod handshake;
 pub(crate) mod info;
 pub(crate) mod login;
 pub(crate) mod pub_sub;

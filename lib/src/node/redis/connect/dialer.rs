@@ -20,7 +20,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::addresses::first_that_answers;
-use super::handshake::Handshakes;
 use super::login::{Login, auth};
 use super::pub_sub::{Listener, PubSubConnection, PubSubEvent};
 use super::twemproxy::Probe;
