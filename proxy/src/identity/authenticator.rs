@@ -194,14 +194,14 @@ impl Authenticator {
             Err(_) if licence.is_described && !caller.has_user_id => LinkedIdentities::of(&licence),
             Err(_) => return Err(unlinked()),
         };
-        if link.is_in_doubt && link.customer.is_none() {
+        if (link.is_in_doubt || caller.has_user_id) && link.customer.is_none() {
             return Err(Unlicensed::Unavailable.into());
         }
         Ok(caller.namespaces(link))
     }
 
     /// The namespaces in which the client must extend a lock. It never waits for Polar, since the lease is
-    /// running.
+    /// running. It fails if the customer's namespace is not known.
     pub(crate) async fn namespaces_to_extend(
         &self,
         caller: &Caller,
@@ -210,6 +210,9 @@ impl Authenticator {
             return Ok(Namespaces::One);
         };
         match links.exchange(licence, caller.link(licence)).await {
+            Ok(link) if caller.has_user_id && link.customer.is_none() => {
+                Err(Unlicensed::Unavailable.into())
+            }
             Ok(link) => Ok(caller.namespaces(link)),
             Err(_) if caller.has_user_id => Err(unlinked()),
             Err(_) => Ok(caller.namespaces(LinkedIdentities::of(licence))),

@@ -2,19 +2,17 @@
 //!
 //! Stored API keys may have either as their identity, so one key of a client has two names on the nodes. Every acquire
 //! takes the customer's name first, so waiters, permits and fencing tokens are in one place. Then it takes the user's
-//! name, under which another proxy may have granted or renewed the lock alone. Only an acquire shows that a name is free:
-//! a node that has lost its data reports a free lock, but does not vote.
+//! name, under which a proxy of 0.10.0 may have renewed the lock alone. Only an acquire shows that a name is free: a node
+//! that has lost its data reports a free lock, but does not vote.
 //!
-//! A proxy can't take the customer's name alone yet, since this release and 0.10.0 can hold a lock under the user's name
-//! alone: an extension succeeds if the user's name is held, even if another owner has the customer's name, and an API key
-//! with the `user_id` can get that name alone while neither Polar nor the nodes have named the `customer_id`. (The nodes
-//! keep both identities with the licence's usage, for proxies that start while Polar is down.) So it takes two releases to
-//! remove this module:
+//! This proxy refuses each acquire and extension that does not get the customer's name. That includes those of an API key
+//! with the `user_id` while neither Polar nor the nodes have named the `customer_id`. (The nodes keep both identities with
+//! the licence's usage, for proxies that start while Polar is down.) It also accepts a step or a receipt of one name, which
+//! is then the customer's.
 //!
-//! 1. The first still takes both names, but refuses each acquire and extension that does not get the customer's name.
-//! 2. The second runs only beside the first. Its upgrade step is to wait for the longest lease or minimum hold after the
-//!    last older proxy has stopped. It takes only the customer's name, and still reads the `customer_id` of old API keys
-//!    from Polar or the nodes. The first must therefore accept the steps and receipts of one name.
+//! So a release that never runs beside 0.10.0 can take the customer's name alone, and remove this module. Its upgrade step
+//! is to wait for the longest lease or minimum hold after the last proxy of 0.10.0 has stopped. It must still read the
+//! `customer_id` of old API keys from Polar or the nodes.
 //!
 //! Invariant: a client holds a lock under its own identity, so a proxy that does not know the other one can extend and
 //! release it. A request that gets only one name undoes its own call there, and releases nothing: the owner may hold
@@ -93,7 +91,7 @@ pub(in crate::routes) async fn acquire(
     }
 }
 
-/// Extends both names. If only the user's name is held, tries to acquire the customer's name, too.
+/// Extends both names. If only the user's name is held, it must acquire the customer's name, too.
 pub(in crate::routes) async fn extend(
     customer: Names<'_>,
     user: Names<'_>,
@@ -102,28 +100,37 @@ pub(in crate::routes) async fn extend(
 ) -> Result<(Extension, Step), Error> {
     let [first, second] = customer.split(held.step.as_ref());
     let halves = held.receipt.as_ref().and_then(|both| both.split(customer.count()));
-    let receipt = |half: usize| Some(&halves.as_ref()?[half]);
+    let (customers_receipt, users_receipt) = match &halves {
+        Some([first, second]) => (Some(first), Some(second)),
+        None => (held.receipt.as_ref(), None),
+    };
+    let has_one_name = customers_receipt.is_some() && users_receipt.is_none();
     let (of_user, of_customer) = tokio::join!(
-        user.extend(held, (second.as_ref(), receipt(1)), lease),
-        customer.extend(held, (first.as_ref(), receipt(0)), lease)
+        user.extend(held, (second.as_ref(), users_receipt), lease),
+        customer.extend(held, (first.as_ref(), customers_receipt), lease)
     );
     let step =
         |of: &Result<Extension, _>| of.as_ref().map_or(Step::unknown(), |it| it.step().clone());
     let (mut first, second) = (step(&of_customer), step(&of_user));
     let extension = match (of_user, of_customer) {
-        (Ok(extension), Err(Error::NotHeld { .. })) => {
+        (Ok(extension), Err(not_held @ Error::NotHeld { .. })) => {
             let want = held.permits.map_or(Want::Whole, |total| Want::permits(1, total));
             let mut spec = Spec::new(want).with_lease(Some(extension.remaining().max(MIN_LEASE)));
             (spec.owner, spec.wait) = (Some(held.owner.clone()), Wait::up_to(Duration::ZERO));
-            // If this fails, the user's name still keeps others out, and the next extension tries again.
-            let acquired = customer.acquire(spec, CallState::default(), None).await;
-            first = acquired.map_or(first, |locks| locks.take().step());
-            Ok(extension)
+            match customer.acquire(spec, CallState::default(), None).await {
+                Ok(locks) => {
+                    first = locks.take().step();
+                    Ok(extension)
+                }
+                Err(error @ Error::Unavailable { .. }) => Err(error),
+                Err(_) => Err(not_held),
+            }
         }
         // A rival that does not know the user's name relies on the customer's name.
         (Ok(one), Ok(other)) => Ok(min_by_key(one, other, Extension::valid_until)),
-        (Ok(_), Err(error @ Error::Unavailable { .. }))
-        | (_, Err(error @ Error::Revoked { .. })) => Err(error),
+        (Ok(_), Err(error)) | (_, Err(error @ Error::Revoked { .. })) => Err(error),
+        // After a restart of the server, only a name with a receipt can be extended.
+        (Err(Error::Unavailable { .. }), Ok(extension)) if has_one_name => Ok(extension),
         (of_user, of_customer) => either(of_user, of_customer),
     };
     Ok((extension?, Step::join([&first, &second], customer.count())))

@@ -85,9 +85,15 @@ impl<'a> Names<'a> {
         self.also.iter().map(String::as_str).chain([self.key]).collect::<BTreeSet<_>>().len()
     }
 
-    /// The parts of a step for the customer's name and the user's name.
+    /// The parts of a step for the customer's name and the user's name. A step of one name is the customer's.
     pub(in crate::routes) fn split(self, step: Option<&Step>) -> [Option<Step>; 2] {
-        step.map_or([None, None], |step| step.split(self.count()).map(Some))
+        let Some(step) = step else { return [None, None] };
+        let (count, unknown) = (self.count(), Step::unknown());
+        let mut halves = step.split(count);
+        if halves == unknown.split(count) {
+            halves = Step::join([step, &unknown], count).split(count);
+        }
+        halves.map(Some)
     }
 }
 

@@ -165,7 +165,6 @@ async fn waiters_get_a_lock_of_an_earlier_release_after_its_release() {
         let releasing = async {
             let name = format!("Evermind:{CUSTOMER}:{key}");
             assert!(eventually(SOON, || async { all.nodes.count(&name, "w") >= 3 }).await);
-            assert_eq!(all.old.extend(key, "u").await.status, 200, "a waiter ends no lock");
             assert_eq!(all.old.release(key, "u").await.status, 200);
         };
         let (granted, ()) = tokio::join!(waiter.post("/lock/acquire", &request), releasing);
@@ -262,8 +261,8 @@ async fn a_new_key_is_refused_only_while_an_unknown_user_id_may_hold_locks() {
     all.reset_record(&["c:0123456789abcdef"]);
     let (_proxy, old, new) = all.restarted_without_polar().await;
     assert_eq!(new.try_acquire("k", "rival").await.code(), "licence_unavailable");
-    // The extension stores the `user_id` of its API key.
-    assert_eq!(old.extend("k", "u").await.status, 200);
+    // The extension lacks the `customer_id`, but stores the `user_id` of its API key.
+    assert_eq!(old.extend("k", "u").await.code(), "licence_unavailable");
     assert_eq!(new.try_acquire("k", "rival").await.status, 409);
     assert_eq!(new.try_acquire("b", "rival").await.status, 200);
 }
@@ -277,6 +276,62 @@ async fn a_refused_repetition_leaves_the_name_that_its_owner_holds() {
     assert_eq!(user.post("/lock/acquire", &body("other", &once)).await.status, 200);
     assert_eq!(deployment.old.post("/lock/acquire", &body("u", &once)).await.status, 409);
     assert_eq!(customer.post("/lock/extend", &body("u", &once)).await.status, 200);
+}
+
+#[tokio::test]
+async fn an_extension_is_refused_while_another_owner_has_the_customers_name() {
+    let all = Deployment::start().await;
+    all.hold_as_earlier_release().await;
+    let (customer, user) = (all.only(CUSTOMER).await, all.only(USER).await);
+    let request = body("rival", &json!({"lease": 60_000}));
+    assert_eq!(customer.post("/lock/acquire", &request).await.status, 200);
+    for holder in [&all.old, &all.new] {
+        assert_eq!(holder.extend("k", "u").await.code(), "held_by_another");
+    }
+    assert_eq!(user.try_acquire("k", "third").await.status, 409, "a refusal releases nothing");
+    assert_eq!(all.old.release("k", "u").await.status, 200);
+    assert_eq!(customer.extend("k", "rival").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_step_of_the_customers_name_alone_is_accepted() {
+    let all = Deployment::start().await;
+    let customer = all.only(CUSTOMER).await;
+    for also in [json!(null), json!(["j"])] {
+        let request = body("u", &json!({"lease": 60_000, "wait": 5_000, "also": also}));
+        let after = |answer: &crate::support::Answer| {
+            body("u", &json!({"also": also, "lease": 60_000, "step": answer.json["step"]}))
+        };
+        let first = customer.post("/lock/acquire", &request).await;
+        let released = all.old.post("/lock/release", &after(&first)).await;
+        assert_eq!(released.status, 200, "{released:?}");
+
+        let second = customer.post("/lock/acquire", &request).await;
+        assert_ne!(all.old.post("/lock/release", &after(&first)).await.status, 200);
+        let extended = all.old.post("/lock/extend", &after(&second)).await;
+        assert_eq!(extended.status, 200, "{extended:?}");
+        assert_eq!(all.old.post("/lock/release", &after(&extended)).await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_of_the_customers_name_alone_outlives_a_loss_of_data() {
+    let listed = PolarLicence { id: LICENCE_ID.to_owned(), ..licence(LICENCE, None) };
+    let (nodes, polar) = (RedisCluster::start(1), FakePolar::start([listed]).await);
+    init(&nodes.urls()).await;
+    let proxy = licensed(&nodes.urls(), &polar, &[]).await;
+    let linked = Holder::new(proxy.client(), &made(&proxy.client(), LICENCE).await);
+    let customer = Holder::new(proxy.client(), &issue(CUSTOMER, SECRET).await);
+    let granted = customer.post("/lock/acquire", &body("u", &json!({"lease": 60_000}))).await;
+    let (step, receipt) = (&granted.json["step"], &granted.json["receipt"]);
+    assert!(receipt.is_string(), "{granted:?}");
+
+    nodes[0].command(&["FLUSHALL"]);
+    let more = json!({"lease": 60_000, "validFor": 30_000, "step": step, "receipt": receipt});
+    let request = body("u", &more);
+    let is_extended = || async { linked.post("/lock/extend", &request).await.status == 200 };
+    assert!(eventually(SOON, is_extended).await);
+    assert_eq!(nodes.count(&format!("Evermind:{CUSTOMER}:k"), "u"), 1);
 }
 
 #[tokio::test]
