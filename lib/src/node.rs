@@ -106,8 +106,8 @@ pub trait Node: Send + Sync + fmt::Debug {
         None
     }
 
-    /// The look-up that an acquire would have to wait for now, or a renewal for this lease. It begins when the future is
-    /// polled. The future fails if the server is silent.
+    /// Returns the look-up that an acquire would have to wait for now, if one is due. With `renews_for`, it is the one
+    /// for a renewal with that lease. The look-up begins when the future is polled, and fails if the server is silent.
     fn due_look_up(&self, now: Moment, renews_for: Option<Duration>) -> Option<NodeFuture<'_, ()>> {
         let _ = (now, renews_for);
         None

@@ -54,9 +54,9 @@ pub(crate) struct Background {
     runtime: Handle,
     /// The number of tasks in that runtime.
     tasks: AtomicUsize,
-    /// Whether tasks are started again when it shuts down. That depends on the nodes, and not on the runner.
+    /// Whether tasks are started again when that runtime shuts down. That depends on the nodes, and not on the runner.
     survives: bool,
-    /// Whether the process may end: the nodes have responded.
+    /// The conditions under which the process may end. Each says whether the nodes have responded.
     may_end: Mutex<Vec<Condition>>,
     /// For each group of nodes, whether an attempt is under way whose waiter has left.
     is_cancelling: Mutex<Vec<Condition>>,
@@ -192,7 +192,7 @@ impl Background {
         }
         let (conditions, (running, ended)) =
             (self.is_cancelling.lock().clone(), mpsc::channel::<()>());
-        // On that thread, the check can't fall between the end of an attempt and its undo.
+        // The check runs on the library's thread, so that it can't fall between the end of an attempt and its undo.
         self.runtime.spawn(async move {
             while conditions.iter().any(|is_cancelling| is_cancelling()) {
                 tokio::time::sleep(SHORTEST_BACK_OFF).await;

@@ -1,11 +1,11 @@
-//! The one way from a public method to the nodes: it finds the keys, tells the observer, and chooses how to acquire them.
+//! The entrance of every acquire. It finds the keys, tells the observer, and chooses how to acquire the keys.
 //!
 //! Invariant: each call of an acquire passes [`Acquirer::enter`] once. So the observer hears of it once, however many keys
 //! it needs.
 //!
-//! If the future is dropped, each part cleans up after itself. An attempt undoes a round that has no result, `Place` leaves
-//! the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the nodes' queues. An attempt that the queue
-//! has begun for the request ends first, and is undone if it was won.
+//! If the future is dropped, each part cleans up after itself. An attempt undoes a round that has no result,
+//! `PlaceInQueue` leaves the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the nodes' queues.
+//! An attempt that the queue has begun for the request ends first, and is undone if it was won.
 
 mod entries;
 mod reported;
@@ -32,7 +32,7 @@ use crate::protocol::want::Want;
 #[derive(Clone)]
 pub(crate) struct Acquirer {
     waiters: PerGroup<Waiters>,
-    /// A conversion ends the lock that it replaces.
+    /// Needed because a conversion ends the lock that it replaces.
     releaser: Releaser,
 }
 
@@ -41,7 +41,7 @@ impl Acquirer {
         Self { waiters, releaser }
     }
 
-    /// For what all groups share: the settings, the clock and the names.
+    /// The first group, from which to read what all groups share: the settings, the clock and the names.
     fn first(&self) -> &Group {
         self.waiters.first().group()
     }
@@ -56,7 +56,7 @@ impl Acquirer {
         let locks = self.with_keys(locks, &spec)?;
         let reported = Reported::begin(&self.first().env, &mut state);
         if !matches!((&locks, spec.want), (Locks::One(_), Want::Whole)) {
-            // The other ways may need several requests.
+            // Any other kind of acquire may need several requests, which then share this flag.
             state.has_waited.get_or_insert_default();
         }
         // The boxes keep the future of a plain lock small.

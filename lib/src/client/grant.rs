@@ -191,7 +191,7 @@ impl Grant {
         !self.min_hold.is_zero()
     }
 
-    /// The lock, for an extension or a release that respects its minimum hold.
+    /// Refers to this lock for an extension or a release that respects its minimum hold.
     pub(crate) fn with_minimum(&self) -> LockRef {
         LockRef::from(self).min_hold(self.min_hold)
     }

@@ -64,7 +64,7 @@ use crate::observe::lock_events::Stopwatch;
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct Guard {
     hold: Arc<Holding>,
-    /// The present term.
+    /// The lock as it was last granted. A conversion replaces it.
     held: Held,
     may_upgrade: bool,
     /// `None` if the client has no hook for events.
@@ -102,7 +102,8 @@ impl Guard {
             }
             error
         };
-        // The claim ends the guards with this owner id, which an invalid request must not do.
+        // A claim marks the earlier guards with this owner id as lost. An invalid request must not do that, so it is
+        // checked first.
         if spec.owner.is_some() {
             renewer.acquirer.check(&locks, &spec).map_err(refused)?;
         }
@@ -149,14 +150,15 @@ impl Guard {
         released
     }
 
-    /// The first call says how the hold has ended. The hook hears of it once the guard is gone.
+    /// Stops the stopwatch, and records whether the lock was lost. Only the first call counts. The hook for events is
+    /// called when the guard is dropped.
     fn end_hold(&mut self) {
         if let Some(stopwatch) = self.stopwatch.as_mut().filter(|it| it.is_running()) {
             stopwatch.stop(self.held.loss().is_some());
         }
     }
 
-    /// Releases in the background a lock under which no work has run. So it does not stay for its minimum hold.
+    /// Releases the lock in the background, without its minimum hold. This is for a lock under which no work has run.
     pub(crate) fn undo(self) {
         self.hold.undo();
     }

@@ -1,5 +1,5 @@
-//! Repairs what requests leave on the nodes: it repeats undos and releases, copies held locks to the nodes that lack them, and
-//! deletes the values of owners that are gone.
+//! Cleans up what requests leave on the nodes. The *healer* repeats undos and releases, copies held locks to the nodes
+//! that lack them, and deletes the values of owners that are gone.
 //!
 //! This work outlives the request that has caused it. Only undos and releases also outlive the client.
 //! Each job has its own type. All that can't be done at once is a [`Chore`] in one table, and one task does these (`heal/agenda.rs`).
@@ -30,7 +30,7 @@ use crate::protocol::op::Op;
 use crate::protocol::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::protocol::quorum::replies::Replies;
 
-/// The repairs on one group of nodes.
+/// Does this work for one group of nodes.
 pub(crate) struct Healer {
     pub(crate) group: Arc<Group>,
     pub(crate) cleanup: Arc<Cleanup>,
@@ -49,9 +49,9 @@ enum Chore {
     Repeat(Arc<CleanupQueue>),
     /// Copies held locks until no node lacks one.
     Copy,
-    /// Tells releases that a node has not answered them in time.
+    /// Finds the releases that a node has not answered in time, so that they can store their tombstones.
     CheckOverdue,
-    /// Makes one try to delete a leftover. It waits for these nodes, which have failed in the last one.
+    /// Makes one try to delete a leftover. The indexes are those of the nodes that failed in the last try.
     Search(SuspectedLeftover, Vec<usize>),
     /// Begins a new search for a leftover.
     Suspect(SuspectedLeftover),
@@ -64,7 +64,8 @@ enum Chore {
 }
 
 impl Chore {
-    /// Does it once. Returns what follows, and after how long. Without a `healer`, only repetitions go on.
+    /// Does the chore once. Returns the chore that follows it, and the delay before that one. If the client was
+    /// dropped, so that the `healer` is gone, only undos and releases are still repeated.
     async fn perform(self, healer: &Weak<Healer>) -> Option<(Duration, Self)> {
         match self {
             Self::Repeat(queue) => return Some((queue.repeat().await?, Self::Repeat(queue))),
@@ -93,7 +94,7 @@ impl Chore {
 
 /// Learns from the replies to releases that other processes wait for a lock.
 pub(crate) trait ReleaseListener: Send + Sync {
-    /// This node has published a release of the client to so many subscribers.
+    /// Reports that this node has published one of the client's releases, and how many subscribers have received it.
     fn published_to(self: Arc<Self>, key: &Resource, node: usize, subscribers: u32);
 }
 
@@ -123,7 +124,7 @@ impl Healer {
         }
     }
 
-    /// Whether a copy or an urgent search is in its first tries, which the end of a program waits for.
+    /// Whether a copy or an urgent search for a leftover is in its first tries. The end of a program waits for those.
     pub(crate) fn is_busy(&self) -> bool {
         self.copies.is_busy() || self.leftovers.is_busy()
     }

@@ -63,7 +63,7 @@ impl Resolver {
         &self.context(key).group
     }
 
-    /// For what all groups share: the settings, the clock and the names.
+    /// The first group, from which to read what all groups share: the settings, the clock and the names.
     fn first(&self) -> &Group {
         &self.0.first().group
     }

@@ -1,7 +1,8 @@
 //! The typed description of an acquire request, which is all that the client knows of its caller.
 //!
-//! Handles, leases, the proxy and the packages for Python and Node.js build a [`Spec`] directly. For the low-level methods,
-//! `spec/options.rs` makes one of their options. A `Spec` is plain data; `spec/call_state.rs` has what changes during a call.
+//! Handles, leases, the proxy and the packages for Python and Node.js build a [`Spec`] directly. For the low-level
+//! methods, `spec/options.rs` makes one from their options. A `Spec` is plain data, and a [`CallState`] has what
+//! changes while the acquire runs.
 //!
 //! Invariant: a `Spec` that reaches the client has passed [`Spec::checked`].
 
@@ -51,7 +52,7 @@ pub struct Spec {
     pub used_patience: Duration,
     /// How long a guard renews the lock.
     pub max_hold: Option<Duration>,
-    /// The time after which the lock of a guard ends. It is checked when the request becomes that of a guard.
+    /// The time after which the lock of a guard ends. It is checked only when a guard is requested.
     pub time_limit: Option<Duration>,
     /// Whether a guard renews the lock. Otherwise the lock ends with its lease, unless its holder extends it.
     pub is_renewed: bool,
@@ -62,7 +63,7 @@ pub struct Spec {
     pub is_patient: bool,
     /// Whether it waits with a ticket, in the strict order of all processes.
     pub fifo: bool,
-    /// What it waits for besides a busy lock depends on this.
+    /// Who makes the request. That decides what it waits for besides a busy lock, such as an outage or a full queue.
     pub caller: Caller,
     pub(crate) role: Role,
 }
@@ -76,14 +77,15 @@ pub enum Locks<N = Resource> {
     Several(Vec<N>),
 }
 
-/// The minimum hold of a lock, and who sees to it. Its time is never zero.
+/// The minimum hold of a lock, and what enforces it. Its time is never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Minimum {
     /// The lock is free after its release.
     None,
     /// The nodes keep the lock for this time, also after its release.
     OnNodes(Duration),
-    /// The nodes don't know of it. The first lease of a guard covers it. A lock without a guard can't have it.
+    /// The nodes don't know the minimum, so the first lease of a guard covers it. A lock without a guard can't have
+    /// this.
     ByLease(Duration),
 }
 
@@ -140,8 +142,9 @@ impl Spec {
         self.note.as_ref().map_or(Ok(()), |note| bounded("note", note, MAX_NOTE_BYTES))
     }
 
-    /// Checks the values for a client with this maximum lease, which also limits the default. The error names the first
-    /// one that is out of its bounds. Without the box, each future on the way to the nodes would have a copy.
+    /// Checks the values for a client with this maximum lease, which also limits the default lease. The error names the
+    /// first value that is out of its bounds. The result is boxed, because each future on the way to the nodes would
+    /// otherwise contain the whole `Spec`.
     pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Box<Self>, Error> {
         self.check_note()?;
         if let Some(job) = self.job.filter(|job| *job != Schedule::UNKNOWN) {
@@ -158,7 +161,7 @@ impl Spec {
         Ok(Box::new(self))
     }
 
-    /// Makes it one attempt, with the job's minimum hold.
+    /// Turns the request into a single attempt with the job's minimum hold.
     fn follow_schedule(&mut self, job: Schedule) -> Result<(), ConfigError> {
         if !self.is_plain() || self.fifo || self.minimum != Minimum::None {
             let bounds = "no value with min_hold, fifo, exclusive, shared or permits";
@@ -255,7 +258,7 @@ impl Minimum {
         if time.is_zero() { Self::None } else { Self::ByLease(time) }
     }
 
-    /// Leaves it to the nodes, so that it also applies without a guard.
+    /// Leaves the minimum to the nodes, so that it also applies without a guard.
     #[must_use]
     pub const fn on_nodes(self) -> Self {
         if let Self::ByLease(time) = self { Self::OnNodes(time) } else { self }

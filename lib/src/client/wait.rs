@@ -46,13 +46,14 @@ pub(crate) struct Waiters {
     pub(crate) context: Arc<AttemptContext>,
     queues: Mutex<HashMap<Resource, Arc<LockQueue>>>,
     ways: OnceLock<Vec<Arc<Way>>>,
-    /// When the client has last been without requests for long.
+    /// Tells whether a request follows a long time in which the client had none.
     rests: Mutex<Rests>,
 }
 
 impl ReleaseListener for Waiters {
     fn published_to(self: Arc<Self>, key: &Resource, node: usize, subscribers: u32) {
-        // Only a queue that exists needs to know that it has no rival, so that it does not back off.
+        // If nobody has subscribed, no queue is created. But a queue that exists must learn that it has no rival, so
+        // that it does not back off.
         let queue = if subscribers == 0 {
             self.queue(key)
         } else {
@@ -98,7 +99,8 @@ impl Waiters {
     fn before_request(&self, request: &Request) -> (Duration, bool) {
         let Some(queue) = self.queue(&request.goal.key) else { return (Duration::ZERO, false) };
         let (state, now) = (queue.state.lock(), request.group().now());
-        // Tickets have their own order. But a lone waiter with `fifo` would always overtake those without one.
+        // Tickets have their own order, so a request with `fifo` usually does not back off. But if it is the only
+        // waiter of this process, it would always overtake rivals that have no ticket.
         let backs_off = !request.spec.fifo || state.has_rivals(now) && !state.has_waiters();
         let until = if backs_off { state.backs_off_until(request.spec.want) } else { now };
         (until.saturating_since(now), state.must_yield(now) && request.may_yield())
@@ -165,7 +167,8 @@ impl Drop for PlaceInQueue {
     }
 }
 
-/// Is dropped after the request's place, so that a shutdown waits for the undo of its attempt.
+/// Makes a shutdown wait for the undo of the request's attempt. It must be dropped after the request's place in the
+/// queue.
 struct Leaving<'a>(&'a Request);
 
 impl Drop for Leaving<'_> {
@@ -184,17 +187,20 @@ async fn wait(
     let _leaving = Leaving(request);
     let mut place = PlaceInQueue::join(waiters, request, ticket);
     let group = request.group();
-    // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
+    // The last attempt ends within this time after the plan. The waiter needs this limit because, with custom nodes,
+    // the queue's task may have ended with its runtime.
     let longest =
         request.spec.wait.jitter + group.env.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
-    // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
+    // The ticket is not renewed within this time of the plan's end. Such a renewal could arrive after the waiter's next
+    // request has left the queue.
     let quiet = group.env.settings.node_timeout.min(RENEW_EVERY / 2);
     let is_ending =
         || request.state.place.is_some() && group.remaining(request.history.end()) <= quiet;
     let (mut overdue, mut reservation) = (None, None);
     loop {
         let left = group.remaining(request.history.end());
-        // That time begins when the request sees the end of its plan: the process may have been suspended.
+        // `longest` counts from when the request notices the end of its plan, because the process may have been
+        // suspended.
         overdue = left.is_zero().then(|| overdue.unwrap_or_else(|| group.now() + longest));
         let deadline = match overdue {
             None => Deadline::Ahead,

@@ -34,7 +34,8 @@ use crate::protocol::vote::{Fault, Reply, Vote};
 
 /// Attempts are deferred for at least this time.
 const DELAY: Duration = Duration::from_millis(5);
-/// The turns that the client's other tasks get before due attempts are sent. In an idle client, they take no time.
+/// Before due attempts are sent, the task yields this often to the client's other tasks. In an idle client, that takes
+/// no time.
 const TURNS: usize = 3;
 /// The operation's name for reads and changes of the marker.
 const MARK: &str = "mark";

@@ -32,7 +32,7 @@ struct Shared<Late: ?Sized = dyn Fn(Arrived) + Send + Sync> {
 
 #[derive(Default)]
 struct State {
-    /// Those before `read` were taken.
+    /// The replies so far. Those before the index `read` were already taken out.
     arrived: SmallVec<Option<Arrived>, 3>,
     read: usize,
     closed: bool,
@@ -205,8 +205,8 @@ impl ReplySender {
         self.deliver(reply, Details::default());
     }
 
-    /// Delivers the reply of a node that may have generations. Its votes are unsafe without them, so they count
-    /// only for receivers that compare them.
+    /// Delivers a reply with its details. If the node has generations, its grant or extension is safe only for a
+    /// receiver that compares them, so any other receiver gets a fault instead.
     pub(crate) fn reply_with(mut self, mut reply: Reply, details: Details) {
         let counts = matches!(reply.vote, Vote::Granted | Vote::Extended { .. });
         if details.generations.is_some() && counts && !self.checks_generations {

@@ -1,4 +1,5 @@
-//! The requests beside those for locks: changes of the marker, the steps of a rebuild, and the reads of a list.
+//! The requests to a node that are not operations on locks: changes of the marker, the steps of a rebuild, and the
+//! reads of a list.
 //!
 //! Their content is private, so that the format can change. A node that wraps another one passes them on.
 
@@ -226,7 +227,8 @@ impl RecoveryClient<'_> {
     }
 }
 
-/// The answers for the first of these names. Fails if they make no progress.
+/// Checks that there are answers for some of these names, from the first on. Fails if there is none, because the caller
+/// would never finish.
 fn some_of<T>(names: &[Resource], answers: Vec<T>) -> Result<Vec<T>, Fault> {
     let is_part = (names.len().min(1)..=names.len()).contains(&answers.len());
     is_part.then_some(answers).ok_or_else(unsupported)

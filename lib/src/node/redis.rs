@@ -87,7 +87,8 @@ use crate::protocol::vote::{Fault, FaultKind};
 
 /// The most commands that wait for one node. Further ones fail with [`FaultKind::Backlog`].
 const MAX_WAITING: usize = 8_192;
-/// Acquires leave this much of that room to other commands. They can pile up for a node that no quorum waits for.
+/// Acquires may not use the last this many places of that queue. They can pile up for a node that no quorum waits for,
+/// and must leave room for other commands.
 const RESERVED: usize = 4_096;
 
 /// A node on a Redis server.

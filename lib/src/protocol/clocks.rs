@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use crate::time::{Moment, WallTime, micros};
 
-/// Smaller steps can't be told from noise. No lease of two seconds or more depends on them, since more is
-/// reserved for clock drift.
+/// A smaller step of a clock can't be told from noise. It can't harm a lease of two seconds or more, which reserves
+/// more than this for clock drift.
 pub(crate) const SHIFT_ALLOWANCE: Duration = Duration::from_millis(20);
 /// Drift up to this many percent is no jump. Validity allows for the same.
 const DRIFT_PERCENT: u64 = 1;

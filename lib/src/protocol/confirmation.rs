@@ -83,7 +83,8 @@ impl ServerConfirmation {
         now < self.found_at + self.terms.discovery_time
     }
 
-    /// Whether votes must wait for a look-up, as after a rest. While look-ups fail, nothing waits for them.
+    /// Whether votes must wait for a look-up, for example after the client was idle. While look-ups fail, nothing waits
+    /// for them.
     pub(crate) fn needs_look_up(&self, now: Moment) -> bool {
         !self.is_recent(now) && !self.is_failing
     }

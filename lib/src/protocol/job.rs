@@ -83,8 +83,8 @@ impl Schedule {
         self.retries > 0 && matches!(outcome, RunOutcome::Succeeded)
     }
 
-    /// For how long a start outlasts an outage. Together with starts that differ by a third of the period, it stays within
-    /// the minimum hold.
+    /// For how long the start of a run keeps trying during an outage. Even if the machines' starts differ by a third of
+    /// the period, a delayed start still falls within the minimum hold.
     pub fn patience(self) -> Duration {
         (self.period / 8).min(LONGEST_PATIENCE)
     }
@@ -98,8 +98,9 @@ impl Schedule {
         self.period / 2
     }
 
-    /// Whether a machine that stands by may still run, if the first try lasts for this `rest`. The lock of a run that has
-    /// succeeded ends at about the same time as that try, and must not look like the lock of one that has failed.
+    /// Whether a machine that stands by may still run, if this `rest` is left of the first try. It may not near the
+    /// end: the lock of a run that has succeeded ends at about the same time as that try, and would then look like the
+    /// lock of a run that has failed.
     pub(crate) fn admits_standby(self, rest: Duration) -> bool {
         rest > self.margin()
     }
@@ -108,7 +109,8 @@ impl Schedule {
         self.period / 10
     }
 
-    /// Decides after a refusal. `first_try` is the rest of that try, if it is taken. `None` skips the job.
+    /// Decides whether a machine asks again after a refusal. `first_try` is the time that is left of the first try, if
+    /// that is taken. `None` means that the machine skips the job.
     pub(crate) fn after_refusal(
         self,
         is_standby: bool,

@@ -35,7 +35,7 @@ pub(crate) trait Machine<C> {
     /// What it asks the client to draw for a round, and what the client then hands to it.
     type Needs;
     type Input;
-    /// What the client does for it beside its rounds. It waits for none of these.
+    /// What the machine asks its client to do besides the rounds. It waits for none of these effects.
     type Effect;
     type Outcome;
 
@@ -112,7 +112,7 @@ pub(crate) enum Work {
 pub(crate) struct Route {
     /// The command is of no use after this time.
     pub(crate) latest: Option<Moment>,
-    /// The nodes that get it at once, a bit each. The others defer it.
+    /// A bit mask of the nodes that get the command at once. For the others, it is deferred.
     pub(crate) first: Option<u64>,
     /// The node that gets it before all others.
     pub(crate) begin: usize,

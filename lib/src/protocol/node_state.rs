@@ -54,7 +54,7 @@ type ByKey<T> = HashMap<Resource, T, RandomState>;
 /// The state of one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeState {
-    /// It is moved for each operation.
+    /// Boxed, because each operation moves it out and back.
     marker: Option<Box<StoredMarker>>,
     locks: ByKey<Lock>,
     queues: ByKey<Queue>,
@@ -70,7 +70,7 @@ pub struct NodeState {
     /// Whether a revocation was ever stored among the locks.
     has_revocations: bool,
     commands: u32,
-    /// The run of the last call of [`NodeState::apply`], which spares the next one an allocation.
+    /// The server run of the last call of [`NodeState::apply`]. The next call reuses it, and so needs no allocation.
     last_run: Option<Box<ServerRun>>,
 }
 

@@ -240,7 +240,7 @@ impl Op {
         matches!(self, Self::Acquire { .. } | Self::AcquireShare { .. })
     }
 
-    /// The sequence number with which it asks the node to confirm that the owner still holds the lock.
+    /// If the operation asks the node to confirm that the owner still holds the lock, returns its sequence number.
     pub(crate) const fn confirms(&self) -> Option<u64> {
         match self {
             Self::Extend { number, .. }
@@ -252,7 +252,7 @@ impl Op {
         }
     }
 
-    /// The shortest lease that serves a renewal; `None` for other operations.
+    /// The least lease that an extension asks for; `None` for other operations.
     pub(crate) const fn renews_for(&self) -> Option<Duration> {
         match self {
             Self::Extend {
@@ -324,7 +324,8 @@ impl Op {
         }
     }
 
-    /// Whether it is the release or the undo of all that this attempt may take, so that a node needs neither.
+    /// Whether this is a release or an undo of all that the `attempt` may take. If neither was sent yet, a node needs
+    /// neither.
     pub(crate) fn cancels(&self, attempt: &Self) -> bool {
         let (owner, round_id, entry) = match attempt {
             Self::Acquire { owner, round_id, .. } => (owner, round_id, None),

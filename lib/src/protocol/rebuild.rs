@@ -65,7 +65,8 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// The owners that a node has. A placeholder has its heir, and stands for any owner until the heir has the lock.
+    /// The owners that a node's value stands for. A placeholder yields its next owner. Until that one gets the lock,
+    /// the placeholder also stands for any other owner.
     fn all(lock: &StoredLock) -> Vec<Self> {
         let entry = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
         let Some(heir) = entry.and_then(|(_, owner)| Heir::of(owner)) else {

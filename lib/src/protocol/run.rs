@@ -53,12 +53,12 @@ pub(crate) fn key(lock: &Resource) -> Result<Resource, InvalidName> {
     Resource::new(lock.companion("~run"))
 }
 
-/// Tells the holder of a run from others.
+/// A digest that identifies the holder of a run without showing its owner id.
 fn digest(lock: &Resource, owner: &str) -> String {
     String::from_utf8_lossy(&revocation::hash(lock, owner)[..16]).into_owned()
 }
 
-/// Times are readings of the token clock.
+/// The stored record of a run. Its times are readings of the token clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     version: u64,
@@ -149,7 +149,8 @@ impl Record {
         all.max_by_key(|record| record.version)
     }
 
-    /// If a rebuild or a move has found different records, the last one to be written is the heir of its placeholder.
+    /// Reads a record. If a rebuild or a move has found different records, it has stored a placeholder, whose next
+    /// owner is the record that was written last.
     fn read(value: &SeenHolder) -> Option<Self> {
         match Heir::of(&value.owner) {
             Some(heir) => Self::parse(heir.entry, heir.owner),

@@ -16,7 +16,8 @@ pub(crate) const MOST_PERMITS: u16 = 10_000;
 pub(crate) const UPGRADABLE_PERMIT: u16 = MOST_PERMITS + 1;
 
 /// Whether nodes record this token, so that it can count without being the highest one. Only rounds for
-/// [taken](Take::taken) permits need that, and they propose odd tokens. All others spare the nodes the record.
+/// [taken](Take::taken) permits need that, and they propose odd tokens. All other rounds propose even ones, which saves
+/// the nodes that work.
 pub(crate) const fn is_recorded(token: FencingToken) -> bool {
     token.as_u64() % 2 == 1
 }
@@ -69,9 +70,9 @@ impl Access {
         range.start() + u16::try_from(random % range.len() as u64).unwrap_or_default()
     }
 
-    /// The highest permit that later requests may get while this one waits, after a refusal. That
-    /// `is_beyond_total` if a holder has a permit beyond the total of this request.
-    /// `None` if the next free permit will do, so that they can't starve it.
+    /// After this request was refused, returns the highest permit that later requests may get while it waits.
+    /// `is_beyond_total` says whether a holder has a permit beyond the total of this request. The result is `None` if
+    /// the next free permit will do, because others then can't starve it.
     pub(crate) const fn limit_for_others(self, is_beyond_total: bool) -> Option<u16> {
         match self {
             Self::Upgrade => Some(0),

@@ -73,7 +73,8 @@ impl Step {
         Self(locks.into_iter().map(|(_, number)| number).collect())
     }
 
-    /// The sequence number for the lock with this index among `count`. A step for other locks names nothing.
+    /// The sequence number for the lock with this index among `count` locks. If the step has another number of locks,
+    /// the result is [`UNKNOWN`].
     pub(crate) fn number(&self, index: usize, count: usize) -> u64 {
         match *self.0 {
             [RELEASED] => RELEASED,
@@ -121,14 +122,14 @@ pub(crate) fn is_recorded(replies: &Replies) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sighting {
     quorum: usize,
-    /// The nodes that have it.
+    /// The number of nodes that have that acquisition.
     pub(crate) same: usize,
     /// The nodes that have a later acquisition of its owner.
     pub(crate) later: usize,
     /// The nodes that have failed or have a placeholder.
     unknown: usize,
     pending: usize,
-    /// The highest sequence number that it has on any node.
+    /// The highest sequence number that the acquisition has on any node.
     pub(crate) highest: u64,
 }
 
@@ -174,7 +175,8 @@ impl Sighting {
         self.is_quorum(self.same, 0)
     }
 
-    /// Whether a quorum has the acquisition only together with later values, which a failed conversion leaves, too.
+    /// Whether the acquisition reaches a quorum only together with later values of its owner. A conversion that has
+    /// failed leaves such values, too.
     pub(crate) const fn is_partly_converted(&self) -> bool {
         self.later < self.quorum && self.same + self.later >= self.quorum
     }
@@ -184,7 +186,7 @@ impl Sighting {
         self.unknown + self.pending >= self.quorum
     }
 
-    /// Whether the nodes that show nothing would complete a quorum with so many `other` ones.
+    /// Whether the nodes that have failed or have a placeholder would complete a quorum with this many `other` nodes.
     pub(crate) const fn may_be_hidden(&self, other: usize) -> bool {
         self.unknown > 0 && self.unknown + other >= self.quorum
     }

@@ -77,7 +77,8 @@ const FAR_AHEAD: u64 = 1_000_000;
 /// The replies to a longer round only show a range of the nodes' present time.
 const SHORT_ROUND: Duration = Duration::from_millis(250);
 
-/// Clients that are next to the nodes estimate their time less exactly than a round trip.
+/// The least time by which the clock moves ahead to get beyond cutoffs. A round trip is not enough for a client next to
+/// the nodes, whose estimate of their time is less exact than that.
 const LEAST_LEAD: Duration = Duration::from_millis(1);
 
 /// A clock that follows the median of the nodes' clocks, and strictly rises. Its readings in microseconds are
@@ -169,9 +170,11 @@ impl TokenClock {
         self.align_after(Duration::ZERO, now, median);
     }
 
-    /// Sets the clock to the median of the nodes' clocks, which was `median` at some time of a round that `took` this long
-    /// until `now`. The client may have been paused meanwhile. If that set the sequence numbers back, a late release could
-    /// delete a later lock.
+    /// Sets the clock to the median of the nodes' clocks, which was `median` at some time during a round that `took`
+    /// this long until `now`.
+    ///
+    /// After a long round, the clock is only moved into the possible range, because the client may have been paused
+    /// meanwhile. If the sequence numbers were set back by that pause, a late release could delete a later lock.
     pub(crate) fn align_after(&mut self, took: Duration, now: Moment, median: WallTime) {
         let (earliest, latest) = (median.as_micros(), median.plus(took).as_micros());
         let time =

@@ -312,7 +312,7 @@ impl Report {
         self.nodes.iter().filter_map(position).max()
     }
 
-    /// Whether waiting is no remedy for the fault of a node, since a setting must change.
+    /// Whether a node has a fault that no wait can cure, because a setting must change.
     pub(crate) fn needs_remedy(&self) -> bool {
         let mut votes = self.nodes.iter().map(|(_, vote)| vote);
         votes.any(|vote| matches!(vote, Some(Vote::Failed(fault)) if fault.is_of_settings()))

@@ -73,8 +73,9 @@ impl Want {
         matches!(self, Self::Read | Self::Downgrade { .. })
     }
 
-    /// Whether the `other` one may try beside this one: both can hold the lock at the same time, if enough of it is free.
-    /// An upgradable reader joins nobody, since it would overtake those of other processes.
+    /// Whether the `other` request may try at the same time as this one, because both can hold the lock together if
+    /// enough of it is free. An upgradable reader never joins another request, because it would overtake the upgradable
+    /// readers of other processes.
     pub(crate) const fn shares_with(self, other: Self) -> bool {
         match self {
             Self::Read | Self::Downgrade { .. } | Self::UpgradableRead => other.is_plain_reader(),

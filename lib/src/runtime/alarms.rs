@@ -15,12 +15,12 @@ use super::renewal::READ_CLOCK_EVERY;
 use super::watchdog::{GRACE, OVERDUE_AFTER, PERIOD};
 use crate::clock::{Clock, Moment};
 
-/// Is told that its time has come. It must not block.
+/// Something that an alarm wakes when its time has come. It must not block.
 pub(crate) trait Sleeper: Send + Sync {
     fn wake(self: Arc<Self>);
 
-    /// For the watchdog: signals the loss of its lock if that has expired by this time. Otherwise returns when it does,
-    /// which is never before its alarm.
+    /// Called by the watchdog. Signals the loss of the sleeper's lock if that has expired by this time. Otherwise
+    /// returns when it will expire, which is never before its alarm.
     fn expire(self: Arc<Self>, by: Moment) -> Option<Moment>;
 }
 
@@ -42,7 +42,7 @@ struct State {
     /// The alarms that have rung, while their renewals are under way.
     rung: BTreeMap<Alarm, Arc<dyn Sleeper>>,
     last_number: u64,
-    /// The last number when the task has looked for alarms.
+    /// The value of `last_number` when the task has last looked for alarms.
     seen_number: u64,
     has_task: bool,
     has_watch: bool,
@@ -54,7 +54,7 @@ impl Alarms {
         Arc::new(Self { clock, background, state: Mutex::default(), is_sooner: Arc::default() })
     }
 
-    /// Each alarm needs this, also after it has rung.
+    /// Removes an alarm. Each alarm must be cancelled, even after it has rung.
     pub(crate) fn cancel(&self, alarm: Alarm) {
         let mut state = self.state.lock();
         let sleeper = state.rung.remove(&alarm).or_else(|| state.set.remove(&alarm));
@@ -62,9 +62,11 @@ impl Alarms {
         drop(sleeper);
     }
 
-    /// Takes the sleepers whose time has come. Returns the time of the next look, too. If there is none, the task must end.
+    /// Takes the sleepers whose time has come, and returns when to look again. If there is no such time, the task must
+    /// end.
     ///
-    /// While alarms come and go, the task stays, since each short guard would have to spawn it again.
+    /// The task stays as long as alarms are being set, because each short-lived guard would otherwise have to spawn it
+    /// again.
     fn take_due(&self, now: Moment) -> (Vec<Arc<dyn Sleeper>>, Option<Moment>) {
         let state = &mut *self.state.lock();
         let mut due = Vec::new();
@@ -136,7 +138,7 @@ impl Alarms {
     }
 }
 
-/// Ends soon after the last alarm. While it sleeps, it does not keep the client alive.
+/// The task that rings the alarms. It ends soon after the last one, and does not keep the client alive while it sleeps.
 async fn run(weak: Weak<Alarms>) {
     while let Some(alarms) = weak.upgrade() {
         let (due, next) = alarms.take_due(alarms.clock.now());

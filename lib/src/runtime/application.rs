@@ -23,22 +23,23 @@ use crate::clock::{Clock as _, Moment, SystemClock};
 
 pub(crate) struct Application {
     pub(super) id: Id,
-    /// After its end, this is the library's runtime.
+    /// The application's runtime. After that has ended, it is the library's runtime.
     runtime: Mutex<Handle>,
     has_ended: AtomicBool,
-    /// Tells the futures of [`Self::until_shutdown`] of that. Each of their polls has a read lock of `polls`.
+    /// Tells the futures of [`Self::until_shutdown`] that the runtime has ended. Each of their polls holds a read lock
+    /// of `polls`, so that the shutdown can wait for it.
     ended: CancellationToken,
     polls: RwLock<()>,
     probes: Mutex<Probes>,
     at_shutdown: Mutex<Option<Box<dyn FnOnce() + Send>>>,
-    /// Its drop ends the task that waits for the shutdown.
+    /// Dropping this ends the task that waits for the shutdown.
     alive: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Probes {
     is_waiting: bool,
-    /// When the last one that has run was spawned, and when it ran.
+    /// When the last probe that has run was spawned, and when it ran.
     spawned: Moment,
     ran: Moment,
 }
@@ -79,8 +80,8 @@ impl Application {
         self.runtime.lock().clone()
     }
 
-    /// Polls a future outside of the runtime, and drops it at the shutdown, as that does with a task. Afterwards, its timers
-    /// would panic.
+    /// Polls a future outside of the runtime, and drops it at the runtime's shutdown, as the runtime does with its own
+    /// tasks. The future's timers would panic if it were polled after that.
     pub(super) async fn until_shutdown<T>(
         self: Arc<Self>,
         future: impl Future<Output = T>,
@@ -105,7 +106,7 @@ impl Application {
             .is_some_and(|it| it.is_waiting && it.ran.max(since) + lease <= SystemClock.now())
     }
 
-    /// Tasks that were woken before this time have had their turn. A later call may know more.
+    /// Returns a time before which all tasks that were woken have been run. A later call may return a later time.
     pub(crate) fn served_until(self: &Arc<Self>) -> Moment {
         self.probe().map_or_else(|| SystemClock.now(), |probes| probes.spawned)
     }
@@ -137,7 +138,8 @@ pub(super) fn refuses_tasks(runtime: &Handle) -> bool {
     is_refused
 }
 
-/// A runtime that shuts down drops its tasks, and this with them. Its timers end after that.
+/// Notices the shutdown: a runtime that shuts down drops its tasks, one of which owns this. The runtime's timers end
+/// only after that.
 struct Shutdown {
     application: Weak<Application>,
     library: Handle,

@@ -30,7 +30,8 @@ pub(crate) fn call_observer(runtime: Handle, report: impl FnOnce() + Send + 'sta
     call_in_turn(in_context(runtime, report));
 }
 
-/// Drops a reference for the watchdog. The last one may call the application's code, so another thread drops that.
+/// Drops a reference on the watchdog's thread. Dropping the last reference may call the application's code, so another
+/// thread does that.
 pub(crate) fn let_go<T: Send + 'static>(value: Arc<T>) {
     if let Some(last) = Arc::into_inner(value) {
         call_observer(Handle::current(), move || drop(last));

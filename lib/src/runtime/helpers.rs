@@ -1,7 +1,7 @@
 //! Threads for calls that may block. They exist only while there are such calls.
 //!
-//! Invariant: unless the calls are made in turn, one that blocks delays no other. While calls wait, one thread is starting
-//! or between two calls. So a burst of quick calls needs few threads.
+//! Invariant: a call that blocks delays no other, unless the calls are made in turn. While calls wait, exactly one
+//! thread is ready for them: it is starting, or between two calls. So a burst of quick calls needs few threads.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,8 +1,9 @@
 //! Tasks that another worker of their runtime can take over.
 //!
-//! One blocked worker can stop a task in two ways, although the others are free. They may all sleep, and leave the timers
-//! and sockets to that worker. Or the task is in that worker's LIFO slot, from which tokio does not steal. A new task from
-//! outside wakes a worker, and that one gives each future a new tokio task: its *runner*.
+//! One blocked worker can stop a task in two ways, although the other workers are free. They may all sleep, and leave
+//! the timers and sockets to the blocked worker. Or the task is in that worker's LIFO slot, from which tokio does not
+//! steal. The remedy is to spawn a task from outside. That wakes a free worker, which gives each future a new tokio
+//! task: its *runner*.
 //!
 //! Invariant: only runners own a future, so it is dropped when the runtime shuts down.
 
@@ -17,7 +18,8 @@ use tokio::runtime::Handle;
 
 use crate::clock::{Clock as _, Moment, SystemClock};
 
-/// Slow nodes look like a blocked worker. The interval between two moves keeps their cost small then.
+/// The least time between two moves. Slow nodes look like a blocked worker and cause needless moves, whose cost this
+/// keeps small.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(50);
 const INTERVAL_PER_TASK: Duration = Duration::from_micros(100);
 /// The most requests that pile up in a runtime without a free worker.
@@ -88,7 +90,7 @@ impl State {
     fn add(&mut self, task: Weak<Mutex<MovableTask>>) {
         if self.tasks.len() == self.tasks.capacity() {
             self.forget_ended();
-            // So the next search is as far away as this one was long.
+            // Room for as many tasks again keeps these searches rare.
             self.tasks.reserve(self.tasks.len());
         }
         self.tasks.push(task);
@@ -110,7 +112,7 @@ impl State {
     }
 }
 
-/// Polls a future, until a later runner does.
+/// A runner: it polls the future until a later runner takes over.
 struct Poller {
     task: Arc<Mutex<MovableTask>>,
     /// `None` before its first poll.

@@ -44,7 +44,7 @@ pub struct Renewal {
     grid: Option<Duration>,
 }
 
-/// What is due at the time of a turn.
+/// What to do at a *turn*, which is a time at which a renewal may be due.
 pub(crate) enum RenewalAction {
     Renew,
     /// No renewal follows any more: the time at which the validity ends, or the loss.
@@ -146,7 +146,8 @@ impl Renewal {
         }
     }
 
-    /// Goes on with a validity that was confirmed elsewhere, for a request of this `age`. Returns the time of the next turn.
+    /// Starts again with a validity that was confirmed elsewhere, by a request of this `age`. Returns the time of the
+    /// next turn.
     pub(crate) fn restart(&self, valid_until: Moment, age: Duration, now: Moment) -> Moment {
         *self.valid_until.lock() = valid_until;
         self.next_turn(now, Renewed::Until(valid_until), age)
@@ -222,7 +223,7 @@ impl Renewal {
         let pace = Pace { lease: self.lease, left, took, within };
         let interval = match (renewed, self.interval) {
             (Renewed::Until(_), None) => pace.after_success(),
-            // If it fails, there must be time for another one.
+            // If the next renewal fails, there must be time for another one.
             (Renewed::Until(_), Some(interval)) => pace.pause(interval.min(left / 2)),
             _ => pace.after_failure().min(pace.pause(self.longest_retry)),
         };

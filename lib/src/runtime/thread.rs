@@ -49,7 +49,8 @@ pub(super) fn start(name: &str, run: impl FnOnce() + Send + 'static) -> Option<(
     std::thread::Builder::new().name(name.to_owned()).spawn(run).ok().map(drop)
 }
 
-/// The way to a thread, with the id of the process that has it. The child of a `fork` has none of its parent's threads.
+/// A value that belongs to a thread, together with the id of the process that has started that thread. The child of a
+/// `fork` has none of its parent's threads, so it needs a new value.
 pub(super) struct PerProcess<T: 'static>(Mutex<Option<(u32, &'static T)>>);
 
 impl<T> PerProcess<T> {

@@ -55,7 +55,7 @@ fn run(added: &Receiver<Watch>) {
         let mut next = now + PERIOD;
         watches.retain(|Watch { runtime, check }| {
             let _entered = runtime.enter();
-            // A signal calls the application's wakers.
+            // Signalling a loss calls the application's wakers, which may panic.
             let due = catch_unwind(AssertUnwindSafe(|| check(now))).unwrap_or(Some(now + GRACE));
             next = next.min(due.unwrap_or(next));
             due.is_some()

@@ -49,7 +49,8 @@ impl Redlock {
         self.acquire_guard_in(locks, spec, None)
     }
 
-    /// Like [`Self::acquire_guard`], in the place that an earlier request has kept.
+    /// Like [`Self::acquire_guard`], but the request waits in the `place` in the queue that an earlier request has
+    /// kept.
     pub(crate) fn acquire_guard_in(
         &self,
         locks: Locks,

@@ -1,8 +1,9 @@
 //! Several locks, all or none.
 //!
-//! All are requested at the same time, so this takes one round trip if they are free. If one is held, the others are
-//! released before the request waits for that one. Busy locks are never free at the same time. So a request that has
-//! got a lock twice in vain acquires them in the order of their keys, and keeps them for a limited time.
+//! All locks are requested at the same time, so this takes one round trip if they are free. If one is held, the others
+//! are given back before the request waits for that one. But busy locks may never be free at the same time. So if a
+//! request has twice waited for one lock and then found another one held, it acquires them in the order of their keys,
+//! and keeps each for a limited time while it waits for the next.
 //!
 //! Invariant: a request that holds a lock waits only for one with a higher key, so there is no deadlock.
 
@@ -25,7 +26,7 @@ use crate::protocol::quorum::adoption::Adoption;
 const LONGEST_BACK_OFF: f64 = 8.0;
 /// After this many waits in vain, the request keeps its locks while it waits for the next ones.
 const WAITS_IN_VAIN: u32 = 2;
-/// It keeps them for this long at most, and for half of the lease.
+/// The request keeps its locks for this long at most while it waits, and never for more than half of the lease.
 const LONGEST_KEEP: Duration = Duration::from_secs(3);
 
 /// One grant for all of these locks. `None` if any has too little validity.
@@ -142,7 +143,8 @@ impl Acquirer {
             *lock = Some(self.acquire_key(names.clone(), waiting, state.clone()).await.ok()?);
             deadline = deadline.min(self.first().now() + LONGEST_KEEP.min(spec.lease / 2));
         }
-        // The first locks have used up a part of their lease. After an extension, no undo would delete them.
+        // The first locks have used up a part of their lease, so all are acquired once more. An extension would not do,
+        // because it pins the values, and no undo would delete them.
         let again = locks.iter().zip(&held).map(async |(names, lock)| {
             let renews = lock.as_ref()?.request();
             let role = Role::Part { holds_other: true, adoption: Adoption::IfNeeded, renews };

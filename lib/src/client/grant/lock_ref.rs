@@ -42,7 +42,7 @@ pub struct LockRef {
     pub(crate) token: Option<FencingToken>,
     /// The read lock or the permit that the caller has named, until the owner's entry or permit is found.
     pub(crate) permits: Option<Want>,
-    /// Whether the observer has heard of the lock's loss, so that a release has no event.
+    /// Whether the observer was already told that the lock is lost. Its release then causes no event.
     pub(crate) is_reported: bool,
 }
 
@@ -66,7 +66,7 @@ pub(crate) enum Keys {
     All(Arc<[Part]>),
 }
 
-/// What a caller without the grant says about it. Only extensions read this, and a grant takes precedence.
+/// What a caller who has no grant states about the lock. Only extensions read this, and a grant takes precedence.
 #[derive(Clone, Default)]
 pub(crate) struct Stated {
     pub(crate) valid_until: Option<Moment>,
@@ -135,7 +135,7 @@ impl LockRef {
         }
     }
 
-    /// The entry that its owner has of this lock, if it is shared.
+    /// Refers to the entry that the same owner has in this lock, if the lock is shared.
     pub(crate) fn entry(&self, access: Access) -> Self {
         Self {
             share: Some(Arc::new(PermitNumbers::any(access))),

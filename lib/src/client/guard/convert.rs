@@ -104,7 +104,8 @@ impl Guard {
         let (hold, group) = (&self.hold, &self.hold.renewer.group);
         let writer = hold.term().ok_or(Error::Lost)?;
         hold.begin_conversion(&writer)?;
-        // The sequence number of the lock may be ahead of the clock, which numbers the releases after a failure.
+        // The lock's sequence number may be ahead of the token clock. If the downgrade fails, the releases take their
+        // numbers from that clock, so it must move beyond the lock's number.
         group.tokens.lock().pass(group.now(), writer.grant.validity.number());
         let valid_until = writer.grant.valid_until();
         // Readers may get the lock as soon as the request is sent.
@@ -132,7 +133,8 @@ impl Guard {
         self.hold.tenure.max_wait
     }
 
-    /// The reader is renewed until the nodes have granted the upgrade. It goes on if they don't, or if the future is dropped.
+    /// Upgrades this reader. Its lock is renewed until the nodes have granted the upgrade. It stays a reader if they
+    /// refuse, or if the future is dropped.
     pub(crate) async fn become_writer(&mut self, max_wait: Duration) -> Result<(), Error> {
         if !self.may_upgrade {
             let bounds = "true for a guard that upgrades";
@@ -168,7 +170,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Asks for a conversion of this guard's lock, which has this validity.
+    /// Asks the nodes to convert this guard's lock, whose present validity ends at `valid_until`.
     async fn request(
         &self,
         want: Want,
@@ -184,7 +186,8 @@ impl Guard {
     }
 }
 
-/// The error for the caller of a conversion, and the loss that it shows. `Err` if it shows none.
+/// If the error of a conversion shows that the lock is lost, returns the error for the caller and that loss. Any other
+/// error is returned as `Err`.
 fn with_loss(error: Error) -> Result<(Error, Loss), Error> {
     match error {
         Error::NotHeld { .. } => Ok((Error::Lost, Loss::GONE)),

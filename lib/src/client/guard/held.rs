@@ -1,4 +1,4 @@
-//! What the work under a lock sees of it: the grant, and the signal of a loss.
+//! The holder's view of a lock: its grant, and the signal that tells of a loss.
 //!
 //! Invariant: a signal ends once, by a release or by a loss, and each handler runs at most once.
 
@@ -132,7 +132,8 @@ impl Held {
         self.hold.upgrade().ok_or(Error::Lost)?.extend(lease).await
     }
 
-    /// Why the lock is lost. It also tells of a validity that has just ended, before [`Self::lost`] does.
+    /// Why the lock is lost, if it is. It notices that the validity has just ended even before [`Self::lost`]
+    /// completes.
     pub(crate) fn loss(&self) -> Option<LossCause> {
         let hold = self.hold.upgrade();
         let loss = self.signal.loss().or_else(|| hold.as_ref()?.expiry())?;
@@ -173,7 +174,7 @@ pub enum LossCause {
     MaxHold,
 }
 
-/// The acquisition, as far as the work may read and change it.
+/// The methods with which a [`Held`] reads and changes its acquisition.
 pub(super) trait Control: Send + Sync {
     /// Moves the time limit to this time from now, and renews the lock.
     fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>>;
@@ -184,7 +185,7 @@ pub(super) trait Control: Send + Sync {
     /// See [`Held::extend`].
     fn extend(&self, lease: Duration) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// The loss that is due, since the validity of the present term has ended.
+    /// The loss that is about to be signalled, if the validity of the present term has ended.
     fn expiry(&self) -> Option<Loss>;
 
     /// See [`Held::disown`].
@@ -215,9 +216,9 @@ impl Loss {
 /// Tells the work how its acquisition has ended.
 #[derive(Default)]
 pub(super) struct Signal {
-    /// `None` inside after a release.
+    /// Empty while the lock is held. Then it has the loss, or `None` after a release.
     end: OnceLock<Option<Loss>>,
-    /// Most locks are released without a look at it.
+    /// Created on first use, because most holders never wait for a loss.
     token: OnceLock<CancellationToken>,
     handlers: Mutex<Vec<Handler>>,
 }
@@ -225,7 +226,8 @@ pub(super) struct Signal {
 type Handler = Box<dyn FnOnce(LossReason) + Send>;
 
 impl Signal {
-    /// Records the end, and returns whether it is the first. [`Self::notify`] must follow.
+    /// Records how the acquisition has ended, unless it has ended before. Returns whether it has recorded that. The
+    /// caller must then call [`Self::notify`].
     pub(super) fn end(&self, loss: Option<Loss>) -> bool {
         let is_first = self.end.set(loss).is_ok();
         if is_first && loss.is_some() {

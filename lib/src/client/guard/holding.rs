@@ -50,11 +50,11 @@ pub(super) struct Holding {
     since: Moment,
     signal: Arc<Signal>,
     state: Mutex<State>,
-    /// Whether a later request of this client has its owner id and one of its names.
+    /// Whether a later request of this client, its *successor*, has asked for one of its locks with the same owner id.
     has_successor: AtomicBool,
 }
 
-/// The time from one grant to the next conversion.
+/// The part of an acquisition from one grant to the next conversion. A lock that is never converted has one term.
 pub(super) struct Term {
     pub(super) grant: Arc<Grant>,
     since: Moment,
@@ -62,7 +62,7 @@ pub(super) struct Term {
     renewals: Renewals,
     /// The last alarm for its next renewal.
     alarm: Mutex<Option<Alarm>>,
-    /// The end of its validity when it was lost.
+    /// When its validity would have ended, had the lock not been lost. The holder may have read that time.
     promised: OnceLock<Moment>,
     /// Ends a renewal that is under way.
     over: Notify,
@@ -130,7 +130,8 @@ impl Holding {
         !self.tenure.min_hold.is_zero() && self.age(self.since) < self.tenure.min_hold
     }
 
-    /// Tells an expiry at the time limit from one in an outage.
+    /// Changes the reason of an expiry to `HeldTooLong` if the lock has reached its time limit, so that it does not
+    /// look like an outage.
     fn explain(&self, term: &Term, loss: Loss) -> Loss {
         let (leases, end) =
             (self.renewer.group.leases(self.tenure.lease), term.grant.valid_until());
@@ -165,7 +166,7 @@ impl Holding {
         });
     }
 
-    /// Returns `false` if the term is over.
+    /// Stops the renewals, ends the validity and signals the loss. Returns `false` instead if the term is already over.
     fn signal_loss(&self, term: &Arc<Term>, loss: Loss) -> bool {
         let mut state = self.state.lock();
         if !state.holds(term) {
@@ -190,7 +191,8 @@ impl Holding {
         }
     }
 
-    /// For a lock that may stay after its loss.
+    /// Schedules a release for the time limit, if the lock has one. A revocation or a minimum hold can keep a lock on
+    /// the nodes after its loss.
     fn release_at_limit(&self, term: &Term) {
         let (leases, now) =
             (self.renewer.group.leases(self.tenure.lease), self.renewer.group.now());
@@ -233,8 +235,11 @@ impl Holding {
         Ok(())
     }
 
-    /// Begins the term of a lock that a conversion has granted. It fails if the loss of the `last` one was signalled
-    /// meanwhile. It then releases that lock, unless a successor has it. The holder has read the `promised` validity.
+    /// Begins a new term with the `grant` of a conversion. `promised` is the end of the validity that the holder has
+    /// read in the `last` term.
+    ///
+    /// It fails if a loss was signalled during the conversion. It then releases the new lock, unless a successor has
+    /// it.
     pub(super) fn finish_conversion(
         self: &Arc<Self>,
         last: &Term,
@@ -254,7 +259,8 @@ impl Holding {
         Ok(held)
     }
 
-    /// Reports that a conversion has found the lock lost. What it has left is released with the guard.
+    /// Reports that a conversion has found the lock lost. Whatever the conversion has left on the nodes is released
+    /// when the guard ends.
     pub(super) fn fail_conversion(&self, term: &Arc<Term>, loss: Loss) {
         if self.signal_failed_conversion(term, loss) {
             self.call_handlers(term);
@@ -262,7 +268,8 @@ impl Holding {
         }
     }
 
-    /// Returns `false` if the conversion is over, or if its loss was signalled before.
+    /// Signals a loss during a conversion. Returns `false` if the conversion is over, or if its loss was signalled
+    /// before.
     fn signal_failed_conversion(&self, term: &Arc<Term>, loss: Loss) -> bool {
         let state = self.state.lock();
         if !state.converts(term) {
@@ -283,7 +290,7 @@ impl Holding {
         }
     }
 
-    /// Tells the observer.
+    /// Tells the observer of the loss.
     fn report_loss(&self, term: &Term, loss: Loss) {
         self.renewer.group.env.report_loss(
             term.grant.resource().as_str(),
@@ -292,7 +299,8 @@ impl Holding {
         );
     }
 
-    /// Ends the acquisition, and waits for the nodes. The lock of a job may have got a minimum hold at its end, which is `kept`.
+    /// Releases the lock, and waits for the nodes. `kept` is the minimum hold that the lock of a job has got at the end
+    /// of its run.
     pub(super) async fn release(&self, kept: Option<Duration>) -> Result<(), Error> {
         match self.end() {
             State::Held(term) if self.needs_release(&term) => {
@@ -363,7 +371,8 @@ impl Holding {
     }
 
     fn renew_at(&self, term: &Arc<Term>, now: Moment, time: Moment) {
-        // The alarm may ring on another thread at once, and that must not store its next one before this.
+        // The new alarm may ring on another thread at once. The mutex keeps that thread from storing the following
+        // alarm before this one is stored.
         let mut alarm = term.alarm.lock();
         let next = self.renewer.alarms.set(now, time, Arc::<Term>::clone(term));
         if let Some(last) = alarm.replace(next) {
@@ -371,7 +380,7 @@ impl Holding {
         }
     }
 
-    /// One turn of the renewals.
+    /// Renews the term if that is due, and then sets the next alarm or signals the loss.
     async fn renew(self: Arc<Self>, term: Arc<Term>) {
         if !self.state.lock().holds(&term) {
             return;
@@ -415,7 +424,7 @@ impl Holding {
         match last {
             State::Held(term) => {
                 self.report_released(&term, None);
-                // The first call ends the validity of a lock that stays.
+                // `needs_release` comes first, because it ends the validity of a lock that stays for its minimum hold.
                 if self.needs_release(&term) || self.must_stay(&term) {
                     self.finish_in_background(&term);
                 }

@@ -1,5 +1,5 @@
-//! Releases a lost lock at its time limit, if a revocation or a minimum hold keeps it until then. A request that the
-//! nodes have executed late would keep it for longer.
+//! Releases a lost lock at its time limit, if a revocation or a minimum hold keeps it on the nodes until then. Without
+//! this release, a request that the nodes have executed late would keep the lock beyond the limit.
 //!
 //! Invariant: the grant has expired, so its release ends no later acquisition of its owner.
 
@@ -25,7 +25,7 @@ impl Sleeper for LastRelease {
         if let Some(alarm) = self.alarm.lock().take() {
             self.renewer.alarms.cancel(alarm);
         }
-        // Each of several locks has a validity of its own, which the limit has not ended.
+        // If the grant has several locks, each has its own validity, which has not ended yet.
         for held in LockRef::from(&self.grant).take_apart() {
             held.end(0);
         }
@@ -39,7 +39,7 @@ impl Sleeper for LastRelease {
 }
 
 impl Renewer {
-    /// Releases an expired grant at this time, whatever becomes of its guard.
+    /// Releases an expired grant at this time, even if its guard is dropped before.
     pub(super) fn release_at(self: &Arc<Self>, time: Moment, grant: &Grant) {
         let (renewer, grant) = (Arc::clone(self), grant.clone());
         let release = Arc::new(LastRelease { renewer, grant, alarm: Mutex::default() });

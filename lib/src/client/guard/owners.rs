@@ -41,8 +41,11 @@ pub(crate) struct Claim<'a> {
 }
 
 impl Owners {
-    /// Begins a request for a guard. The guards that it takes over stay lost if it fails, since nodes may have
-    /// executed it. An upgrade needs the read lock to be renewed while it waits, so it takes over only at its grant.
+    /// Records that a request for a guard begins, and marks the earlier guards with its owner id and one of its names
+    /// as lost. They stay lost if the request fails, because nodes may have executed it.
+    ///
+    /// An upgrade needs the read lock to be renewed while it waits, so it ends the reader's guard only when it is
+    /// granted.
     pub(crate) fn claim(&self, names: &[Resource], spec: &Spec) -> Claim<'_> {
         let Some(owner) = &spec.owner else {
             return Claim { owners: self, keys: Vec::new() };
@@ -87,7 +90,7 @@ impl Claim<'_> {
             state.guards.extend(keys_of(grant).map(|key| (key, Arc::downgrade(hold))));
         }
         drop(state);
-        // After any request but an upgrade, this guard is lost already.
+        // Only an upgrade still finds a valid guard here. Any other request has ended that guard in `claim`.
         if let Some(reader) = reader {
             reader.leave_to_successor();
         }

@@ -70,18 +70,18 @@ impl Renewer {
 pub(super) struct Renewals {
     renewal: Renewal,
     lease: Duration,
-    /// Otherwise its turns only look for the end of the validity.
+    /// If this is `false`, the alarms only check whether the validity has ended.
     is_renewed: bool,
     since: Moment,
     /// The start of the last renewal that has succeeded.
     confirmed: Mutex<Option<Moment>>,
-    /// The end of the maximum hold, if the first lease covers a minimum hold. That lease must not put off a loss: neither
-    /// the renewal that notices it, nor the end after the maximum hold.
+    /// The end of the maximum hold. It is set only if the first lease was lengthened to cover a minimum hold. That long
+    /// lease must delay neither the renewal that would notice a loss, nor the end of the lock after its maximum hold.
     limit: Option<Moment>,
 }
 
 impl Renewals {
-    /// For an acquisition that began at `since`. Returns the time of the first turn, too.
+    /// Plans the renewals of a grant whose acquisition began at `since`. Also returns the time for the first alarm.
     pub(super) fn begin(
         renewer: &Renewer,
         grant: &Grant,
@@ -109,7 +109,7 @@ impl Renewals {
         (renewals, first)
     }
 
-    /// Renews the grant if that is due. Returns the time of the next turn, unless the lock is lost.
+    /// Renews the grant if that is due. Returns the time for the next alarm, or the loss.
     pub(super) async fn take_turn(
         &self,
         renewer: &Renewer,
@@ -130,7 +130,8 @@ impl Renewals {
                 return Renewed::Until(grant.valid_until());
             }
             let application = renewer.group.env.background.application();
-            // The lock is not released: the work may still run, and rely on the validity that it has read.
+            // A hung application gets no renewal. Its lock is not released either, because the work may still run and
+            // rely on the validity that it has read.
             let result = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
                 Renewed::Unknown
             } else {
@@ -182,7 +183,8 @@ impl Renewals {
         Ok(extension)
     }
 
-    /// Until when no renewal is sent, since the lease already reaches the time limit. `None` if one is due.
+    /// If the lease already reaches the time limit, returns the time until which no renewal is needed. `None` if a
+    /// renewal is due.
     fn rests_until(
         &self,
         renewer: &Renewer,
@@ -192,7 +194,8 @@ impl Renewals {
     ) -> Option<Moment> {
         let (leases, valid_until) = (renewer.group.leases(self.lease), grant.valid_until());
         if limit.is_too_near(leases, valid_until, now) {
-            // The shortest lease would put off the end, and so would each later one.
+            // Even the shortest lease would reach beyond the limit, and each further renewal would postpone the end
+            // again.
             return Some(valid_until);
         }
         let last = (*self.confirmed.lock())?;
@@ -202,7 +205,7 @@ impl Renewals {
         (limit.is_reached(leases, valid_until) && now + GRID < due).then_some(due)
     }
 
-    /// When the lock is lost without another renewal, or why it is lost by `now`.
+    /// Returns when the lock will be lost unless it is renewed, or the reason if it is already lost at `now`.
     pub(super) fn end(&self, grant: &Grant, now: Moment) -> Result<Moment, LossReason> {
         match self.renewal.turn(now) {
             RenewalAction::Renew => Ok(self.renewal.valid_until()),
@@ -213,7 +216,7 @@ impl Renewals {
         }
     }
 
-    /// Takes over the grant's validity. Returns the time of the next turn.
+    /// Restarts the plan of the renewals from the grant's present validity. Returns the time for the next alarm.
     fn follow(&self, grant: &Grant, age: Duration, now: Moment) -> Moment {
         self.renewal.restart(self.limited(grant.valid_until(), now), age, now)
     }

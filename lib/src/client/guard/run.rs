@@ -1,6 +1,6 @@
 //! The guard of a scheduled job, which reports how its run has ended.
 //!
-//! Invariant: a guard whose lock is lost reports that, whatever the work says.
+//! Invariant: if the lock is lost, the run is recorded as stopped, whatever outcome the job has set.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use crate::error::Error;
 use crate::observer::Event;
 use crate::protocol::job::{RunOutcome, Schedule, StopReason};
 
-/// The longest time for which a success waits for the nodes to keep its lock.
+/// How long the guard of a successful run waits at most for the nodes to confirm that they keep its lock.
 const KEEP_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) struct Run {
     job: Schedule,
-    /// What the work has said.
+    /// The outcome that the job has set, if any.
     outcome: Option<RunOutcome>,
 }
 
@@ -49,7 +49,8 @@ impl Guard {
         })
     }
 
-    /// Records the end while the lock is still renewed. Returns the minimum hold, if the lock has got it only now.
+    /// Records the end of the run while the lock is still renewed. If the lock stays after this outcome, returns its
+    /// minimum hold.
     pub(super) async fn end_run(&mut self) -> Option<Duration> {
         let run = self.run.as_ref()?;
         let (job, outcome) = (run.job, self.outcome(run.outcome.unwrap_or(RunOutcome::Ended)));

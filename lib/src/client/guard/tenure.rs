@@ -1,4 +1,4 @@
-//! What a guard keeps of its request, and what it changes in that request before it is made.
+//! The options that a guard keeps of its request, and the changes that it makes to that request before it is sent.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use crate::error::ConfigError;
 use crate::protocol::hold::default_lease::within_max_hold;
 use crate::protocol::want::Want;
 
-/// The times that the caller has asked for. They also apply after a conversion.
+/// How the caller wants the lock to be held. These options also apply after a conversion.
 #[derive(Clone, Copy)]
 pub(super) struct Tenure {
     /// The lease of each renewal. The first one may be longer, to cover the minimum hold.
     pub(super) lease: Duration,
-    /// Whether that is the default of the set-up.
+    /// Whether the lease is the deployment's default, because the caller has chosen none.
     pub(super) has_default_lease: bool,
     pub(super) is_renewed: bool,
     pub(super) min_hold: Duration,
@@ -39,10 +39,11 @@ impl Tenure {
 }
 
 impl Renewer {
-    /// Makes a request that of a guard: it may get the note of this process and a longer default lease, and its time limit
-    /// and its minimum hold take effect.
+    /// Prepares a request for a guard, and returns the options that the guard keeps. The request may get the note of
+    /// this process and a longer default lease, and its lease is adjusted to its time limit and its minimum hold.
     pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<Tenure, ConfigError> {
-        // Such a lock gets no release within its minimum hold, so a longer lease would keep others out for longer.
+        // The nodes keep no minimum hold for a shared lock. If its guard ends within the minimum, it stays until its
+        // lease ends, so a longer default lease would keep others out for longer.
         let may_stay_for_lease = spec.minimum != Minimum::None && !spec.is_plain();
         let mut tenure = Tenure {
             lease: spec.lease,
@@ -69,7 +70,8 @@ impl Renewer {
         Ok(tenure)
     }
 
-    /// Leaves the minimum hold of a guard's request to the nodes if they keep it, and otherwise to its first lease.
+    /// Decides what enforces the minimum hold. The nodes do so for a plain lock. For any other lock, the first lease is
+    /// lengthened to cover it.
     fn secure_minimum(&self, spec: &mut Spec) -> Result<(), ConfigError> {
         if spec.minimum == Minimum::None || spec.is_plain() {
             spec.minimum = spec.minimum.on_nodes();

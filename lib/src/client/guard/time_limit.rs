@@ -12,12 +12,13 @@ use crate::clock::Moment;
 use crate::protocol::hold::time_limit::{Limit, TimeLimit};
 use crate::protocol::validity::Drift;
 
-/// The limit of an acquisition, if it has one. The request for a conversion shares it, since that may wait.
+/// The limit of an acquisition, if it has one. A request for a conversion shares it, because the limit may move while
+/// that request waits.
 #[derive(Default)]
 pub(super) struct SharedLimit(OnceLock<Arc<Mutex<Limit>>>);
 
 impl SharedLimit {
-    /// For an acquisition that begins `now`.
+    /// The limit of an acquisition that begins `now`.
     pub(super) fn of_grant(drift: Drift, grant: &Grant, tenure: &Tenure, now: Moment) -> Self {
         let limit = Self::default();
         if let Some((time, first)) = tenure.time_limit {
@@ -43,14 +44,14 @@ impl SharedLimit {
     /// Lets no extension take the grant's validity beyond the limit.
     pub(super) fn apply_to(&self, grant: &Grant) {
         if let Some(limit) = self.0.get() {
-            // Under the mutex, so that the latest limit is stored last.
+            // The mutex stays locked, so that of two concurrent calls, the one with the latest limit stores it last.
             let limit = limit.lock();
             limit.time().inspect(|limit| grant.validity.set_limit(limit.0));
         }
     }
 
-    /// Applies the limit to the grant of a conversion, whose holder has read the `promised` validity. The limit may have come
-    /// closer during its round.
+    /// Applies the limit to the grant of a conversion, because the limit may have come closer while the nodes were
+    /// answering. The validity is not cut below `promised`, which the holder has read before.
     pub(super) fn pass_to(&self, grant: &Grant, promised: Moment) {
         if let Some(limit) = self.time() {
             grant.validity.shorten(limit.0.max(promised));
@@ -58,7 +59,8 @@ impl SharedLimit {
         self.apply_to(grant);
     }
 
-    /// What shortens the lease of a conversion, whose holder has read this validity.
+    /// Returns what a conversion needs to keep its lease within the limit. The holder's present validity ends at
+    /// `valid_until`.
     pub(super) fn cut(&self, valid_until: Moment) -> Option<Arc<LeaseCut>> {
         self.0.get().map(|limit| Arc::new(LeaseCut { limit: Arc::clone(limit), valid_until }))
     }

@@ -31,7 +31,8 @@ struct Table {
 
 #[derive(Default)]
 struct Chores {
-    /// Each chore with its time, by a number that rises. One without a time begins at once.
+    /// Each chore with the time at which it is due, in the order in which they were added. A chore without a time
+    /// begins at once.
     all: BTreeMap<u64, (Option<Moment>, Chore)>,
     last_number: u64,
 }
@@ -42,7 +43,7 @@ impl Agenda {
         Arc::new(Self { environment, healer, table: Mutex::default() })
     }
 
-    /// Has a chore done after this `delay`.
+    /// Adds a chore that begins after this `delay`, and starts the task if none runs.
     pub(super) fn add(&self, delay: Duration, chore: Chore) {
         let (clock, mut present) = (&self.environment.clock, self.table.lock());
         if let Some(table) = present.upgrade() {
@@ -85,7 +86,8 @@ impl Table {
         if let Some(due) = due {
             tokio::time::sleep(due.saturating_since(self.clock.now())).await;
         }
-        // A chore that waits does not need the memory of its work. One that panics must not end the others.
+        // The box is allocated only now, so that a chore that waits stays small. A chore that panics must not end the
+        // others.
         let next = AssertUnwindSafe(Box::pin(chore.perform(healer))).catch_unwind().await;
         let mut chores = self.chores.lock();
         if let Ok(Some((delay, next))) = next {
@@ -97,7 +99,8 @@ impl Table {
     }
 }
 
-/// While the chores wait, they don't keep the client alive.
+/// Does the chores until the table is empty. The reference to the healer is weak, so that chores that wait don't keep
+/// the client alive.
 async fn run(table: Arc<Table>, healer: Weak<Healer>) {
     let (mut running, mut last_begun) = (FuturesUnordered::new(), 0);
     loop {

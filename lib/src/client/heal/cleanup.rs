@@ -37,8 +37,8 @@ pub(crate) const RETRY_FOR: Duration = Duration::from_mins(10);
 const BATCH: usize = 256;
 /// The most commands that are kept for one node. They need about ten megabytes.
 const MAX_COMMANDS: usize = 65_536;
-/// A node replies within this time, with a fault if it has to. This limit is for other implementations of
-/// `Node`.
+/// A node replies to each command within this time, if only with a fault. The limit guards against other
+/// implementations of `Node` that don't.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The back-off doubles from the shortest to the longest. If the node can't be reached, the longest back-off is
 /// shorter, so that the node gets the commands soon after it is back.
@@ -46,13 +46,13 @@ const SHORTEST_BACK_OFF: Duration = Duration::from_millis(20);
 const LONGEST_BACK_OFF_UNREACHABLE: Duration = Duration::from_millis(250);
 const LONGEST_BACK_OFF_REFUSED: Duration = Duration::from_secs(2);
 
-/// The clean-up of one client.
+/// The undos and releases that one client still has to deliver, in one queue for each node.
 pub(crate) struct Cleanup {
     queues: Vec<Arc<CleanupQueue>>,
     environment: Arc<Environment>,
 }
 
-/// The clean-up of one node.
+/// The undos and releases that one node has not executed yet.
 pub(super) struct CleanupQueue {
     node: Arc<dyn Node>,
     environment: Arc<Environment>,
@@ -60,7 +60,7 @@ pub(super) struct CleanupQueue {
     state: Arc<Mutex<State>>,
     /// Notified when no command is left, and when one has failed.
     changed: Notify,
-    /// The clean-ups of the other nodes.
+    /// The queues of the other nodes.
     others: OnceLock<Vec<Weak<Self>>>,
     healer: Weak<Healer>,
     agenda: Arc<Agenda>,
@@ -192,7 +192,7 @@ impl Cleanup {
         }
     }
 
-    /// Repeats a command for `retry_for` that was sent before and failed.
+    /// Takes over a command that the caller has sent without success, and repeats it for `retry_for`.
     pub(crate) fn send_again(&self, node: usize, op: Op, retry_for: Duration) {
         let queue = &self.queues[node];
         let sent = queue.environment.clock.now();
@@ -287,7 +287,8 @@ impl CleanupQueue {
         }
     }
 
-    /// Lets the client know of waiters, also if it has released its lock by dropping a guard.
+    /// Tells the client's waiters how many processes have received a release. The release of a dropped guard gets its
+    /// replies here, and nowhere else.
     fn note_subscribers(&self, op: &Op, reply: &Reply) {
         if let Some(count) = reply.subscribers
             && let Op::Release { lock, .. }
@@ -308,11 +309,12 @@ impl CleanupQueue {
         mut pending: PendingCommand,
         fault: FaultKind,
     ) {
-        // A long outage must not fill the other nodes.
+        // The other nodes get a tombstone only after the first failure, and only while this queue has room. Otherwise a
+        // long outage would fill their memory.
         let is_new = !pending.has_failed && state.commands.len() < MAX_COMMANDS;
         let tombstone = is_new.then(|| tombstone_for(&pending.op)).flatten();
         pending.has_failed = true;
-        // Waiters may have found the lock held since.
+        // Waiters may have found the lock held in the meantime, so the repeated command must wake them.
         pending.op.publish();
         let (_, given_up) = state.add(pending);
         state.back_off(fault, self.environment.clock.now(), roll(&*self.environment.entropy));
@@ -329,7 +331,8 @@ impl CleanupQueue {
         }
     }
 
-    /// Repeats commands that have failed. Returns the time until the next ones, unless none is left.
+    /// Repeats the commands that have failed. Returns the delay before the next repetition, or `None` if no failed
+    /// command is left.
     pub(super) async fn repeat(self: &Arc<Self>) -> Option<Duration> {
         let (due, clock) = (self.due(), &*self.environment.clock);
         let broadcast = Broadcast::new(clock.now() + REPLY_TIMEOUT);
@@ -392,12 +395,13 @@ impl CleanupQueue {
                 || pending.undone.given_up.is_some_and(|began| may_be_copied(began, now))
         };
         let is_doubtful = is_doubtful(vote, pending.undone, is_late);
-        // After a failure, the node may have lost the value that another one has got from it.
+        // A node that has failed may have lost the value after a rebuild has copied it from there to another node.
         let may_be_lost = pending.has_failed && matches!(vote, Vote::Undone { .. });
         if (is_doubtful || may_be_lost)
             && let Some(healer) = self.healer.upgrade()
         {
-            // A repetition is repeated only if it has deleted something, so that this ends.
+            // The command goes to all nodes again only if it has deleted something, or if that makes it a different
+            // undo. Otherwise the repetitions would never end.
             let again = for_all_nodes(&pending.op, pending.undone);
             let has_deleted =
                 matches!(vote, Vote::Released { .. } | Vote::Undone { deleted: true });

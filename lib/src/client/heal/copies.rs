@@ -48,7 +48,7 @@ const MAX_INSPECTIONS: usize = 256;
 const TICK: Duration = Duration::from_millis(50);
 /// Locks whose validity has ended are removed this often.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// A check that too few nodes have answered is repeated this often, after this back-off.
+/// If too few nodes have answered a check of the copies, it is repeated at most this many times, after this back-off.
 const MAX_REPEATS: u32 = 8;
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
@@ -108,7 +108,7 @@ impl HeldLock {
 #[derive(Clone, Copy)]
 pub(crate) struct Gap {
     node: usize,
-    /// Whether it is known to have had another owner's value.
+    /// Whether the node has reported another owner's value.
     is_blocked: bool,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Copies {
     leftovers: Arc<Leftovers>,
     agenda: Arc<Agenda>,
     table: Mutex<CopyTable>,
-    /// Copies of earlier owners whose entries were replaced before their check.
+    /// Copies that still need their check, although a later owner's lock has taken their place in the table.
     unchecked: Mutex<Vec<(HeldLock, Sent)>>,
     /// The checks to repeat, in the order of their times.
     undecided: Mutex<VecDeque<(Moment, CopyAction)>>,
@@ -152,7 +152,8 @@ impl Copies {
         }
     }
 
-    /// Ends the copying of a lock, since it is released. If the release names a `step`, a later one is still copied.
+    /// Stops copying a lock, because it is being released. If the release names a `step`, the lock of a later step is
+    /// still copied.
     pub(crate) fn cancel(&self, hold: Hold<'_>, step: Option<u64>) {
         let mut table = self.table.lock();
         if step.is_none_or(|step| table.number(hold) <= Some(step)) {
@@ -184,7 +185,8 @@ impl Copies {
         }
     }
 
-    /// Sends a copy to a node. `number` must be from before the nodes last showed that the lock is held.
+    /// Sends a copy to a node. The caller must have taken the sequence `number` before the nodes last showed that the
+    /// lock is held.
     pub(crate) fn send_copy(self: &Arc<Self>, lock: &HeldLock, node: usize, number: u64) {
         let now = self.group.now();
         let Some(op) = lock.copy(number, now) else { return };
@@ -214,7 +216,7 @@ impl Copies {
         }
     }
 
-    /// One try: inspects the lock, and copies it if it may still be held.
+    /// Makes one try to copy the lock: inspects it on all nodes, and sends the copies if it may still be held.
     async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock) {
         let started = self.group.now();
         let mut broadcast = self.group.broadcast();
@@ -222,7 +224,8 @@ impl Copies {
         let mut replies = Replies::new(self.group.nodes.len(), started);
         let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner, lock.number);
         let mut is_held = broadcast.outcome(&*self.group.env.clock, &mut replies, verdict).await;
-        // One of the missing replies may show that the lock has ended. A node that hangs must not delay the copies.
+        // A reply that is still missing may show that the lock has ended, so wait for it. The wait is short, because a
+        // node that hangs must not delay the copies.
         let is_missing = |replies: &Replies| {
             replies
                 .votes()
@@ -271,7 +274,8 @@ impl Copies {
         may_be_held(votes, &lock.owner, lock.number)
     }
 
-    /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.
+    /// Checks the copies that were sent. If nothing but these copies is left of the lock, it deletes them. If the lock
+    /// is still held and a node has lost its copy in a failback, it copies the lock again.
     async fn check_copies(&self, lock: HeldLock, sent: &Sent) {
         let inspect = async || {
             let replies = self.group.ask(&lock.hold().inspect()).await;

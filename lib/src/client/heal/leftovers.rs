@@ -19,11 +19,12 @@ use crate::protocol::op::Hold;
 use crate::protocol::stored::stale::{MOST_AHEAD, cutoff_at};
 use crate::protocol::vote::Vote;
 
-/// The most leftovers that a client looks for at once. Further ones stay until the next holder deletes them.
+/// The most leftovers that a client searches for at once. Further ones stay until the lock's next holder deletes them.
 const MAX_LEFTOVERS: usize = 1_024;
 /// The most tries that are under way at once, apart from urgent ones. More would delay renewals on busy nodes.
 const TRIES_AT_ONCE: usize = 16;
-/// The back-offs between the tries double. A node may be rebuilt meanwhile, or the owner may end another hold.
+/// How often a search tries, with back-offs that double. A later try can succeed because a node was rebuilt meanwhile,
+/// or because the owner has released a lock that it still held.
 const TRIES: u32 = 7;
 const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
 
@@ -38,7 +39,7 @@ pub(crate) struct Leftovers {
 
 #[derive(Clone, Copy, Default)]
 struct Search {
-    /// The tries since the last doubt.
+    /// The number of tries since the leftover was last suspected.
     tries: u32,
     /// The highest sequence number that a node has shown.
     newer: u64,
@@ -57,7 +58,8 @@ impl Leftovers {
         }
     }
 
-    /// Where the search must wait for its turn. `None` if it is urgent.
+    /// The semaphore that limits how many tries run at once. `None` if the search is urgent, because it then does not
+    /// wait.
     fn turns_for(&self, leftover: &SuspectedLeftover) -> Option<Arc<Semaphore>> {
         let is_urgent = self.searches.lock().get(leftover)?.is_urgent;
         (!is_urgent).then(|| Arc::clone(&self.turns))
@@ -78,10 +80,11 @@ impl Leftovers {
         self.search(leftover, Search { newer, ..Search::default() }, delay);
     }
 
-    /// Looks for a leftover soon, since a request may have raised the sequence number of a value. No tombstone covers that,
-    /// and the former holder is about to end.
+    /// Starts an urgent search for a leftover, because a request may have raised the sequence number of a value. No
+    /// tombstone covers the raised number, and the former holder's process may be about to end.
     pub(crate) fn delete_raised(&self, hold: Hold<'_>) {
-        // After this time, a release that is under way does not answer that the lock was not held.
+        // After this delay, a release that is under way counts as slow, and no longer reports that the lock was not
+        // held if its values are gone.
         let delay = slow_after(self.group.env.settings.node_timeout);
         self.search(
             SuspectedLeftover::of(hold),
@@ -93,7 +96,8 @@ impl Leftovers {
     fn search(&self, leftover: SuspectedLeftover, new: Search, delay: Duration) {
         let Some(now) = self.group.tokens.lock().nodes_time(self.group.now()) else { return };
         let newer = new.newer;
-        // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a sequence number from a wrong clock.
+        // With fewer than three nodes, a quorum is all of them. And nodes refuse a cutoff that is far ahead of their
+        // clocks, which a client with a wrong clock can cause.
         if self.group.nodes.len() < 3 || newer > now.plus(MOST_AHEAD).as_micros() {
             return;
         }
@@ -108,7 +112,7 @@ impl Leftovers {
         }
     }
 
-    /// One try, for values up to the sequence number `newer` at least. Returns whether no further one is needed.
+    /// Makes one try to delete the leftover, with a cutoff of at least `newer`. Returns whether the search is over.
     ///
     /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing is
     /// sent: an overload makes many undos late, and their searches would prolong it.
@@ -121,7 +125,8 @@ impl Leftovers {
         if !awaited.is_empty() && !awaited.iter().any(|node| self.group.nodes[*node].serves()) {
             return false;
         }
-        // Most doubts are unfounded, and a cutoff also stops slow requests of other owners.
+        // Inspect before setting a cutoff: most suspicions are unfounded, and a cutoff also stops slow requests of
+        // other owners.
         let found = self.group.ask(&leftover.inspect()).await;
         *awaited = (0..found.len()).filter(|node| found[*node].vote != Vote::Absent).collect();
         if !awaited.iter().all(|node| matches!(found[*node].vote, Vote::Failed(_))) {
@@ -149,7 +154,8 @@ impl Leftovers {
     }
 }
 
-/// Makes the next try of a search when it is its turn. Returns the back-off before another one, if that is needed.
+/// Makes the next try of a search, after waiting until fewer than [`TRIES_AT_ONCE`] are under way. Returns the back-off
+/// before another try, or `None` if the search is over.
 pub(super) async fn search(
     healer: &Weak<Healer>,
     leftover: &SuspectedLeftover,
@@ -169,7 +175,7 @@ pub(super) async fn search(
     let is_done = healer.leftovers.try_to_delete(leftover, newer, awaited).await;
     let mut all = healer.leftovers.searches.lock();
     let search = all.get_mut(leftover)?;
-    // After another doubt meanwhile, this is zero.
+    // This is zero if the leftover was suspected again during the try.
     let tries = search.tries;
     search.is_urgent &= tries == 0;
     if tries >= if is_done { 1 } else { TRIES } {

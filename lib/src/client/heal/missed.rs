@@ -1,6 +1,7 @@
-//! Passes [missed releases](crate::protocol::heal::missed) on, as a rebuild does.
+//! Sends nodes the [releases that they have missed](crate::protocol::heal::missed), as a rebuild does.
 //!
-//! Invariant: a node gets only a release that a tombstone covers. To the node, that release is only late.
+//! Invariant: a node gets a release only if another node has its tombstone. So the node can't tell it from the original
+//! release arriving late.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,8 +24,8 @@ use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
 use crate::protocol::stored::entry::Entry;
 use crate::protocol::vote::Vote;
 
-/// Attempts that collide beside a failed node look like missed releases. So refused acquires search one lock only once
-/// in this time, and no more than so many locks.
+/// While a node is down, attempts that collide look like missed releases. So refused acquires search a lock's
+/// tombstones only once in this time, and only for a limited number of locks.
 const SEARCH_EVERY: Duration = Duration::from_secs(1);
 const MAX_SEARCHES: usize = 256;
 
@@ -47,7 +48,7 @@ impl MissedReleases {
         }
     }
 
-    /// Notes a search, if one may begin now.
+    /// Returns whether a search for this lock may begin now, and records it if so.
     pub(crate) fn begin_search(&self, lock: &Resource, now: Moment) -> bool {
         let mut recent = self.searches.lock();
         recent.retain(|_, next| *next > now);
@@ -58,8 +59,8 @@ impl MissedReleases {
         may_begin
     }
 
-    /// For the owner's own values, which the `replies` to an acquire show. That takes one round trip. When this returns,
-    /// the releases are sent, so they precede the next round.
+    /// Sends nodes the release that they have missed, if the `replies` to an acquire show old values of the same owner.
+    /// That takes one round trip. When this returns, the releases are sent, so they precede the next round.
     pub(crate) async fn pass_on_own(&self, hold: Hold<'_>, replies: &Replies) {
         let Some(Missed { answered, suspects }) = Missed::by_owner(replies) else { return };
         let holder = HolderId::of(hold.owner.as_str(), hold.share.map(|permits| &**permits));
@@ -79,7 +80,8 @@ impl MissedReleases {
         }
     }
 
-    /// For the values of any owner. When this returns, the releases are sent.
+    /// Sends nodes the releases of this lock that they have missed, whoever the owner was. When this returns, the
+    /// releases are sent.
     pub(crate) async fn pass_on(&self, lock: &Resource, missed: &Missed) {
         let reader = |node: &usize| self.group.reader(*node, self.group.env.settings.node_timeout);
         let clients = missed.answered.iter().map(reader).collect();

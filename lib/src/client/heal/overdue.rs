@@ -1,5 +1,5 @@
-//! One timer for all releases that a node has not answered. They store a [tombstone](crate::protocol::rebuild::tombstone)
-//! when it is due.
+//! One timer for all releases that some node has not answered. If the answer is still missing when the timer rings, the
+//! release stores a [tombstone](crate::protocol::rebuild::tombstone).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -12,7 +12,8 @@ use super::agenda::Agenda;
 use crate::client::group::Group;
 use crate::clock::Moment;
 
-/// A release that exists for as long as a node has not answered it.
+/// A release that waits for replies. It is dropped when the last node has answered, so a dead weak reference means that
+/// nothing is overdue.
 pub(crate) trait PendingRelease: Send + Sync {
     fn overdue(self: Arc<Self>);
 }
@@ -26,10 +27,10 @@ pub(crate) struct Overdue {
 
 #[derive(Default)]
 struct Unanswered {
-    /// Each with the end of its time.
+    /// Each release with the time at which it becomes overdue.
     releases: VecDeque<(Moment, Weak<dyn PendingRelease>)>,
     has_chore: bool,
-    /// The last one that was not answered by its time. While it exists, a node is silent.
+    /// The last release that became overdue. As long as it is alive, some node has still not answered it.
     last: Option<Weak<dyn PendingRelease>>,
 }
 
@@ -38,8 +39,8 @@ impl Overdue {
         Self { group: Arc::clone(group), agenda: Arc::clone(agenda), state: Mutex::default() }
     }
 
-    /// Tells a release that it is overdue, unless all nodes have answered it at the time `due`. Beside a node that
-    /// is silent already, it does so at once: the process may end before that time.
+    /// Tells a release at the time `due` that it is overdue, unless all nodes have answered it by then. If a node still
+    /// owes the answer to an earlier overdue release, it does so at once, because the process may end before `due`.
     pub(crate) fn check_at(&self, due: Moment, release: Weak<dyn PendingRelease>) {
         let mut state = self.state.lock();
         if state.last.as_ref().is_some_and(|last| last.strong_count() > 0) {
@@ -56,7 +57,8 @@ impl Overdue {
         }
     }
 
-    /// Tells the releases whose time is over. Returns the time until the next one, if any is left.
+    /// Tells each release whose time has come that it is overdue. Returns the time until the next one is due, if any is
+    /// left.
     pub(super) fn check(&self) -> Option<Duration> {
         loop {
             let mut state = self.state.lock();

@@ -1,7 +1,7 @@
 //! Looks once through all held locks for [leftovers](super::leftovers).
 //!
-//! A process that is killed takes the undos and releases with it that a node has not executed. Its successor finds
-//! their values before a rebuild spreads them.
+//! When a process is killed, nobody repeats the undos and releases that a node has not executed. The process that
+//! replaces it finds their values with a sweep, before a rebuild spreads them.
 
 use std::time::Duration;
 
@@ -12,17 +12,18 @@ use crate::client::group::Group;
 use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
 use crate::protocol::vote::Fault;
 
-/// A page needs all nodes. The sweep is given up after so many failures, with this back-off after each.
+/// Each page is read from all nodes. After a failure, the sweep waits for the back-off, and after this many failures it
+/// gives up.
 const MAX_FAILURES: u32 = 120;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// The back-off after a page, as a multiple of its time.
+/// After each page, the sweep rests this many times as long as the page took.
 const REST: u32 = 3;
 
 /// How far a sweep has come.
 #[derive(Clone)]
 pub(super) struct Sweep {
     prefix: String,
-    /// The token clock when it began. Later values may be of requests that are under way.
+    /// The token clock when the sweep began. Later values may belong to requests that are still under way.
     before: u64,
     node: usize,
     cursor: u64,

@@ -13,7 +13,8 @@ use crate::protocol::step::Sighting;
 use crate::protocol::vote::Vote;
 
 impl Releaser {
-    /// The error of a downgrade after this step that found no lock. The owner may have it with a later step.
+    /// Explains why a downgrade that follows this `step` has found no lock. The owner may still have the lock with a
+    /// later step, so this inspects the nodes before it returns `not_held`.
     pub(crate) async fn error_of_downgrade(
         &self,
         whole: &LockRef,
@@ -43,7 +44,8 @@ impl Releaser {
         error
     }
 
-    /// Lets the entry of an upgrade take over the owner's read lock. Each extension does that.
+    /// Makes the nodes replace the owner's read lock by the entry of its upgrade. Any extension of that entry does so,
+    /// so this sends one that adds no time.
     pub(crate) fn replace_reader(&self, writer: &Grant) {
         let context = self.resolver.context(&writer.key);
         let extend =

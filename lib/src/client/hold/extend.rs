@@ -127,7 +127,7 @@ async fn extend_key(
     lease: NewLease,
 ) -> Result<Extension, Error> {
     let (NewLease::AtLeast(renews_for) | NewLease::LongerBy(renews_for)) = lease;
-    // Only the nodes know the lease that added time gives.
+    // If time is added to the present lease, only the nodes know the result, so assume the maximum.
     let longest =
         if matches!(lease, NewLease::LongerBy(_)) { context.group.max_lease() } else { renews_for };
     if let Some(look_ups) = context.group.due_look_ups(Some(longest)) {

@@ -5,7 +5,8 @@
 //! Nodes keep no minimum for readers, writers and permits. Then the first lease covers the minimum, and the holder sends
 //! no release within it.
 //!
-//! A revocation ends the minimum. Nodes see to that only for the key that they finish, and the client for all others.
+//! A revocation ends the minimum. A node notices that only when the revoked key itself is released with its minimum.
+//! For all other keys, the client has to ask.
 
 mod revocation;
 
@@ -24,7 +25,7 @@ use crate::names::Resource;
 use crate::protocol::inspect::survey::owners;
 use crate::protocol::step::RELEASED;
 
-/// Locks that are finished in the background if this is dropped.
+/// If this is dropped, its locks are released in the background, and stay for their minimum hold.
 struct Unfinished<'a>(&'a Releaser, Vec<LockRef>);
 
 impl Drop for Unfinished<'_> {
@@ -61,8 +62,9 @@ impl Releaser {
         }
     }
 
-    /// Takes the minimum hold from locks that are released together, if one of them is revoked. Its nodes know that,
-    /// but not those of the others. If the future is dropped, it releases the locks in the background.
+    /// Removes the minimum hold from locks that are released together, if one of them is revoked. The nodes apply a
+    /// revocation only to its own lock, so the client does it for the others. If the future is dropped, the locks are
+    /// released in the background.
     pub(crate) async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
         let is_revoked = async |part: &LockRef| {
             let Ok(part) = part.clone().with_key(&self.resolver.first().namespace) else {

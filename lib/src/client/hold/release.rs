@@ -62,8 +62,8 @@ impl Releaser {
         })
     }
 
-    /// Releases a lock that was held for `age`. If that is `None`, the time is computed from the nodes'
-    /// responses. Without the box, each future above this one would be large, and be copied.
+    /// Releases a lock that was held for `age`. If that is `None`, the time is computed from the nodes' responses. The
+    /// future is boxed, because the futures of all callers would otherwise be large and slow to move.
     pub(crate) fn release_with_age(
         &self,
         held: LockRef,
@@ -91,7 +91,8 @@ impl Releaser {
         let Some(named) = named else { return release(found).await };
         let released = release(found.clone()).await;
         match released {
-            // The value was left of an earlier acquisition if the owner has upgraded on the other nodes.
+            // If the owner has upgraded on the other nodes, the deleted value was only left from an earlier
+            // acquisition. So release the upgrade, too.
             Ok(Ended { has_met_shares: true, .. }) => {
                 let upgrade = found.entry(Access::Upgrade).following(found.follows);
                 second_if_held(released, Box::pin(release(upgrade)).await)
@@ -314,8 +315,8 @@ async fn release_key(
     }
 }
 
-/// Repeats the release of a grant that began at `started`, if this process is to blame for the missing `replies`, and
-/// not the nodes. Returns whether the lock is released.
+/// Repeats the release of a grant that began at `started`, if this process, and not the nodes, has caused the
+/// missing `replies`: for example, its own thread had a backlog. Returns whether the lock is released.
 async fn confirm_after_own_fault(
     context: &Arc<HoldContext>,
     held: &LockRef,

@@ -39,7 +39,8 @@ impl HoldPurpose {
     }
 }
 
-/// The result of a request that went to two forms of a lock: the second, unless the owner does not hold that form.
+/// Chooses the result of a request that went to two forms of a lock. The second result counts, unless it says that the
+/// owner does not hold that form.
 pub(super) fn second_if_held<T>(
     first: Result<T, Error>,
     second: Result<T, Error>,
@@ -94,8 +95,8 @@ impl Resolver {
         second_if_held(Err(error), request(LockRef { stated, ..other }).await)
     }
 
-    /// Looks for a lock that was given by its name, and that the nodes don't have as it was `tried`. Its owner may
-    /// have upgraded it.
+    /// Returns the other form in which the owner may hold a lock that was given by its name, after the form that was
+    /// `tried` has failed. The owner may have upgraded the lock.
     pub(super) async fn find_elsewhere(
         &self,
         named: LockRef,
@@ -128,7 +129,8 @@ impl Resolver {
         Ok(other.map(|other| other.following(follows)))
     }
 
-    /// Fails if the lock's owner holds a grant after that with this token. `held` has the keys on the nodes.
+    /// Fails if the owner has acquired the lock again since the grant with this token. The name in `held` must have
+    /// been resolved.
     pub(super) async fn check_token(
         &self,
         held: &LockRef,
@@ -208,12 +210,13 @@ async fn has_upgraded(group: &Group, writer: &LockRef, error: &Error) -> bool {
     if !votes().any(|(_, vote)| vote.as_ref().is_some_and(lacks_it)) {
         return false;
     }
-    // Beside a node that has failed or lost its data, one entry decides whether the lock may still be held.
+    // If a node has failed or lost its data, a single entry can decide whether the lock may still be held.
     let is_guarded = votes().any(|(_, vote)| matches!(vote, Some(Vote::Guarded { .. })));
     let enough =
         |seen: &Sighting| seen.is_held().is_some() && seen.may_be_held(is_guarded.into()).is_some();
     let (seen, _) = group.look(writer.hold(), UNKNOWN, enough).await;
-    // On fewer nodes, it may be an attempt that fails. An extension would keep that from being undone.
+    // An entry on fewer nodes than a quorum may belong to an attempt that is failing. An extension would pin it, so
+    // that it could no longer be undone.
     let may_have_it = seen.same > 0 || seen.may_be_held(0) == Some(true);
     seen.is_held() == Some(true) || may_have_it && matches!(error, Error::NotHeld { .. })
 }

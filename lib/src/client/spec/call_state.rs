@@ -1,4 +1,4 @@
-//! What the requests of one call share with each other and with their caller while they run.
+//! What the requests of one acquire share with each other and with their caller while they run.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -11,7 +11,7 @@ use crate::config::{AttemptCounter, MIN_LEASE, QueuePlace};
 use crate::protocol::hold::time_limit::{Leases, Limit};
 use crate::protocol::validity::Drift;
 
-/// The state of one call of an acquire, which may need several requests. Clones share it.
+/// The state of one acquire, which may need several requests. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct CallState {
     /// Counts the attempts for the caller and the observer.
@@ -24,7 +24,8 @@ pub struct CallState {
     pub(crate) cut: Option<Arc<LeaseCut>>,
 }
 
-/// For the conversion of a lock that has a limit. It may wait, so each of its rounds asks for a shorter lease.
+/// Keeps the lease of a conversion within the lock's limit. A conversion may wait, so each of its rounds asks for a
+/// shorter lease than the one before.
 #[derive(Debug)]
 pub(crate) struct LeaseCut {
     pub(crate) limit: Arc<Mutex<Limit>>,
@@ -33,7 +34,8 @@ pub(crate) struct LeaseCut {
 }
 
 impl CallState {
-    /// For a caller that counts the attempts while they are made, since it may drop the future, and that may have a `place`.
+    /// Creates the state for a caller that reads the `counter` itself, because it may drop the future before a result.
+    /// `place` keeps the waiter's place in the queue from one acquire to the next.
     pub fn new(counter: AttemptCounter, place: Option<QueuePlace>) -> Self {
         Self { counter: Some(counter), place, ..Self::default() }
     }

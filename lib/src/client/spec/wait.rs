@@ -16,7 +16,8 @@ pub struct Wait {
     pub(crate) jitter: Duration,
     /// Whether the caller has asked for one attempt. The parts of its request may have other limits.
     is_single_try: bool,
-    /// The caller's retries, if the request waits without a limit on them.
+    /// The number of retries that the caller has asked for, if the request really waits without that limit. It bounds
+    /// the attempts that are reported.
     reported_retries: Option<u32>,
 }
 

@@ -25,15 +25,15 @@ use crate::time::micros;
 /// The most requests for lists that one client has under way at one node. More could delay the renewals of its holders.
 const MOST_REQUESTS: usize = 64;
 
-/// The way to one node, which the lists of all locks share.
+/// Sends the requests for the waiting lists of all locks to one node, and limits how many are under way.
 pub(super) struct Way {
     requests: Semaphore,
-    /// That of the last request.
+    /// How long the last request took.
     round_trip: Mutex<Duration>,
 }
 
 impl Way {
-    /// One for each node, or none unless all of them keep lists.
+    /// Creates one for each node. Returns none if any node keeps no waiting lists.
     pub(super) fn to_all(nodes: &[Arc<dyn Node>]) -> Vec<Arc<Self>> {
         let have_lists = nodes.iter().all(|node| node.has_waiting_lists());
         let new = |_| {
@@ -66,7 +66,7 @@ pub(super) struct List {
     order: u64,
     /// Empty until the client takes its first place.
     nodes: Vec<ListOnNode>,
-    /// Each ends with the index of its node.
+    /// The requests that are under way. Each returns the index of its node.
     requests: FuturesUnordered<BoxFuture<'static, usize>>,
 }
 
@@ -75,7 +75,7 @@ struct ListOnNode {
     calls: Option<Subscription>,
     /// Set when the subscription has begun, also after a reconnection.
     has_subscribed: Arc<AtomicBool>,
-    /// A node takes no place of a process that it can't call.
+    /// Whether the node can notify this process. The process takes no place on its list before that.
     can_call: bool,
     place: Option<Place>,
     lacks_update: bool,
@@ -83,7 +83,7 @@ struct ListOnNode {
 }
 
 impl List {
-    /// Sends what the nodes lack. Returns when to call it again, at the latest.
+    /// Sends the latest update to the nodes that lack it. Returns the latest time at which this must be called again.
     pub(super) fn sync(&mut self, waiters: &Waiters, queue: &Arc<LockQueue>) -> Option<Moment> {
         let update = queue.update.lock().take();
         if update.is_none() && self.nodes.is_empty() {
@@ -98,7 +98,8 @@ impl List {
         let Update { place, permits, roll_call, .. } = self.update;
         let new = place.map(|(serial, _)| Place::new(self.process, serial, round_trip));
         if new.is_some() && queue.state.lock().listens_until().is_none() {
-            // Far back on the list, the client was idle. It begins its look-ups now, so that the lock won't wait for them.
+            // The client may have been idle while it was far back on the list. It begins its look-ups now, so that they
+            // don't delay its attempt later.
             waiters.group().due_look_ups(None).and_then(BoxFuture::now_or_never);
         }
         for (index, (on, node)) in self.nodes.iter_mut().zip(&waiters.group().nodes).enumerate() {

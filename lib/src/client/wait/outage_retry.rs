@@ -13,7 +13,8 @@ use crate::error::{ConfigError, Error};
 use crate::protocol::vote::Report;
 use crate::protocol::wait::outage_retry::{Obstacle, OutageRetry, Outlasts};
 
-/// A patient request that tries once outlasts an outage of this length, as one of an HTTP client does.
+/// A patient request that tries only once still outlasts an outage of this length, as the request of an HTTP client
+/// does.
 const GRACE: Duration = Duration::from_millis(1_500);
 
 impl Waiters {
@@ -39,7 +40,8 @@ impl Waiters {
         }
     }
 
-    /// Goes on after this `error` of the retry plan.
+    /// Keeps retrying after the retry plan has ended with this `error`, as long as the cause is one that the request
+    /// may outlast.
     pub(super) async fn retry_through_outage(
         self: &Arc<Self>,
         request: &Arc<Request>,
@@ -95,7 +97,8 @@ pub(super) fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
     }
 }
 
-/// Whether a patient request can't outlast the cause of this report: a wrong setting, or a pause if it tries once.
+/// Whether it is useless for a patient request to go on after this report: a setting is wrong, or the request tries
+/// only once and the pause is too long.
 fn is_hopeless(request: &Request, report: &Report) -> bool {
     let is_paused_for_long = || report.votes_in().is_some_and(|left| left > GRACE);
     report.needs_remedy() || request.spec.wait.is_single_try() && is_paused_for_long()

@@ -46,7 +46,7 @@ pub(crate) struct LockQueue {
     pub(super) sent: Mutex<Vec<QueuedAttempt>>,
     /// The update of the waiting list that the task has not taken yet.
     pub(super) update: Mutex<Option<Update>>,
-    /// The last lock that this client has won while others waited.
+    /// The last lock that this client has won while other processes waited for it.
     contested: Mutex<Option<Grant>>,
     subscriptions: Mutex<Subscriptions>,
     /// Wakes the queue's task.
@@ -68,7 +68,7 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    /// The number of requests with earlier tickets, by the last attempt.
+    /// The number of requests with earlier tickets, as the replies to the last attempt have shown it.
     fn ahead(&self, progress: &Progress) -> u32 {
         let votes = progress.last_failure.votes.as_deref().filter(|_| self.ticket.is_some());
         votes.map_or(0, requests_ahead)
@@ -182,8 +182,8 @@ impl LockQueue {
         position
     }
 
-    /// Removes a waiter. If it was given the lock, that is undone. So is a round that was sent for it, unless the task
-    /// waits for the replies.
+    /// Removes a waiter. If it was given the lock, the lock is undone. A round that was sent for it is undone, too,
+    /// unless the task already waits for the replies.
     pub(super) fn leave(self: &Arc<Self>, position: Position) {
         self.handle(Event::Left { position });
         let mut sent = self.sent.lock();
@@ -231,7 +231,7 @@ impl LockQueue {
         let own = self.subscriptions.lock();
         // If this process can't subscribe, others may wait without a subscription, too.
         if own.are_supported.get(node) != Some(&false) {
-            // The event counts this process.
+            // The event expects a count that includes this process, so add it if it has no subscription.
             let subscribers = subscribers.saturating_add(own.present.is_empty().into());
             drop(own);
             self.handle(Event::PublishedTo { subscribers });
@@ -295,7 +295,8 @@ pub(super) struct QueuedAttempt {
 enum FirstRound {
     /// The nodes get time to catch up after a request for very many permits.
     AfterCooldown(CancellationToken),
-    /// The waiter has slept for so long that its client was idle.
+    /// The attempt waits for look-ups of the nodes' addresses, which are due because the client was idle while the
+    /// waiter slept.
     AfterLookUps,
     AwaitingSlot(PendingSlot),
     Sent(Box<Attempt>, Slot),
@@ -307,7 +308,8 @@ struct AttemptReporter {
     queue: Weak<LockQueue>,
     position: Position,
     waiter: Waiter,
-    /// The end of the program finds the attempt through these and waits for its undo, also after the client was dropped.
+    /// Keeps the waiters alive, even after the client was dropped. The end of the program finds the attempt through
+    /// them, and waits for its undo.
     _waiters: Option<Arc<Waiters>>,
 }
 
@@ -371,7 +373,7 @@ impl AttemptReporter {
         })
     }
 
-    /// Without a rival, the attempt needs no ticket.
+    /// Sends the first round. Without a rival, the attempt needs no ticket.
     fn send(&self, above: Option<FencingToken>, has_no_rival: bool) -> Box<Attempt> {
         let (queue, position) = (Weak::clone(&self.queue), self.position);
         let is_wanted = Box::new(move || has_waiter(&queue, position));

@@ -16,7 +16,8 @@ use crate::protocol::op::{Op, Turn};
 use crate::protocol::token::FencingToken;
 use crate::protocol::wait::wait_queue::RENEW_EVERY;
 
-/// When it is dropped, it is removed from all nodes, unless another request continues the wait.
+/// A reservation that this request keeps on the nodes. When it is dropped, it is removed from all nodes, unless another
+/// request continues the wait.
 pub(super) struct SentReservation {
     request: Arc<Request>,
     limit: u16,
@@ -59,7 +60,8 @@ impl Drop for SentReservation {
     }
 }
 
-/// The reservation that the waiter's last request may have left. It ends with this request, also if that sets none.
+/// The reservation that the waiter's previous request may have left. It is removed when this request ends, even if this
+/// request sets none.
 pub(crate) struct EarlierReservation<'a>(&'a Request, Turn);
 
 impl<'a> EarlierReservation<'a> {

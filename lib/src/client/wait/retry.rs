@@ -86,7 +86,8 @@ impl Waiters {
                     ticket = Some(Ticket::new(request));
                 }
                 let started = group.now();
-                // A request that waits needs neither the memory of an attempt, nor that of its result.
+                // The box and the block keep the attempt and its result out of the future, which may then wait for a
+                // long time.
                 {
                     let ended =
                         Box::pin(Attempt::make(request, ticket.as_ref(), slot, started)).await;
@@ -103,7 +104,7 @@ impl Waiters {
                     sleep(back_off).await;
                     continue;
                 }
-                // This time has the delay and the jitter.
+                // The time of the next attempt includes the delay and the jitter.
                 let Some(next) = request.history.next_attempt() else {
                     return Err(request.give_up());
                 };

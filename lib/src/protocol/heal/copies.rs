@@ -19,7 +19,7 @@ use crate::time::Moment;
 /// The time before the first try. Most locks are released sooner, and need no copies.
 pub(crate) const FIRST_BACK_OFF: Duration = Duration::from_millis(5);
 
-/// What the replies to an acquire or an extension have shown of the lock, for its copies.
+/// What the replies to an acquire or an extension have shown of the lock. Its copies are made from this.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Confirmation {
     /// The owner's entry, if it shares the lock.
@@ -29,7 +29,7 @@ pub(crate) struct Confirmation {
     /// The sequence number of the acquire or extension. A later release has a higher one.
     pub(crate) number: u64,
     pub(crate) valid_until: Moment,
-    /// The nodes that have confirmed it, a bit each.
+    /// A bit mask of the nodes that have confirmed the lock.
     pub(crate) nodes: u64,
     /// Whether the nodes have shown that the owner was granted no other permits than those of `share`.
     pub(crate) has_all_permits: bool,
@@ -47,7 +47,8 @@ pub(crate) fn is_own(vote: &Vote, owner: &OwnerId) -> bool {
     matches!(vote, Vote::Holder { owner: holder, .. } if **holder == *owner.as_str())
 }
 
-/// Whether it shows a value that this owner has taken after the step with this `number`: a repetition, or its next lock.
+/// Whether a reply to an inspection shows a value that this owner has taken after the step with this `number`. That is
+/// a repeated acquire, or the owner's next lock.
 pub(crate) fn is_later(vote: &Vote, owner: &OwnerId, number: u64) -> bool {
     is_own(vote, owner)
         && matches!(vote, Vote::Holder { since: acquired_at, .. } if began_after(*acquired_at, number))
@@ -84,8 +85,8 @@ pub(crate) fn may_be_held<'a>(
     (own > 0 && nodes - pending - failed >= quorum).then_some(true)
 }
 
-/// Whether one of the nodes that have `confirmed` the lock lacks it by an inspection. If that node still votes, the lock
-/// was released or converted, since a rebuild would have kept it.
+/// Whether an inspection shows that one of the nodes that have `confirmed` the lock no longer has it. If that node
+/// still votes, the lock was released or converted, because a rebuild would have kept it.
 pub(crate) fn has_ended<'a>(
     votes: impl IntoIterator<Item = Option<&'a Vote>>,
     owner: &OwnerId,
@@ -103,8 +104,8 @@ pub(crate) fn has_ended<'a>(
         .any(|(node, vote)| confirmed >> node & 1 == 1 && vote.is_some_and(lacks_it))
 }
 
-/// The nodes whose copies must be deleted, by the replies of all nodes to an inspection: none, unless a quorum does
-/// not have the owner's lock, and only nodes that got a copy have it.
+/// Returns the nodes whose copies must be deleted, given the replies of all nodes to an inspection. There are such
+/// nodes only if a quorum lacks the owner's lock, and every node that has it got it as a copy.
 pub(crate) fn stray_copies<'a>(
     votes: impl IntoIterator<Item = &'a Vote>,
     owner: &OwnerId,

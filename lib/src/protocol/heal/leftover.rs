@@ -31,7 +31,8 @@ use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::vote::{Reply, Vote, majority};
 use crate::time::Moment;
 
-/// A rebuild keeps no copy of a value that is deleted within this time: its passes are further apart.
+/// If a value is deleted within this time, no rebuild keeps a copy of it, because the two passes of a rebuild are
+/// further apart than that.
 const SOON: Duration = SETTLE_TIME.saturating_sub(Duration::from_millis(50));
 
 /// Whether a rebuild may have kept a copy of the value of a round that `began` then, and is deleted `now`.
@@ -44,8 +45,8 @@ pub(crate) fn may_be_copied(began: Moment, now: Moment) -> bool {
 pub(crate) struct Undone {
     /// Whether the node has the round's value, unless a rebuild or another request has changed it.
     pub(crate) is_expected: bool,
-    /// When the round began, if no holder relies on it. Its copies can then be undone, too. A command that was sent
-    /// [to all nodes](for_all_nodes) has the time of that instead.
+    /// When the round began, if it has failed, so that no holder relies on it. Its copies can then be undone, too. For
+    /// a command that was sent [to all nodes](for_all_nodes), this is the time at which it was sent.
     pub(crate) given_up: Option<Moment>,
 }
 
@@ -63,7 +64,8 @@ pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
             *round_id = round_id.copied();
         }
         Op::Release { tombstone: true, .. } | Op::ReleaseShare { tombstone: true, .. } => {}
-        // A finished job answers like a lock, so its repetitions would not end. It goes to all nodes only once.
+        // A node's reply does not tell a finished job from a held lock, so the repetitions would never end. That is why
+        // this operation goes to all nodes only once.
         Op::Finish { .. } if undone.given_up.is_none() => {}
         _ => return None,
     }
@@ -83,7 +85,7 @@ pub(crate) enum Suspicion {
 }
 
 impl Suspicion {
-    /// By a node's vote on a release or an undo.
+    /// The suspicion that follows from a node's vote on a release or an undo.
     pub(crate) const fn after(vote: &Vote) -> Self {
         match vote {
             Vote::Newer { number } => Self::Kept(*number),
@@ -96,7 +98,8 @@ impl Suspicion {
 /// Whether a node's vote on a release or an undo is a reason to look for leftovers.
 pub(crate) fn is_doubtful(vote: &Vote, undone: Undone, is_late: impl FnOnce() -> bool) -> bool {
     match vote {
-        // As N3 in the example above, if the release has failed there and was repeated in the background.
+        // This is N3 in the example at the top, if the release has first failed there and was repeated in the
+        // background.
         Vote::Newer { .. } => true,
         // Another request may have pinned the value, or a rebuild may have replaced it.
         Vote::Undone { deleted: false } => undone.is_expected,
@@ -138,7 +141,7 @@ impl SuspectedLeftover {
         Self { entry: Some(true), ..self }
     }
 
-    /// What a release or an undo is for.
+    /// The lock or the entry that this release or undo was meant to end.
     pub(crate) fn of_end(op: &Op) -> Option<Self> {
         let (lock, owner, entry) = match op {
             Op::Release { lock, owner, .. }
@@ -151,8 +154,8 @@ impl SuspectedLeftover {
         Some(Self { lock: lock.clone(), owner: owner.clone(), entry })
     }
 
-    /// The owners on a minority of the nodes, by the `values` of all nodes. Those with a sequence number from `before`
-    /// on are left out, since their requests may be under way.
+    /// Returns the owners that have a value on only a minority of the nodes, given the `values` of all nodes. Owners
+    /// with a sequence number of `before` or more are left out, because their requests may be under way.
     pub(crate) fn among(lock: &Resource, values: &[Option<&StoredLock>], before: u64) -> Vec<Self> {
         let mut owners: BTreeMap<_, (usize, u64)> = BTreeMap::new();
         for (holder, entry) in values.iter().flatten().flat_map(|value| holders(value)) {
@@ -171,7 +174,8 @@ impl SuspectedLeftover {
         }
     }
 
-    /// Whether it exists, by the replies of all nodes to its inspection. `None` if a node that has failed may have it.
+    /// Whether the leftover exists, given the replies of all nodes to its inspection. `None` if only a node that has
+    /// failed could have it.
     pub(crate) fn exists(&self, replies: &[Reply]) -> Option<bool> {
         let is_own = |reply: &&Reply| match &reply.vote {
             Vote::Holder { owner, .. } => {
@@ -185,7 +189,8 @@ impl SuspectedLeftover {
         (own > 0 || !has_failed).then_some((1..majority(replies.len())).contains(&own))
     }
 
-    /// For how long the owner's finished job hides a leftover that will outlast it, by the same replies.
+    /// Returns for how long the owner's finished job hides a leftover that will outlast it, given the replies to an
+    /// inspection.
     ///
     /// A's release has left N1 and N2 with a finished job for 1.5 s, but N3 has kept a lease of an hour. Until that minimum
     /// hold is over, no quorum confirms that A has nothing.

@@ -1,6 +1,7 @@
 //! Decides when a round may have met a value whose release a node has missed.
 //!
-//! The other nodes may have its [tombstone](crate::protocol::rebuild::tombstone). Passing that on needs no quorum.
+//! The other nodes may have the [tombstone](crate::protocol::rebuild::tombstone) of that release. The client can then
+//! send the release to the node, and needs no quorum for that.
 
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::vote::{Vote, majority};
@@ -15,19 +16,21 @@ pub(crate) struct Missed {
 }
 
 impl Missed {
-    /// For an extension without a quorum: another owner's value may keep the holder's copy from a node. The reply for
-    /// an entry does not show the entries of others.
+    /// Where to look after an extension has got no quorum. Another owner's old value may block the holder's copy on a
+    /// node. `Absent` counts, too, because the reply for an entry does not show the entries of other owners.
     pub(crate) fn by_rivals(replies: &Replies) -> Option<Self> {
         Self::of(replies, |vote| matches!(vote, Vote::Held { .. } | Vote::Absent))
     }
 
-    /// For an acquire that was refused. A value on a minority keeps it from its quorum only while other nodes fail.
+    /// Where to look after an acquire was refused. An old value on a minority can cost it the quorum only while other
+    /// nodes fail.
     pub(crate) fn beside_failure(replies: &Replies) -> Option<Self> {
         replies.votes().flatten().find(|vote| matches!(vote, Vote::Failed(_)))?;
         Self::of(replies, |vote| matches!(vote, Vote::Held { .. }))
     }
 
-    /// For an acquire that is about to adopt its owner's values. That would raise them above their tombstone.
+    /// Where to look before an acquire adopts its owner's values. Adopting a value whose release was missed would raise
+    /// its sequence number above the tombstone.
     pub(crate) fn by_owner(replies: &Replies) -> Option<Self> {
         Self::of(replies, |vote| matches!(vote, Vote::Newer { .. }))
     }

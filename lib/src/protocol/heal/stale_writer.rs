@@ -53,8 +53,9 @@ fn writers(stored: &StoredLock) -> impl Iterator<Item = Writer<'_>> {
 }
 
 impl Blocked<'_> {
-    /// The operations that end the stale writers on a `node`. `nodes` are the values that were read after the cutoff.
-    /// `None` unless a quorum shows the holder: the others may have lost their data, or hide a writer in a placeholder.
+    /// Returns the operations that end the stale writers on a `node`. `nodes` has the values that were read after the
+    /// cutoff. The result is `None` unless a quorum shows the holder's entry, because the other nodes may have lost
+    /// their data, or hide a writer behind a placeholder.
     pub(crate) fn end_writers(self, node: usize, nodes: &[Option<StoredLock>]) -> Option<Vec<Op>> {
         let shared = shared_value();
         let shows_holder = |stored: &&StoredLock| {

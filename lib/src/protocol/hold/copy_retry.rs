@@ -1,9 +1,10 @@
-//! When an extension fills the free nodes again, instead of waiting once more for nodes that were silent.
+//! Decides when an extension copies its lock to the free nodes again, instead of waiting once more for nodes that were
+//! silent.
 //!
-//! Rivals' attempts take the free nodes for moments, and a copy that arrives then is refused.
+//! The attempts of rivals take the free nodes for a moment, and a copy that arrives just then is refused.
 //!
-//! Invariant: a round ends early only as if the nodes that were silent before had timed out again, and only if that
-//! leaves the lock open. The last round waits for them.
+//! Invariant: a round that ends early counts as if the nodes that were silent before had timed out again. It ends early
+//! only if the lock may then still be held. The last round waits for those nodes.
 
 use std::time::Duration;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 /// The lease of a lock that nothing renews, and the default wherever no reason raises it.
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
-/// It covers an outage of 14 s.
+/// The default on a single primary. It covers an outage of 14 s.
 const ON_ONE_PRIMARY: Duration = Duration::from_secs(30);
-/// It covers an outage of 32 s.
+/// The default under Sentinel. It covers an outage of 32 s.
 const UNDER_SENTINEL: Duration = Duration::from_mins(1);
 
 /// What the default lease depends on.

@@ -105,12 +105,13 @@ pub(crate) struct Extend {
     step: Option<u64>,
     /// The repetitions of step 2.
     refusals: u32,
-    /// Step 4 comes before step 5, and again only if step 2 has interrupted it.
+    /// Whether step 4 may run. It runs once, before step 5, and again only if step 2 has interrupted it.
     may_copy_and_retry: bool,
     /// The repetitions of step 5.
     cutoffs: u32,
     has_caught_up: bool,
-    /// The lease of step 3, if the added time does not fit. The lock is still stored again.
+    /// The lease that step 3 stores if the added time would exceed the maximum. The lock is then stored again without
+    /// that time.
     unextended: Option<Duration>,
     effects: Vec<Effect>,
 }
@@ -237,7 +238,8 @@ impl Extend {
         round: &EndedRound,
         now: Moment,
     ) -> Option<State> {
-        // Another round would ask for the shorter lease of the nodes that have added the time.
+        // If some nodes have refused the added time, don't try again: another round would only ask for the shorter
+        // lease of the nodes that have added it.
         if round.outcome == HoldOutcome::Unavailable && too_long(&round.replies).is_some() {
             return None;
         }
@@ -300,7 +302,8 @@ impl Extend {
         }
         let mut time = confirmed_for(round.replies.counted(), client.nodes()).unwrap_or_default();
         if let (NewLease::AtLeast(lease), false) = (self.wanted, client.hold().min_hold.is_zero()) {
-            // The key lasts for the minimum. An outage must end the validity as soon as without one.
+            // The key lasts for the whole minimum hold. But the validity is cut to the lease, so that an outage ends it
+            // as soon as it would without a minimum.
             time = time.min(lease);
         }
         let valid_until = self.drift.valid_until(self.started, time);
@@ -311,7 +314,7 @@ impl Extend {
         Outcome::Extended { valid_until, step: self.number }
     }
 
-    /// Step 6, for the replies so far.
+    /// Begins step 6, and plans copies for the nodes that have replied without the lock so far.
     fn begin_copying(
         &mut self,
         client: &impl HolderView,
@@ -353,7 +356,8 @@ impl Extend {
             vote,
             Vote::Absent | Vote::Held { .. } | Vote::Extended { .. } | Vote::Unfenced { .. }
         );
-        // After a late reply, the lock may be released. The next try inspects it first.
+        // If the reply was slow, the lock may have been released since. The copy is then left to the healer, which
+        // inspects the lock first.
         if may_take_it && now() <= self.started + client.node_timeout() / 2 {
             self.effects.push(Effect::Copy { lock: lock.clone(), node, number: self.number });
         }

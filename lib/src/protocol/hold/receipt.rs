@@ -26,7 +26,8 @@ impl Receipt {
     /// Reads the text of a receipt.
     pub fn parse(text: &str) -> Option<Self> {
         let parts: Vec<_> = text.split('.').collect();
-        // A grant has one entry, or one under each of two names. Ranges must not cost more memory than that.
+        // A grant of a shared lock has one entry, or one under each of two names. Refusing more parts limits the memory
+        // that ranges can cost.
         if parts.len() > 2 && text.contains(':') {
             return None;
         }

@@ -46,19 +46,19 @@ const MAX_ROUNDS: u32 = 3;
 enum State {
     /// Step 2: the nodes delete the owner's values.
     Deleting,
-    /// Step 2 is decided, but the last nodes may show a higher sequence number. While a node is rebuilt, only the
-    /// caller can end such a value.
+    /// Step 2 is decided, but the release waits briefly for the last nodes, which may show a higher sequence number.
+    /// While a node is being rebuilt, only the caller can end such a value.
     Lingering,
     /// Step 4: finds out whether the values that are left belong to the acquisition of the caller's step.
     Inspecting,
-    /// Step 4: asks which of the nodes without them have lost data.
+    /// Step 4: asks whether the nodes that lack those values have lost their data.
     FindingEmptied(Box<Later>),
     /// Step 4: a quorum records their sequence number, before the caller learns it.
     RecordingStep {
         step: u64,
         is_held: bool,
     },
-    /// Step 5: asks which nodes vote, before it answers with this denial.
+    /// Step 5: asks which nodes vote, before it tells the caller that the lock was not held.
     CheckingVoters(HoldOutcome),
     /// Step 5, if no node has anything: asks whether a quorum waits after a loss of data.
     CheckingPause(HoldOutcome),
@@ -76,10 +76,10 @@ pub(crate) enum Outcome {
         rest: Option<u64>,
         /// Whether it has deleted a whole lock on a minority only, and another node has entries.
         has_met_shares: bool,
-        /// Whether no node had it, since they have lost their data.
+        /// Whether no node had the lock, because the nodes have lost their data.
         was_forgotten: bool,
     },
-    /// With the replies to the last round of step 2.
+    /// The release has failed. The replies are those to the last round of step 2.
     Failed { why: HoldOutcome, acquired_at: Option<u64>, replies: Box<Replies> },
     /// The lock may still be held, with this later step.
     Outdated(u64),
@@ -95,7 +95,8 @@ pub(crate) struct Release {
     /// The time and the token clock when it began.
     started: Moment,
     present: u64,
-    /// The nodes' time then, for a minimum hold. Numbers never go back by less than a second, so they may be ahead.
+    /// The nodes' time when the release began, from which a minimum hold is computed. `present` may be ahead of it,
+    /// because the token clock is set back only if it is more than a second ahead.
     pub(crate) nodes_time: u64,
     /// Whether nodes publish the release. They don't if a waiter of this process is next.
     pub(crate) publish: bool,
@@ -209,7 +210,8 @@ impl Release {
         {
             self.effects.push(Effect::StoreTombstone(self.op(client, up_to)));
         }
-        // The request may be dropped before it has its outcome. With a step, one node shows that the upgrade was granted.
+        // This can't wait for the outcome, because the request may be dropped before that. If the caller has named a
+        // step, one node's deletion is enough to show that the upgrade was granted.
         if client.hold().share.is_some()
             && (client.step().is_some() || self.found.deletions() >= majority(client.nodes()))
         {
@@ -217,7 +219,7 @@ impl Release {
         }
     }
 
-    /// Ends the read lock before an upgrade. Nodes that have missed the upgrade still have it.
+    /// Releases the read lock that preceded an upgrade. Nodes that have missed the upgrade still have it.
     fn release_reader(&mut self, client: &impl HolderView, up_to: u64) {
         if client.hold().share.is_some_and(|it| it.is_exclusive()) && self.reader_up_to < up_to {
             self.reader_up_to = up_to;
@@ -249,7 +251,7 @@ impl Release {
         match (newer, client.step()) {
             (Some(_), Some(_)) => self.go_to(State::Inspecting),
             (Some(_), None) => Some(self.end(client, outcome.unwrap_or(HoldOutcome::Unavailable))),
-            // If a late deletion has opened a denial again, step 5 decides.
+            // There is no outcome if a late deletion has made an earlier denial uncertain. Step 5 then decides.
             (None, _) => self.check_denial(client, outcome.unwrap_or(HoldOutcome::NotHeld)),
         }
     }
@@ -261,7 +263,7 @@ impl Release {
         self.go_to(State::Deleting)
     }
 
-    /// Step 4.
+    /// Step 4: judges the inspection of the values that nodes have kept.
     fn after_inspection(
         &mut self,
         client: &impl HolderView,
@@ -309,7 +311,7 @@ impl Release {
         )
     }
 
-    /// Step 6: a node has failed.
+    /// Step 6: repeats the release in the background on a node that has failed.
     fn repeat_on(&mut self, client: &impl HolderView, node: usize, up_to: u64) {
         self.effects.push(Effect::Repeat { node, op: self.op(client, up_to) });
     }
@@ -431,7 +433,8 @@ impl<C: HolderView> Machine<C> for Release {
                 Some(self.end(client, outcome.unwrap_or(denial)))
             }
             State::CheckingPause(denial) => {
-                // No other owner gets a lock that these nodes have forgotten, so it may have been valid until now.
+                // During the pause, no other owner can get a lock that these nodes have forgotten. So it may have been
+                // valid until now.
                 let waiting = replies.votes().filter(|it| matches!(it, Some(Vote::Guarded { .. })));
                 let is_paused = waiting.count() >= majority(client.nodes());
                 Some(self.end(client, if is_paused { HoldOutcome::Done } else { denial }))
@@ -466,7 +469,8 @@ impl<C: HolderView> Machine<C> for Release {
                 self.found.note_kept(node, number);
                 self.effects.push(doubt(SuspectedLeftover::of(client.hold())));
             }
-            // The owner may have upgraded there, which the caller would have found out from this reply.
+            // The owner may have upgraded the lock on that node. The caller would have learned that from this reply,
+            // had it come in time.
             _ if vote.blocker() == Some(Blocker::Shares) => {
                 self.found.note_kept(node, u64::MAX);
                 self.effects.push(doubt(SuspectedLeftover::of(client.hold()).upgrade()));

@@ -22,24 +22,26 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// A third of the validity. It counts from the request, since a slow reply leaves less for an outage.
+    /// The time until the next renewal after a success: a third of the validity. It counts from the start of the
+    /// request, because a slow reply leaves less of the validity for an outage.
     pub(crate) fn after_success(self) -> Duration {
         self.after(self.left.saturating_add(self.took).min(self.lease) / 3)
     }
 
-    /// For a lease that reaches the time limit. Further renewals gain no time. They notice a revocation, and store the
-    /// lock again after a restart of its only node.
+    /// The time until the next renewal if the lease already reaches the time limit. Such renewals gain no time. But
+    /// they notice a revocation, and store the lock again after a restart of its only node.
     pub(crate) fn at_limit(self) -> Duration {
         self.after(self.lease / 3)
     }
 
-    /// The node may be in a short pause, and several attempts must fit into that.
+    /// The time until the next renewal after a failure. The node may be in a short pause, and several tries must fit
+    /// into that.
     pub(crate) fn after_failure(self) -> Duration {
         let pause = self.left.mul_f64(RETRY_AFTER).min(LONGEST_RETRY);
         Self { within: self.within.map(|within| within / 2), ..self }.pause(pause)
     }
 
-    /// This time from now, as far as `within` allows it.
+    /// Returns this `time`, shortened so that the next renewal respects `within`.
     pub(crate) fn pause(self, time: Duration) -> Duration {
         self.after(self.took.saturating_add(time))
     }

@@ -34,7 +34,7 @@ pub(crate) struct Leases {
 /// What ends a lock that is renewed. A lock has one of the two at most.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Limit {
-    /// No renewal begins after this `end`. Only a default lease is shortened before it.
+    /// No renewal begins after this `end`. The leases before it are shortened only if the caller has chosen no lease.
     MaxHold {
         end: Moment,
         has_default_lease: bool,
@@ -43,7 +43,7 @@ pub(crate) enum Limit {
 }
 
 impl Limit {
-    /// The lease for a request that begins `now`, for a lock that is valid until then.
+    /// The lease for a request that begins `now`, if the lock's present validity ends at `valid_until`.
     pub(crate) fn lease(self, leases: Leases, valid_until: Moment, now: Moment) -> Duration {
         match self {
             Self::MaxHold { end, has_default_lease: true } => {
@@ -64,7 +64,7 @@ impl Limit {
     }
 }
 
-/// The end of a lock.
+/// The time at which a lock ends, unless its holder moves the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeLimit(pub(crate) Moment);
 

@@ -1,5 +1,5 @@
-//! What the [machines](crate::protocol::machine) of an extension and a release read of their client, and what they have it
-//! do. `client/hold/host.rs` is that client.
+//! What the [machines](crate::protocol::machine) of an extension and a release read of their client, and the effects
+//! that they ask it to perform. `client/hold/host.rs` implements both.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,10 +36,10 @@ pub(crate) trait HolderView {
     fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)>;
 }
 
-/// What the client does for a machine beside its rounds. The machine waits for none of these.
+/// What a machine asks the client to do besides its rounds. The machine waits for none of these effects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Sends a release to a node, until that has executed it.
+    /// Sends a release to a node, and repeats it until the node has executed it.
     Send { node: usize, op: Op },
     /// Sends a release that has failed to its node again after a pause, and stores a tombstone on the other nodes.
     Repeat { node: usize, op: Op },

@@ -213,13 +213,15 @@ pub(crate) fn admit_marked(
     nodes: usize,
     nodes_time: Option<WallTime>,
 ) -> (Admission, Option<DataLoss>) {
-    // A replica gets the marker. If it is restarted as the primary, it must not take that for a mere restart.
-    // A restart also resets the number of evictions.
+    // A server with a replica does not count as durable: the replica gets the marker, and if it is restarted as the
+    // primary, it must not take that for a mere restart. Nor does a server that may evict keys, because a restart
+    // resets the number of evictions.
     let may_evict =
         state.run.statistics.is_some_and(|it| !it.is_allowed && it.may_evict == Some(true));
     let durable = facts.survives_restart() && facts.replicas == 0 && !may_evict;
     let guard = |cluster: &ClusterInfo| {
-        // The server that it has its data from may have granted locks long after this one started.
+        // The start of the server is of no use: the server from which it has its data may have granted locks long after
+        // that.
         let loss = DataLoss { cluster: cluster.clone(), started: None, durable, nodes_time };
         (Admission::Admitted(cluster.clone()), Some(loss))
     };
@@ -238,10 +240,12 @@ pub(crate) fn admit_marked(
     }
 }
 
-/// The loss to record first, if a durable server has restarted, and this run may have started from old data.
+/// Returns a loss of data that must be recorded first, if a durable server has restarted and may have started from old
+/// data.
 ///
-/// The `loss` of [`admit_marked`] alone would adopt the new run id. Recorded after this one, it only notes that the server
-/// is durable from now on. So a rewrite of the file decides about this restart, and not about the next one.
+/// The `loss` of [`admit_marked`] alone would only adopt the new run id. If it is recorded after this one, it only
+/// notes that the server is durable from now on. So whether the append-only file was rewritten decides about this
+/// restart, and not about the next one.
 pub(crate) fn untrusted_restart(
     loss: &DataLoss,
     state: &Marked,

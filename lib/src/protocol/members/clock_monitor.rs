@@ -95,7 +95,8 @@ impl ClockMonitor {
             compared.retain(|shift| shift.is_accurate());
         }
         let agreement = Agreement::among(compared.iter().copied());
-        // If most nodes have lost their baselines, they follow the others. They wait for all leases after that.
+        // If most nodes have lost their baselines, the remaining ones are enough. The others get new baselines from
+        // these, and then wait until all leases have ended.
         let needed = self.quorum.min(compared.len());
         let agrees = agreement.count >= needed;
         if agrees {
@@ -151,7 +152,7 @@ impl ClockMonitor {
             let shift = median(samples.map(ClockSample::offset).collect());
             return (shift.unwrap_or_default(), width.unwrap_or_default());
         };
-        // With the lower one, all baselines would grow over time.
+        // Use the middle between the two. With the lower one alone, all baselines would grow over time.
         let shift = i64::midpoint(best[(best.len() - 1) / 2], *upper);
         let width = |(own, sample): &(Span, &ClockSample)| {
             own.middle().abs_diff(shift).saturating_add(sample.offset.half_width())

@@ -71,7 +71,7 @@ impl ClockWatch {
             // The jump has also shortened a wait of the server.
             let wait = recovery.settings.recovery_wait.max(recovery.wait_left(expected));
             self.paused_until = self.paused_until.max(received + wait);
-            // So it may have opened the reclaims while an old server still grants locks.
+            // A shortened wait may also have allowed reclaims while an old server still grants locks.
             self.reclaims_from = received + SHORT_DISCOVERY + SENTINEL_SILENCE;
         }
         if has_jumped || sent >= bound.sent && time <= bound.at(sent) {
@@ -85,7 +85,7 @@ impl ClockWatch {
         (now < self.paused_until).then(|| self.paused_until.saturating_since(now))
     }
 
-    /// For how long it counts no reclaims.
+    /// For how long the client counts no reclaims.
     pub(crate) fn reclaims_in(&self, now: Moment) -> Option<Duration> {
         (now < self.reclaims_from).then(|| self.reclaims_from.saturating_since(now))
     }

@@ -76,7 +76,8 @@ pub(crate) fn unfit_without_wait(settings: &ClusterSettings) -> Option<String> {
 pub(crate) struct PrefixMistake(pub(crate) char, pub(crate) &'static str);
 
 impl PrefixMistake {
-    /// Why no cluster begins under this prefix. Releases have accepted all separators but a second `?`.
+    /// Why no new cluster may begin under this prefix. Only a second `?` is refused, because earlier releases have
+    /// accepted the other separators.
     pub(crate) fn refusal(self) -> Option<String> {
         let Self('?', name) = self else { return None };
         Some(format!(
@@ -84,7 +85,7 @@ impl PrefixMistake {
         ))
     }
 
-    /// For the clients of a cluster that has this prefix.
+    /// The warning for the clients of an existing cluster that has this prefix.
     pub(crate) fn warning(self) -> String {
         let Self(separator, name) = self;
         format!(

@@ -85,7 +85,8 @@ impl Layout {
         let count = usable.len();
         let size =
             shape.size.unwrap_or(if count < DEFAULT_GROUP_SIZE { 1 } else { DEFAULT_GROUP_SIZE });
-        // The load can spread over twice as many primaries. With more groups, fewer commands would share a write.
+        // Two nodes for each primary let the load spread over twice as many primaries later. With more groups, fewer
+        // commands would share a write.
         let two_nodes_each = (2 * count).div_ceil(DEFAULT_GROUP_SIZE);
         let by_default = match count {
             _ if size == 1 => count,

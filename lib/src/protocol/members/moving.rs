@@ -36,7 +36,8 @@ pub(crate) const TRUSTED_FOR: Duration = Duration::from_millis(100);
 /// A move waits this long after the retirement, so that it copies no lock that such a release deletes.
 pub(crate) const LAST_RELEASES: Duration = TRUSTED_FOR.saturating_mul(3);
 
-/// What a client has seen of the retirement of its nodes. They forget that when they lose their data.
+/// What a client has seen of the retirement of its nodes. It must remember that, because the nodes forget it if they
+/// lose their data.
 #[derive(Debug, Default)]
 pub(crate) struct Retirement {
     nodes: BTreeSet<usize>,
@@ -64,7 +65,7 @@ const PREPARED_HEAD: &str = "3 0 0 0 9000000000000000 ";
 /// The most that the clocks of old and new nodes may differ. Tokens and minimum holds follow them.
 const MAX_SKEW: Duration = Duration::from_secs(1);
 
-/// The part of a node in a move.
+/// The stage that a node has reached in a move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// It has a plain marker, or none.
@@ -213,7 +214,8 @@ pub(crate) struct OldNodes {
 }
 
 impl OldNodes {
-    /// By the members of the group; the other nodes are `None`. Without a quorum of members, there is no source.
+    /// Chooses the nodes to copy from. `members` has the nodes that belong to the group, and `None` for the others. The
+    /// result is `None` unless a quorum belongs to it.
     pub(crate) fn of(members: &[Option<&Staged>]) -> Option<Self> {
         let markers: Vec<_> = members.iter().map(|it| it.map(|it| it.marked.clone())).collect();
         let (all, quorum) = (Markers(&markers), majority(members.len()));
@@ -235,7 +237,8 @@ impl OldNodes {
         };
         let doubted = if agreement.count < voters.len() { &present } else { &others };
         let wait = doubted.iter().filter_map(wait).max()?;
-        // Each of these may be the last one with a lock, so one is enough for a majority.
+        // Each of these peers may be the last one that has a lock. So the number of nodes is chosen such that one peer
+        // is enough for a majority.
         Some(Self { nodes: 2 * present.len() - 1, peers: present, wait })
     }
 }
@@ -253,7 +256,7 @@ pub(crate) enum Continuation {
 }
 
 impl Continuation {
-    /// By the members of the first old group, and all new nodes that answer.
+    /// Finds where the move continues, from the members of the first old group and all new nodes that answer.
     pub(crate) fn of(old: &[Option<&Staged>], new: &[&Staged]) -> Self {
         let stages = || old.iter().flatten().map(|node| &node.stage);
         let mut active = new.iter().filter(|node| node.stage == Stage::Plain);
@@ -267,7 +270,7 @@ impl Continuation {
         let mut next = Self::Copy;
         for stage in stages() {
             let Stage::Moved(id) = stage else { continue };
-            // These nodes have not had this decision. One that has lost data may have had it.
+            // A free node shows that the move was not decided on it. A node that has lost data does not show that.
             let is_free = |node: &&&Staged| match &node.stage {
                 Stage::Retired(by) => by != id,
                 stage => *stage == Stage::Plain && node.marked.not_voting().is_none(),

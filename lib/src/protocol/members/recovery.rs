@@ -74,8 +74,8 @@ impl<'a> Markers<'a> {
             && !self.is_outdated(node)
     }
 
-    /// The change for a server that was replaced. Without peers,
-    /// only a server at one of the cluster's addresses may return. Others could form a second quorum.
+    /// The change that lets a replaced server become the node again. If it has no peers to be rebuilt from, it must be
+    /// at one of the cluster's addresses, because servers at other addresses could form a second quorum.
     pub(crate) fn renewal(
         self,
         node: usize,
@@ -87,8 +87,9 @@ impl<'a> Markers<'a> {
         (self.is_outdated(node) && may_return).then_some(Change::Returned { generation })
     }
 
-    /// The positions for the nodes that `need` one. Each gets the first of its `hints` that no other node has.
-    /// The others get the rest, unless the hints give it to silent nodes. If that leaves a choice, they must `guess`.
+    /// Chooses positions for the nodes that `need` one. Each gets the first of its `hints` that no other node has. The
+    /// remaining nodes get the free positions, apart from those that the hints give to silent nodes. If that leaves a
+    /// choice, they get a position only if the caller allows a `guess`.
     pub(crate) fn positions(
         self,
         need: &[usize],
@@ -118,7 +119,8 @@ impl<'a> Markers<'a> {
         chosen
     }
 
-    /// The servers that can get a new generation now. A new baseline would count as another loss, so it comes first.
+    /// The servers that can get a new generation now. Each must have its baseline first, because a new baseline would
+    /// later count as another loss of data.
     pub(crate) fn lost(self) -> Vec<usize> {
         let is_lost = |marked: &Marked| marked.recovery().is_some_and(|it| it.numbered().is_none());
         let lost = self.answered().filter(|(_, marked)| is_lost(marked) && marked.has_baseline());
@@ -155,8 +157,8 @@ impl<'a> Markers<'a> {
         Some(change)
     }
 
-    /// The change that begins a node's wait, once a quorum knows its generation. So their settings were read after
-    /// the loss.
+    /// The change that begins a node's wait, once a quorum knows its generation. That ensures that the settings of
+    /// those nodes were read after the loss of data.
     pub(crate) fn wait(self, node: usize, remembered: &ClusterSettings) -> Option<Change> {
         let recovery = self.0[node].as_ref()?.recovery()?;
         let Generations { position, own, .. } = *recovery.generations;

@@ -47,7 +47,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) protected_until: WallTime,
     /// The [hash](address_hash) of each position's address, as the operator gave it.
     pub(crate) addresses: Vec<u32>,
-    /// A random number of the change of the limits, so that it can tell its own version from another one's.
+    /// A random number that the operator's change of the limits has chosen, so that it can recognise its own version.
     pub(crate) nonce: u32,
     /// Leases that were granted under an earlier maximum may last until then. `None` if that is not recorded, as in the
     /// first version and during a change.

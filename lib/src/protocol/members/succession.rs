@@ -81,7 +81,7 @@ pub(crate) enum Fence {
     None,
 }
 
-/// A client's way to a server.
+/// What a client knows of how it reaches a node's server, from the URL and from that server.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct WayToServer {
@@ -151,7 +151,7 @@ struct Doubt {
     /// The present server with its promotion, and when the client first saw it without a vote.
     server: (Arc<str>, Option<Arc<str>>),
     since: WallTime,
-    /// What the last marker says to it. `None` unless evidence counts there.
+    /// What the last marker says about this doubt. `None` unless evidence counts on that node.
     answer: Option<Answer>,
 }
 
@@ -164,11 +164,11 @@ enum Answer {
 /// The memory of one client, for one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Succession {
-    /// That of the present connection, or of the last one.
+    /// The present connection, or else the last one.
     visit: Option<Visit>,
     admitted: Option<Admitted>,
     predecessor: Option<Predecessor>,
-    /// Those since the predecessor, or since the client's start.
+    /// The moves since the predecessor, or since the client's start.
     moves: Moves,
     /// Whether any server of the node has shown a sign of a replica.
     has_replicated: bool,
@@ -244,7 +244,8 @@ impl Succession {
             let promotion = run.promotion.clone().or_else(|| marked.recovery()?.promotion.clone());
             self.predecessor = Some(Predecessor { run_id: Arc::clone(&run.id), promotion });
             (self.moves, self.doubt) = (Moves::default(), None);
-            // Otherwise each later restart would end the holders, since no replica could give evidence.
+            // Forget earlier replicas. Otherwise the holders would lose their locks in each later restart, because no
+            // replica could give evidence.
             if marked.recovery().is_some_and(|it| it.settings.takes_evidence()) {
                 self.has_replicated = way.replicates;
             }
@@ -285,12 +286,12 @@ impl Succession {
         self.trail.visit_to_ask(stale_time, now).cloned()
     }
 
-    /// Whether this client would make the server of this answer outwait an old one.
+    /// Whether this client would make the server of this answer wait for the leases of an old one.
     pub(crate) fn doubts(&self, marked: &Marked, way: &WayToServer) -> bool {
         self.reason(marked, way).is_some()
     }
 
-    /// `None` if the predecessor has certainly stopped granting locks.
+    /// Why the predecessor may still grant locks. `None` if it has certainly stopped.
     fn reason(&self, marked: &Marked, way: &WayToServer) -> Option<Reason> {
         let Marked { time, run, .. } = marked;
         // A restart must not hide the promotion that the node still waits for.
@@ -362,7 +363,7 @@ impl Succession {
         Some(change)
     }
 
-    /// The old server that the node must outwait, if there may be one.
+    /// The old server whose leases the node must wait for, if there may be one.
     pub(crate) fn old_server(&self, way: &WayToServer) -> Option<OldServer> {
         let Doubt { reason, is_seen, since, .. } = *self.doubt.as_ref()?;
         let reclaims_after = match reason {
@@ -391,8 +392,9 @@ impl Succession {
     }
 }
 
-/// Whether a new client must allow for Sentinels or a Redis Cluster that have just got their names: their server is not
-/// initialised, or another client has made it outwait an old one. With few Sentinels, each failover does that, too.
+/// Whether a new client must assume that the host names of its Sentinels or its Redis Cluster have just moved to
+/// another deployment. The signs are that the server is not initialised, or that another client has made it wait for an
+/// old server. With few Sentinels, each failover causes such a wait, too, so it is no sign then.
 fn may_be_new_deployment(marked: &Marked, way: &WayToServer) -> bool {
     let is_failover = way.fence == Fence::FewSentinels && marked.run.promotion.is_some();
     way.has_named_fence

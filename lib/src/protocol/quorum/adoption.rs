@@ -20,7 +20,7 @@ pub(crate) enum Adoption {
     /// In the next round of the attempt.
     #[default]
     IfNeeded,
-    /// Never, since it needs other locks, too. It only tells its caller that it could.
+    /// Never, because the request needs other locks, too. It only tells its caller that it could adopt the values.
     Deferred,
     /// From its first round on.
     AtOnce,
@@ -79,7 +79,8 @@ impl<'a> Support<'a> {
     }
 }
 
-/// Whether a round needs its owner's values for a quorum, and has found enough. `None` if that depends on missing replies.
+/// Whether a round needs its owner's earlier values for a quorum, and has found enough of them. `None` if that depends
+/// on missing replies.
 pub(crate) fn is_needed(replies: &Replies) -> Option<bool> {
     let Some(Support { earlier, taken, willing, .. }) = Support::of(replies) else {
         return Some(false);
@@ -102,13 +103,13 @@ pub(crate) enum Wanted {
     Any,
     /// Those of such an entry.
     Own(Vec<u16>),
-    /// Any again. That entry is left over on a minority, and others have its permits.
+    /// Any again, because the owner's entry is only left over on a minority, and other owners have its permits.
     Others,
 }
 
 impl Wanted {
-    /// Follows the replies to a round, which others may have `refused`. Returns whether the next round asks in a new
-    /// way, which happens twice at most.
+    /// Chooses the permits for the next round from the replies to this one. `refused` says whether other owners have
+    /// refused it. Returns whether the choice has changed, which happens twice at most.
     pub(crate) fn follow(&mut self, replies: &Replies, refused: bool) -> bool {
         let before = discriminant(self);
         if !refused && *self != Self::Others {

@@ -155,7 +155,8 @@ impl Replies {
         self.numbers.iter().find(|(of, _)| *of == node).map(|(_, number)| *number)
     }
 
-    /// The note that more refusals show than any other. A single node may have the value of an owner that is gone.
+    /// The holder's note: the one that more refusals show than any other. One node alone is not trusted, because it may
+    /// have the value of an owner that is gone.
     pub(crate) fn holder(&self) -> Option<Arc<str>> {
         let note = |node| self.notes.iter().find(|(of, _)| *of == node).map(|(_, note)| note);
         let refusals = self.votes().enumerate();

@@ -96,7 +96,7 @@ impl VoteCount {
         self.result(now)
     }
 
-    /// The replies, to add one. Call [`VoteCount::result`] after each.
+    /// The replies, so that the caller can add one. It must call [`VoteCount::result`] after each.
     pub(crate) const fn replies_mut(&mut self) -> &mut Replies {
         &mut self.replies
     }
@@ -264,7 +264,7 @@ impl VoteCount {
         self.contention()
     }
 
-    /// The failure of a round that others have kept from its quorum, by the replies so far.
+    /// The failure of a round to which other owners have denied a quorum, as far as the replies show it.
     ///
     /// Only answers show a holder. Suppose that N3 is dead, and the rounds of A and B take N1 and N2. If each counted N3 for
     /// the other, both would undo their rounds, and then wait for a release that never comes.

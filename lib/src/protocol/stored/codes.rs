@@ -1,5 +1,6 @@
-//! The long owners, which stand for something else than a client's lock. [`Blocker`](crate::protocol::vote::blocker::Blocker) has the small `acquired_at` numbers
-//! that do so.
+//! The special owners in a lock's value, which stand for something other than a client's lock.
+//! [`Blocker`](crate::protocol::vote::blocker::Blocker) has the small `acquired_at` numbers that serve the same
+//! purpose.
 //!
 //! Nodes store and return these bytes, so they can't change. Only this file knows them. The scripts get them from
 //! here, through `node/redis/scripts.rs`.
@@ -10,7 +11,7 @@ use crate::names::OwnerId;
 
 const SHARES: &str = "everlock shared: readers or permits hold this lock, and this key lasts \
     as long as any of them does; the keys beside it have their entries";
-/// It has no `#`, so the note stays that of the job.
+/// The prefix has no `#`, so the note in the owner id is still that of the job.
 const FINISHED: &str = "everlock finished job: its owner has released this lock, which stays until its \
     minimum hold is over; no client can extend it; the owner was ";
 const PLACEHOLDER: &str = "everlock placeholder: other nodes had different owners of this lock while \
@@ -32,7 +33,7 @@ pub(crate) enum StoredOwner<'a> {
     /// A placeholder. The text names its [heir](super::heir), or is empty.
     #[display("{PLACEHOLDER}{_0}")]
     Placeholder(&'a str),
-    /// It is never stored, so its release deletes nothing.
+    /// An owner that is never stored. A release in its name records a sequence number, and deletes nothing.
     #[display("{NOBODY}")]
     Nobody,
 }

@@ -21,7 +21,7 @@ pub(crate) const COPY: u64 = 0xc0_91ed;
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
-/// A number with 16 digits of this base, or the highest such sequence number.
+/// Writes a number with 16 digits of this base. A number that is too large becomes the highest one that fits.
 pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
     let mut rest = BASE.checked_pow(16).map_or(number, |limit| number.min(limit - 1));
     let (mut digits, pairs) = ([0; 16], &const { pairs::<BASE>() });
@@ -61,7 +61,8 @@ impl Call {
     /// The highest sequence number: 16 digits.
     pub(crate) const MAX_NUMBER: u64 = 9_999_999_999_999_999;
 
-    /// A round of a client's request with this random `id`, whose token is not above its sequence number.
+    /// The id of a round of a client's request, which has this random `id`. The round's token must not be above its
+    /// sequence number.
     pub(crate) const fn of_client(number: u64, id: u64) -> Self {
         Self::new(number, id).tagged(OWN)
     }
@@ -70,7 +71,8 @@ impl Call {
         Self { request: tag << ID_BITS | self.request & ((1 << ID_BITS) - 1), ..self }
     }
 
-    /// The round id as a rebuild stores it. The undo that follows a success does not delete that.
+    /// The round id as a rebuild stores it. It has another tag, so that the undo on a late node, which follows a round
+    /// that has won, does not delete the copy.
     pub(crate) const fn copied(self) -> Self {
         self.tagged(COPY)
     }
@@ -79,7 +81,8 @@ impl Call {
         self.request >> ID_BITS == COPY
     }
 
-    /// Whether its client undoes its copies. Those of earlier releases don't, and their tokens may be higher.
+    /// Whether the client that sent this round also undoes its copies. Clients of earlier releases don't, and their
+    /// tokens may be higher.
     const fn may_be_copied(self) -> bool {
         matches!(self.request >> ID_BITS, OWN | COPY)
     }
@@ -138,7 +141,8 @@ impl Entry {
             || own.number < round_id.number && own.request == round_id.copied().request)
     }
 
-    /// Whether this round takes its place. An earlier round of the same request is being undone.
+    /// Whether this round may replace the entry. It may if the entry is from an earlier round of the same request,
+    /// which is being undone.
     pub(crate) fn is_replaced_by(self, round_id: Call) -> bool {
         self.is_of(round_id) && self.number() <= round_id.number
     }

@@ -1,7 +1,8 @@
-//! The *heir* of a placeholder: the owner with the longest lease, who has the lock when the other leases have ended.
+//! The *next owner* of a placeholder is the candidate with the longest lease. It gets the lock when the leases of the
+//! other candidates have ended.
 //!
-//! Otherwise a stale key on one peer would block the rebuilt node for as long as the holder's own lease, and each
-//! further rebuild would spread that. `entry.lua` reads the same text.
+//! Without this rule, a stale key on one peer would block the rebuilt node for as long as the holder's own lease, and
+//! each further rebuild would spread that. `entry.lua` reads the same text.
 //!
 //! Invariant: an heir has the lock only after the leases of all other candidates.
 
@@ -36,14 +37,14 @@ impl<'a> Heir<'a> {
         Some(Self { entry, owner, time: Duration::from_millis(time.parse().ok()?) })
     }
 
-    /// The owner of its placeholder.
+    /// The text that is stored as the owner of its placeholder.
     pub(crate) fn placeholder(&self) -> String {
         let (time, head) = (self.time.as_millis(), self.entry.head());
         let heir = format!("{BEFORE_TIME}{time}{BEFORE_OWNER}{head}{}", self.owner);
         StoredOwner::Placeholder(&heir).to_string()
     }
 
-    /// The rest of the other leases, if the placeholder has this rest of its own.
+    /// How long it must still wait for the other leases to end, if this much is left of the placeholder's `lease`.
     pub(crate) fn waits(&self, lease: Duration) -> Duration {
         lease.saturating_sub(self.time)
     }

@@ -31,7 +31,7 @@ pub(crate) fn key(lock: &Resource, owner: &str) -> Resource {
         .expect("its length is fixed")
 }
 
-/// The end of that key. Each renewal needs it, so this allocates nothing.
+/// The hash at the end of that key. Each renewal needs it, so this allocates nothing.
 pub(crate) fn hash(lock: &Resource, owner: &str) -> [u8; 40] {
     let (lock, mut sha1) = (lock.as_str(), Sha1::new());
     let length = digits::<10>(lock.len() as u64);

@@ -21,11 +21,13 @@ use crate::time::{WallTime, micros};
 
 /// Nodes take no cutoff that is further ahead of their clocks. So a client with a wrong clock can't stop later rounds.
 pub(crate) const MOST_AHEAD: Duration = Duration::from_millis(500);
-/// An older cutoff may soon be deleted with the old tokens.
+/// Nodes take no cutoff that is older than this, because it might soon be deleted with the old tokens.
 pub(crate) const GREATEST_AGE: Duration = Duration::from_secs(KEEP_TOKENS.as_secs() / 2);
-/// Later votes don't count. The round may have begun before its key was deleted by a cutoff that is gone by now.
+/// A vote that arrives later than this does not count. The key of its round may have been deleted under a cutoff that
+/// the nodes have forgotten by now.
 pub(crate) const LONGEST_ROUND: Duration = Duration::from_secs(GREATEST_AGE.as_secs() / 2);
-/// The age of the cutoffs of readers and permits. They would otherwise stop the rounds of other holders.
+/// Readers and permits set their cutoffs this far in the past, so that these don't stop the present rounds of other
+/// holders.
 const AGE_IF_SHARED: Duration = Duration::from_millis(25);
 
 /// The cutoff that a holder proposes at this time of the nodes.
@@ -39,10 +41,12 @@ pub(crate) fn is_timely(cutoff: u64, now: WallTime) -> bool {
     cutoff <= now.plus(MOST_AHEAD) && now <= cutoff.plus(GREATEST_AGE)
 }
 
-/// The highest cutoff that a node may have lost. It votes from this time of the median clock.
+/// The highest cutoff that a node may have lost with its data. `votes_from` is the time, by the median clock, from
+/// which the node votes again.
 ///
-/// A cutoff also raises the highest token, so the floor base covers it. But that may be far ahead, because of a token
-/// from a wrong clock. The limit by the time allows as much again for the errors of the clocks.
+/// A cutoff also raises the highest token, so the floor base covers it. But the floor base may be far ahead, because of
+/// a token from a wrong clock. So the result is also limited by the time, with twice [`MOST_AHEAD`] to allow for the
+/// errors of the clocks.
 pub(crate) fn lost_up_to(floor_base: FencingToken, votes_from: WallTime) -> u64 {
     floor_base.as_u64().min(votes_from.plus(2 * MOST_AHEAD).as_micros())
 }

@@ -1,4 +1,5 @@
-//! Notices that a client's own tasks wait for their turn, so that a timeout says nothing about the nodes.
+//! Notices when a client's own tasks are delayed because their thread is busy. A timeout then says nothing about the
+//! nodes.
 //!
 //! All clients of a process share one thread. If 200 of them begin to wait for a lock at once, that thread has thousands of
 //! commands to send and to read. A release that is among them may use up its timeout before its replies are read.
@@ -7,7 +8,8 @@ use std::time::Duration;
 
 use crate::time::Moment;
 
-/// A command and its reply wait for about five turns. If each takes this long, the default node timeout is almost over.
+/// A timer counts as late after this time. A command and its reply wait for the thread about five times, so with such
+/// delays the default node timeout is almost used up.
 const LATE: Duration = Duration::from_millis(50);
 
 /// How punctual the regular timers of a client's connections are.
@@ -20,7 +22,7 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Notes that a task runs whose timer was `due` then, and has this `interval`.
+    /// Records that a task runs `now`, whose timer was `due` at that time and repeats after this `interval`.
     pub(crate) fn note_tick(&mut self, due: Moment, interval: Duration, now: Moment) {
         if due + LATE <= now {
             self.late_at = Some(now);
@@ -28,7 +30,7 @@ impl Backlog {
         self.next_due = Some(now + interval);
     }
 
-    /// Whether a timer has been late `since` then, or is overdue now.
+    /// Whether a timer has been late at any time after `since`, or is overdue now.
     pub(crate) fn has_delayed_tasks(&self, since: Moment, now: Moment) -> bool {
         self.late_at >= Some(since) || self.next_due.is_some_and(|due| due + LATE <= now)
     }

@@ -19,11 +19,11 @@ use crate::time::Moment;
 /// A period has at least this many holders, and lasts at least this long. But it lasts no longer than a [`TURN`].
 const HOLDERS: u32 = 8;
 const PERIOD: Duration = Duration::from_millis(20);
-/// A period is at least this many times as long as the back-off, since the back-off is lost if no other process acquires
-/// the lock.
+/// A period is at least this many times as long as the back-off, because the lock stays unused during a back-off if no
+/// other process acquires it.
 const BACK_OFFS: u32 = 2;
-/// The minimum time does not apply after this many releases on the nodes. With a longer round trip, it takes
-/// longer to reach them.
+/// After this many releases on the nodes, a period may end before its minimum time. The longer the round trip, the
+/// longer it takes to reach that number.
 const MAX_RELEASES: u32 = 16;
 const SHORTEST_BACK_OFF: Duration = Duration::from_millis(2);
 const LONGEST_BACK_OFF: Duration = Duration::from_millis(50);

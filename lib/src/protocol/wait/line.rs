@@ -1,7 +1,7 @@
 //! The order in which waiting requests get their turns on the nodes: urgent ones first, and then the oldest.
 //!
-//! But if callers cancel after a fixed time, the oldest request is always about to be cancelled, and no turn is of use.
-//! So after each turn that the oldest has wasted, some go to the newest.
+//! But if callers cancel after a fixed time, the oldest request is always about to be cancelled, and every turn would
+//! be wasted. So after each turn that the oldest request has wasted, some turns go to the newest requests.
 //!
 //! Invariants:
 //! - Requests that name the same lock keep their order within their rank.
@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::Resource;
 
-/// A wasted turn costs the nodes as much as two others. With this many in between, that is about 6 % of their time.
+/// How many of the newest requests go first after a wasted turn. That turn costs the nodes as much as two others, so
+/// with this many in between, the waste is about 6 % of their time.
 const OVERTAKERS: u32 = 32;
 
 /// The part of the line that a request joins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
-    /// It has something on the nodes that expires meanwhile.
+    /// The request has something on the nodes that would expire while it waits.
     Urgent,
     Ordinary,
 }
@@ -68,7 +69,7 @@ impl<T> Line<T> {
         self.remove(position)
     }
 
-    /// Removes the request whose turn it is, and tells whether it got that for being the oldest ordinary one.
+    /// Removes the request whose turn it is. The flag says whether it has got the turn as the oldest ordinary request.
     pub(crate) fn take_next(&mut self) -> Option<(T, bool)> {
         let (&first, _) = self.requests.first_key_value()?;
         let is_ordinary = first.0 == Rank::Ordinary;

@@ -1,13 +1,14 @@
 //! The *waiting list* of a lock: each Redis node keeps the waiting processes in order, in `waiting_list.lua`.
 //!
-//! A process has one *place*, whose *rank* is the number of places ahead of it. Nodes tell it that rank in a *call*, which
-//! they publish to a channel of its own. They call it when it takes or renews its place, and when it moves up at the
-//! [`FRONT`]. `standing.rs` decides what the process then does.
+//! A process has one *place*, whose *rank* is the number of places ahead of it. A node tells the process its rank in a
+//! *call*, which it publishes to that process's own channel. It does so when the process takes or renews its place, and
+//! when the place moves up within the [`FRONT`]. [`Standing`](super::standing::Standing) decides what the process then
+//! does.
 //!
-//! The list is not the queue of `fifo`: its places would count in the queue's length, fill it, and
-//! block tickets. A late process gets a roll call and is not simply overtaken, since a timeout that
-//! is short enough for frozen waiters would starve distant ones. Releases don't read the list, so a
-//! lock without waiters costs nothing more.
+//! The list is separate from the queue of `fifo`, because its places would count in that queue's length, fill it, and
+//! block tickets. A process that does not take its turn is not simply overtaken, because a timeout that is short enough
+//! for frozen waiters would starve distant ones. Instead, a *roll call* asks it whether it still runs. Releases don't
+//! read the list, so a lock without waiters costs nothing more.
 //!
 //! Invariant: no node refuses a lock because of the list. So a list that is lost, stale or different on each node can
 //! only change who tries first.
@@ -21,7 +22,7 @@ pub(crate) const FRONT: u32 = 3;
 pub(crate) const MOST_ROOM: u32 = 32;
 /// A roll call asks this many processes at the front whether they still run.
 pub(crate) const ROLL_CALL: u32 = 8;
-/// Higher scores of the list's sorted set are expiries.
+/// The highest score that is the order of a place. Higher scores in the list's sorted set are times of expiry.
 pub(crate) const HIGHEST_ORDER: u64 = 8_000_000_000_000_000 - 1;
 /// Serial numbers have four digits.
 pub(crate) const SERIALS: u32 = 10_000;
@@ -36,7 +37,7 @@ const LONGEST_HEAD_START: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     process: u64,
-    /// Tells the calls for this place from late ones for the process's last place.
+    /// Distinguishes the calls for this place from late calls for the process's previous place.
     serial: u32,
     /// After a roll call, the place expires unless it is renewed within this time.
     answers_within: Duration,
@@ -103,7 +104,7 @@ impl ListCall {
         Self { serial, rank, room, has_rivals, must_answer }
     }
 
-    /// Whether the lock has room for this process and for all ahead of it.
+    /// Whether the lock has room for this process and for all processes ahead of it.
     pub(crate) const fn admits(self) -> bool {
         self.rank < self.room
     }

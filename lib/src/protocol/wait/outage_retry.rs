@@ -16,10 +16,11 @@ const RECONNECT_WITHIN: Duration = Duration::from_secs(1);
 /// Nodes vote within this time after their pause.
 const AFTER_PAUSE: Duration = Duration::from_secs(2);
 
-/// A client without a request for this long may have been frozen, so that servers have closed its connections unseen.
+/// A client that has had no request for this long has *rested*. It may have been frozen, and so may not have noticed
+/// that servers have closed its connections.
 const REST: Duration = Duration::from_secs(2);
 
-/// When a client has made its last request, and its last one after a rest.
+/// The time of a client's last request, and that of the last request which ended a rest.
 #[derive(Debug)]
 pub(crate) struct Rests {
     last_request: Moment,
@@ -43,7 +44,8 @@ impl Rests {
     }
 }
 
-/// A task with a shorter timer that has not run for this long was frozen. No connection times out sooner.
+/// If a task's timer is shorter than this and the task has not run for this long, the process was frozen. No connection
+/// times out after a shorter freeze.
 const FREEZE: Duration = Duration::from_secs(1);
 
 /// When the client's tasks have last continued after a freeze, such as that of a serverless function.
@@ -63,7 +65,8 @@ impl Freezes {
         }
     }
 
-    /// Right after a freeze, only a new connection shows whether there is an outage.
+    /// Treats an outage as a broken connection right after a freeze, because only a new connection shows whether the
+    /// outage is real.
     pub(crate) fn correct(&self, obstacle: Obstacle, now: Moment) -> Obstacle {
         let is_recent = self.ended_at.is_some_and(|at| now < at + RECONNECT_WITHIN);
         if is_recent && obstacle == Obstacle::Outage { Obstacle::Disconnected } else { obstacle }
@@ -73,10 +76,10 @@ impl Freezes {
 /// What a request waits for besides a busy lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outlasts {
-    /// Its caller repeats it.
+    /// The request waits for nothing else, because its caller repeats it.
     Nothing,
     Outages,
-    /// Also a full queue, and a connection that breaks while it is in use.
+    /// The request outlasts outages, a full queue, and a connection that breaks while it is in use.
     Everything,
 }
 
@@ -111,7 +114,7 @@ impl Obstacle {
     }
 }
 
-/// The state of one request.
+/// Whether and how long one request goes on without a decision.
 #[derive(Debug)]
 pub(crate) enum OutageRetry {
     SingleTry {
@@ -120,7 +123,7 @@ pub(crate) enum OutageRetry {
         reconnects_until: Moment,
     },
     Wait {
-        /// False if the patience decides about a pause, too.
+        /// `false` if the user has set a patience, which then also limits the wait for a pause.
         outlasts_pause: bool,
         outlasts_full_queue: bool,
         /// The end of the first pause of the latest outage. For a request that outlasts any outage, it is the end of the wait.

@@ -34,7 +34,7 @@ pub(crate) struct FailedAttempt {
     pub(crate) at: Moment,
     /// The end of the first attempt that found no quorum of nodes, if this one found none either.
     pub(crate) since: Moment,
-    /// When it was proposed, as an event index. Zero if no attempt was made yet.
+    /// When the attempt was proposed, as an event index. Zero if no attempt was made yet.
     pub(crate) proposed: u64,
     /// A random number in `0.0..1.0`, which spreads the next attempts of several clients.
     pub(crate) roll: f64,
@@ -60,8 +60,8 @@ impl FailedAttempt {
         }
     }
 
-    /// Whether it says nothing about other requests: the lease was too short, or a conversion has found no lock of its
-    /// owner.
+    /// Whether the failure concerns only this request, and says nothing about others: its lease was too short, or it is
+    /// a conversion that has found no lock of its owner.
     fn is_individual(&self) -> bool {
         let votes = self.votes.iter().flat_map(|votes| votes.replies().votes());
         self.reason == Failure::Late
@@ -100,13 +100,14 @@ impl Progress {
         }
     }
 
-    /// Learns of another request's failure, if that is later than its own and does not depend on the other request.
+    /// Takes over another request's failure as its own, if that is the later one and would have happened to any
+    /// request.
     pub(crate) fn learn(&mut self, other: Option<&FailedAttempt>, has_ticket: bool) {
         let own = &mut self.last_failure;
         let Some(other) = other.filter(|it| it.at > own.at && !it.is_individual()) else {
             return;
         };
-        // Its own votes have its position in the nodes' queues.
+        // A request with a ticket keeps its own votes, because they show its position in the nodes' queues.
         let has_position = has_ticket && own.is_contended() && other.is_contended();
         let votes = own.votes.take().filter(|_| has_position).or_else(|| other.votes.clone());
         *own = FailedAttempt {

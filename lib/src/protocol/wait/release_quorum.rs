@@ -16,7 +16,8 @@ const REMEMBERED: usize = 16;
 #[derive(Clone, Debug)]
 pub(crate) struct ReleaseQuorum {
     quorum: usize,
-    /// The latest releases, and the nodes that have published each. `None` if the client knows of the release.
+    /// The latest releases, each with the nodes that have published it. The nodes are `None` if the client already
+    /// knows of the release.
     releases: VecDeque<(u64, Option<BTreeSet<usize>>)>,
     /// Nodes whose releases may have been missed.
     missed: BTreeSet<usize>,

@@ -36,14 +36,15 @@ const EXPIRY_SPREAD: Duration = Duration::from_millis(10);
 const SPLIT_SPREAD: Duration = Duration::from_millis(10);
 /// A request without retries pauses at most this long after a collision.
 const LONGEST_COLLISION_SPREAD: Duration = Duration::from_millis(320);
-/// Split votes lengthen the pause up to this time. They go on while a dead node has a part of the holder's quorum. But
-/// keys of dead clients cause them, too, and expire without a release.
+/// Split votes lengthen the pause up to this time. They go on for as long as a dead node is a part of the holder's
+/// quorum. But the pause must stay limited, because the keys of dead clients cause split votes, too, and expire without
+/// a release.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(2);
 /// The time between attempts while a quorum is missing.
 const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
 
 /// The pause of a request without retries, whose attempt `took` this long and has collided with others for the nth
-/// time. It grows, so that they soon try one after the other.
+/// time. The pause grows with each collision, so that the requests soon try one after the other.
 pub(crate) fn collision_back_off(nth: u32, took: Duration, roll: f64) -> Duration {
     let longest = took.max(SHORTEST_DELAY).saturating_mul(2 << nth.min(4));
     longest.min(LONGEST_COLLISION_SPREAD).mul_f64(roll)
@@ -118,7 +119,8 @@ impl Schedule {
         self.sent
     }
 
-    /// Others have made the attempts until now, so none of this plan is late.
+    /// Records that other waiters have made the attempts until now, so that the next attempt of this plan does not
+    /// count as late.
     pub(crate) fn begin_turn(&mut self) {
         self.next = None;
     }
@@ -147,7 +149,8 @@ impl Schedule {
         // The delay is the time from the end of an attempt to the next one. The jitter does not use up the plan.
         self.end = self.end + at.saturating_since(due);
         self.splits = if is_split(reason) { self.splits.saturating_add(1) } else { 0 };
-        // One split is no sign of a crowd. From the second on, this is 2, 6, 14 and 30.
+        // A single split vote does not show that many clients compete, so it causes no back-off. From the second one
+        // on, this factor is 2, 6, 14 and 30.
         let attempts = (1 << self.splits.clamp(1, 5)) - 2;
         self.backoff =
             at.saturating_since(self.sent).saturating_mul(attempts).min(LONGEST_BACK_OFF);

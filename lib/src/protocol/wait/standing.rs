@@ -1,4 +1,4 @@
-//! Where this process stands on one lock's [waiting list](super::list), and what follows from that.
+//! What this process knows of its place on one lock's [waiting list](super::list), and when it may therefore try.
 //!
 //! Say that A holds the lock, and the list has B, C and D:
 //!
@@ -21,13 +21,15 @@ use crate::time::Moment;
 
 /// A turn ends with the first release after this time, unless its [period](super::fairness) ends sooner.
 pub(super) const TURN: Duration = Duration::from_millis(500);
-/// A place is renewed after one to two times this time. So some process soon notices if the whole front is frozen.
+/// A place is renewed after a random time between this and twice this. So if all processes at the front are frozen,
+/// some other process soon notices that.
 const RENEW_AFTER: Duration = TICKET_LIFE.checked_div(6).expect("6 is not zero");
 /// Without a call within this time of a request, the process ignores the list.
 const CALL_TIMEOUT: Duration = Duration::from_millis(600);
 /// Each process ahead has this long to take a free lock, before a roll call begins.
 const GRACE: Duration = Duration::from_millis(25);
-/// Those ahead may answer, and yet be unable to take the lock. After this time, the process tries out of turn.
+/// The processes ahead may answer roll calls, and yet be unable to take the lock. If it has been free for this time,
+/// the process tries out of turn.
 const STALL: Duration = Duration::from_secs(1);
 /// A process that has become the first one waits this long for a release. Then it tries, to learn when the lease ends.
 const SHORT_HOLD: Duration = Duration::from_millis(60);
@@ -60,7 +62,7 @@ pub(crate) struct Update {
 #[derive(Debug)]
 struct Listed {
     order: Order,
-    /// The last call of each node, with the releases since.
+    /// The last call of each node. Its room is updated by the releases since that call.
     calls: Vec<Option<ListCall>>,
     /// When the oldest request without an answer was made.
     unanswered_since: Option<Moment>,
@@ -114,7 +116,7 @@ pub(crate) struct Standing {
     is_deaf: bool,
     rivals: Rivals,
     turn_ends: Moment,
-    /// When the process has first lined up since it was served. That outlasts its place.
+    /// When the process has first lined up since it last had its chance. It is kept when the process leaves the list.
     unserved_since: Option<Moment>,
     /// Whether the last call has shown room for the process, and no attempt was refused since.
     is_offered: bool,
@@ -158,7 +160,7 @@ impl Standing {
         self.listed.as_ref()?.behind()
     }
 
-    /// Whether so many are ahead that releases don't concern the process.
+    /// Whether so many processes are ahead that this one need not listen to releases.
     pub(super) fn is_far_back(&self) -> bool {
         self.behind() >= Some(FRONT)
     }
@@ -196,8 +198,8 @@ impl Standing {
         }
     }
 
-    /// Leaves the list. A process that leaves a free lock behind has had its chance. If its waits are too short for an
-    /// attempt, it would otherwise stay at the front for ever.
+    /// Leaves the list. If the lock had room for the process, it counts as served. Otherwise a process whose waits are
+    /// too short for an attempt would stay at the front for ever.
     pub(super) fn leave(&mut self) {
         if self.listed.take().is_some() {
             self.has_news = true;
@@ -207,7 +209,7 @@ impl Standing {
         }
     }
 
-    /// Lets the order of the process begin anew with its next wait.
+    /// Records that the process has had its chance, so that its next wait lines up behind the others.
     pub(super) const fn served(&mut self) {
         (self.unserved_since, self.is_offered) = (None, false);
     }

@@ -12,7 +12,8 @@
 //! - Attempts are under way at the same time only for waiters that can hold the lock together.
 //! - Each lock that was won is taken by its waiter or undone, within [`CLAIM_TIMEOUT`]. So a future that is not polled
 //!   does not block others.
-//! - After such an undo, no lock is won for a waiter until its future was polled again. The whole process may be blocked.
+//! - After such an undo, no lock is won for a waiter until its future was polled again, because the whole process may
+//!   be blocked.
 
 mod attempts;
 mod events;
@@ -49,7 +50,7 @@ pub(crate) struct WaitQueue<W, L> {
     waiters: WaiterTable<W, L>,
     /// The attempts that are under way, also for waiters that have left.
     attempts: BTreeMap<Position, Want>,
-    /// The earliest reason for an attempt since the last one, such as a release.
+    /// The earliest time for which a reason to try, such as a release, was recorded since the last attempt.
     prompted_at: Option<Moment>,
     /// Whether the first waiter has skipped an attempt for the sake of other processes.
     has_skipped: bool,
@@ -81,7 +82,8 @@ pub(crate) struct WaitQueue<W, L> {
     idle_since: Moment,
     /// See [`Self::allow_for_backlog`].
     served_until: Option<Moment>,
-    /// Whether a waiter has not taken its lock in time, and the others are not [asleep](WaiterPhase::Asleep) yet.
+    /// Whether a waiter has not taken its lock in time, so that the other waiters must still be put
+    /// [to sleep](WaiterPhase::Asleep).
     has_missed_claim: bool,
 }
 
@@ -133,7 +135,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Event::Abandoned { position, progress } => self.abandon(position, progress, now, out),
             Event::TriedAlone { want, acquired } => {
                 self.fairness.tried(acquired);
-                // A plain reader has passed the waiters of its process, so it must not use up their place.
+                // A plain reader has overtaken the waiters of its process, so it must not use up their place on the
+                // waiting list.
                 if acquired && !want.is_plain_reader() {
                     self.begin_turn(now);
                 }
@@ -339,7 +342,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         out.extend(self.waiters.get(position).map(|waiter| Action::Wake(waiter.handle.clone())));
     }
 
-    /// Up to five requests that are ahead double the interval, so that distant waiters rarely try.
+    /// The interval doubles with each request that is ahead, up to five times. So waiters that are far back rarely try.
     fn interval_after_release(&self) -> Duration {
         SHORTEST_INTERVAL * (1 << self.ahead.min(5))
     }

@@ -9,9 +9,11 @@
 
 use std::time::Duration;
 
-/// So few requests cause no long queue, and are enough to fill the writes to nodes that are near.
+/// The usual lower limit. So few requests cause no long queue, and are still enough to fill the writes to nodes that
+/// are near.
 const SMALLEST: u32 = 64;
-/// A cancelled request costs the nodes several commands. So these can shrink the window further.
+/// The lower limit if callers cancel. A cancelled request costs the nodes several commands, so the window may then
+/// shrink further.
 const SMALLEST_IF_CANCELLED: u32 = 16;
 /// A busy window below [`SMALLEST`] grows by one after this many requests, since callers may cancel again.
 const REQUESTS_TO_GROW: u32 = 8;
@@ -77,8 +79,8 @@ impl Window {
         }
     }
 
-    /// Records that one of `active` requests was given up, after it had `waited` for the nodes. If a queue was
-    /// the reason, that must not grow until replies show it.
+    /// Records that one of `active` requests was given up after it had `waited` for the nodes. If it has waited in a
+    /// queue, the window shrinks at once, so that the queue does not grow further before replies show it.
     pub(crate) fn record_cancelled(&mut self, active: u32, waited: Duration) {
         let used = active.min(self.size);
         if used > SMALLEST && waited > self.distance + QUEUE_TIME.max(self.distance / 4) {

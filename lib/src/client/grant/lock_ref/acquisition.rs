@@ -26,10 +26,11 @@ impl LockRef {
         })
     }
 
-    /// The token and the permits, by the grant or by the caller.
+    /// The token and the permits of the acquisition. They come from the grant, or else from the caller's receipt.
     pub(crate) fn acquisition(&self) -> Option<Arc<ReceiptPart>> {
         if self.validity().is_none() {
-            // The writer of an upgrade is named like that of a whole lock.
+            // A receipt counts only for its own form of the lock. A caller names the writer of an upgrade like a whole
+            // lock, so an exclusive receipt is not that of an entry.
             let is_shared =
                 |it: &ReceiptPart| it.permits.as_ref().is_some_and(|it| !it.is_exclusive());
             return self.stated.receipt.clone().filter(|it| is_shared(it) == self.share.is_some());
@@ -74,8 +75,8 @@ impl LockRef {
         self.is_named() && self.token.is_some() && self.is_one()
     }
 
-    /// Like the release of an expired grant, this leaves a lock that is acquired after this sequence number. The name
-    /// must have been resolved.
+    /// Limits a release to this sequence number, so that it leaves a later acquisition alone, as the release of an
+    /// expired grant does. The name must have been resolved.
     pub(crate) fn up_to(self, number: u64) -> Self {
         let source = Source::Grant(Validity::new(Moment::default(), number));
         Self { source, ..self }.map_parts(|part| part.up_to(number))

@@ -1,7 +1,7 @@
-//! What the work does with its acquisition through a `Held`: it moves the time limit, extends the lease, or asks for a loss.
+//! Lets a `Held` act on its acquisition: it can move the time limit, extend the lease, or give the lock up as lost.
 //!
-//! Invariant: this changes no alarm. A guard takes a turn after each third of its validity, and each turn reads the limit.
-//! So the renewals go on towards a new limit also if the caller's future is dropped.
+//! Invariant: these methods change no alarm. A guard's alarm rings after each third of its validity, and the renewal
+//! then reads the limit. So the renewals go on towards a new limit even if the caller's future is dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,8 @@ impl Control for Holding {
         }
         let ended = term.renewals.end(&term.grant, self.renewer.group.now());
         let loss = ended.err().map_or(Loss::EXPIRED, |reason| Loss { reason, is_revoked: false });
-        // A release and a conversion end the validity, too, but only after the term.
+        // A release or a conversion also ends the validity, but ends the term first. So this is an expiry only if the
+        // term is still the present one.
         let is_present = self.state.lock().holds(&term);
         if is_present { Some(self.explain(&term, loss)) } else { self.signal.loss() }
     }
@@ -84,7 +85,8 @@ impl Holding {
                         self.lose(&term, loss);
                         Err(Error::Lost)
                     }
-                    // The nodes have confirmed a lease that was shorter than their reply took. The earlier one lasts.
+                    // The reply took longer than the short lease that the nodes have confirmed. The earlier validity
+                    // still holds.
                     None if matches!(error, Error::Lost) && term.grant.is_valid() => Ok(()),
                     None => Err(error),
                 },

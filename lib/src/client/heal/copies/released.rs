@@ -8,13 +8,14 @@ use crate::protocol::hold::release::wait_for_release;
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
 use crate::protocol::stored::entry::Entry;
 
-/// The release itself should come first, or it would answer that the lock was not held. Its tombstone keeps rebuilds from
-/// copying the lock meanwhile.
+/// How long the healer waits before it forwards the release. The other process's own release should arrive first, or
+/// that process would be told that the lock was not held. Meanwhile, the tombstone keeps rebuilds from copying the
+/// lock.
 const FORWARD_AFTER: Duration = Duration::from_secs(2);
 
 impl Copies {
-    /// Looks for the lock's tombstone on a node that has refused a copy. If it is there, all nodes get the release
-    /// later. Returns whether it is.
+    /// Looks for the lock's tombstone on a node that has refused a copy, and returns whether it is there. If so, the
+    /// copying stops, and the healer later sends the release to all nodes.
     pub(super) async fn end_if_released(&self, lock: &HeldLock, node: usize) -> bool {
         if !self.takes_copies(node) {
             return false;

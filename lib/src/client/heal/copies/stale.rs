@@ -1,4 +1,4 @@
-//! Deletes the stale values that keep a holder's copies from nodes (`protocol/stored/stale.rs`).
+//! Deletes the stale values that prevent a holder from storing its copies (`protocol/stored/stale.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,16 @@ use crate::protocol::op::Op;
 use crate::protocol::stored::stale::cutoff_at;
 use crate::protocol::vote::Vote;
 
-/// A new holder waits at most this long for the last release, since another fault could cost its lock meanwhile.
+/// A new holder waits at most this long for the previous holder's release to arrive. The wait is short, because one
+/// more failed node could cost the new holder its lock.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
 impl Copies {
     /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
         if !blocked.is_empty() {
-            // A release that is under way would be denied if it found its values gone before it counts as slow.
+            // The previous holder's release may be under way. If it found its values gone before it counts as slow, it
+            // would report that the lock was not held.
             let slow = slow_after(self.group.env.settings.node_timeout).min(LONGEST_WAIT);
             let rest = if slow > FIRST_BACK_OFF {
                 slow.saturating_sub(self.group.age(lock.acquired_at).max(FIRST_BACK_OFF))
@@ -60,7 +62,7 @@ impl Copies {
             .as_ref()
             .is_some_and(|permits| permits.numbers.is_empty() && !permits.is_exclusive())
         {
-            // Without its permits, the nodes can't show that nothing conflicts with an entry.
+            // If the holder does not know its permits, the nodes can't confirm that no other entry conflicts with them.
             return;
         }
         let (key, owner) = (lock.key.clone(), lock.owner.clone());
@@ -112,7 +114,7 @@ impl Copies {
         }
     }
 
-    /// Ends the writers that keep a reader or a permit from a node, and copies the lock to it.
+    /// Ends the writers' values that block the copy of a reader or a permit on this node, and then sends the copy.
     async fn replace_writers(self: &Arc<Self>, lock: &HeldLock, node: usize, cutoff: u64) {
         let (names, timeout) =
             (&Arc::from([lock.key.clone()]), self.group.env.settings.node_timeout);
@@ -123,7 +125,7 @@ impl Copies {
         let mut reads: FuturesUnordered<_> = (0..self.group.nodes.len()).map(read).collect();
         let mut values = vec![None; self.group.nodes.len()];
         let blocked = Blocked { lock: &lock.key, holder: &lock.owner, cutoff };
-        // A node that hangs must not delay this.
+        // Decide after each reply, so that a node that hangs does not delay the copy.
         while let Some((index, value)) = reads.next().await {
             values[index] = value;
             let Some(ends) = blocked.end_writers(node, &values) else { continue };

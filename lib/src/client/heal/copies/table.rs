@@ -13,7 +13,7 @@ use crate::protocol::op::Hold;
 use crate::protocol::rebuild::SETTLE_TIME;
 use crate::protocol::vote::Vote;
 
-/// The most locks that wait for nodes that are down. Others get their copies with their next extension.
+/// The most locks that wait for nodes that are down. Further locks get their copies with their next extension.
 const MAX_LOCKS: usize = 65_536;
 /// `drained` waits for the tries before the back-off is this long.
 const LONG_BACK_OFF: Duration = Duration::from_millis(30);
@@ -33,7 +33,7 @@ struct LackedLock {
     lock: HeldLock,
     /// The nodes that lack the lock.
     lacking: BTreeSet<usize>,
-    /// Those of them that had another value at their last answer.
+    /// Those of the lacking nodes that had another owner's value at their last answer.
     blocked: BTreeSet<usize>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
@@ -169,7 +169,8 @@ impl CopyTable {
         }
     }
 
-    /// Plans the copies again that were not checked yet, since they may have gone to a former server.
+    /// Marks the nodes as lacking the lock again if their copies were not checked yet, because those may have gone to a
+    /// server that has been replaced since.
     pub(super) fn doubt_copies(&mut self) {
         for entry in self.locks.values_mut() {
             entry.lacking.extend(entry.sent.iter().flat_map(|sent| &sent.stored));
@@ -184,7 +185,7 @@ impl CopyTable {
         self.due = self.locks.keys().map(|key| (at, key.clone())).collect();
     }
 
-    /// Removes the locks that wait for nothing but nodes that are down, and whose validity has ended.
+    /// Removes the parked locks whose validity has ended.
     pub(super) fn sweep(&mut self, now: Moment) {
         self.locks
             .retain(|_, it| it.phase != CopyPhase::Parked || !it.lock.remaining(now).is_zero());
@@ -246,7 +247,8 @@ impl CopyTable {
             entry.lacking.clear();
         }
         let lacking = entry.lacking.iter().copied().filter(|_| is_held == Some(true)).collect();
-        // The key in the way may expire shortly before the validity ends, when a copy can still save the lock.
+        // The value that blocks the copy may expire shortly before the validity ends, when a copy can still save the
+        // lock. So the tries become more frequent towards that end.
         let longest = LONG_BACK_OFF.max(lock.remaining(now) / 4);
         // The replies to the copies take as long as those to the inspection.
         let next = now + entry.back_off.min(longest).max(took);
@@ -291,7 +293,8 @@ impl CopyTable {
         }
     }
 
-    /// Whether this client has had the lock as another owner since. Replies may arrive that late.
+    /// Whether the table has this lock for a later owner of this client. A late reply can report a gap of the earlier
+    /// owner.
     pub(super) fn is_outdated(&self, lock: &HeldLock) -> bool {
         self.locks.get(&id(lock.hold())).is_some_and(|LackedLock { lock: known, .. }| {
             known.owner != lock.owner
@@ -300,7 +303,8 @@ impl CopyTable {
         })
     }
 
-    /// Takes the copies of another owner that were not checked yet, before this lock replaces its entry.
+    /// Removes and returns the previous owner's copies that were not checked yet. Call it before `lock` replaces that
+    /// owner's entry.
     pub(super) fn displaced(&mut self, lock: &HeldLock) -> Option<(HeldLock, Sent)> {
         let entry =
             self.locks.get_mut(&id(lock.hold())).filter(|it| it.lock.owner != lock.owner)?;

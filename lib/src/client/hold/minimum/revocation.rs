@@ -1,8 +1,8 @@
 //! Ends the minimum hold of a holder that was revoked after its last renewal.
 //!
-//! Nodes refuse a revoked owner's extensions. So the holder asks them with one that adds no time.
+//! Nodes refuse the extensions of a revoked owner. So the holder finds out by sending an extension that adds no time.
 //!
-//! Invariant: the release that follows goes no further than one at the time of the question, so it can't end a later
+//! Invariant: the release that follows has a sequence number from the time of that extension, so it can't end a later
 //! acquisition of the owner.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::protocol::quorum::replies::Replies;
 use crate::protocol::vote::blocker::Blocker;
 use crate::protocol::vote::{Reply, Vote};
 
-/// The question to the nodes. If this is dropped, a revoked holder's locks are released in the background.
+/// A check whose extensions were sent. If it is dropped, a late refusal still releases the locks in the background.
 pub(crate) struct RevocationCheck<'a> {
     releaser: &'a Releaser,
     asked: Vec<(&'a Group, Broadcast)>,
@@ -31,12 +31,13 @@ pub(crate) struct RevocationCheck<'a> {
 }
 
 impl<'a> RevocationCheck<'a> {
-    /// Asks about a grant that gets no release, since only its lease covers its minimum.
+    /// Checks a grant that gets no release, because only its lease covers its minimum hold.
     pub(crate) fn of(releaser: &'a Releaser, grant: &Grant) -> Self {
         Self::before(releaser, &LockRef::from(grant).take_apart(), || ())
     }
 
-    /// Asks about these keys. Each node answers before it executes what `finish` sends.
+    /// Checks these locks, and then calls `finish`. So each node answers the check before it executes what `finish`
+    /// sends.
     pub(super) fn before(releaser: &'a Releaser, locks: &[LockRef], finish: impl FnOnce()) -> Self {
         let unreleased = Arc::new(Mutex::new(Vec::<LockRef>::new()));
         let ask = |held: &LockRef| {

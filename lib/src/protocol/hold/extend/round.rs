@@ -20,7 +20,7 @@ pub(super) fn verdict(replies: &Replies) -> Option<HoldOutcome> {
     let is_open = replies.pending() > 0
         && replies.has_other_permits()
         && !(outcome == HoldOutcome::Done && replies.rules_out_other_permits());
-    // They may also show that a lock is still held whose added time a node has refused.
+    // The missing replies may also show that the lock is still held, although a node has refused to add the time.
     let may_be_held =
         replies.pending() > 0 && too_long(replies).is_some() && !is_held_by_quorum(replies);
     unless_not_a_lock(outcome, replies).filter(|_| !is_open && !may_be_held)
@@ -49,7 +49,8 @@ pub(super) struct EndedRound {
 }
 
 impl EndedRound {
-    /// The remaining lease and the `acquired_at` of the extensions that count. If none does, those with other permits.
+    /// The remaining lease and the `acquired_at` of each extension that counts. If none counts, it returns those of the
+    /// nodes that have extended an entry with other permits.
     pub(super) fn extensions(&self) -> impl Iterator<Item = (Duration, Option<u64>)> {
         let has_none = Counts::of(self.replies.counted()).done == 0;
         let votes = self.replies.votes().zip(self.replies.counted());
@@ -86,10 +87,10 @@ impl EndedRound {
         extended.filter_map(|(node, _)| self.replies.number_of(node)).fold(self.number, u64::max)
     }
 
-    /// The lease for another round, if this one has succeeded with a lower sequence number than the lock has. It may
-    /// have counted a value of an earlier acquisition, whose release is still under way.
+    /// Returns the lease for another round, if this one has succeeded with a lower sequence number than the lock has.
+    /// Such a round may have counted a value of an earlier acquisition, whose release is still under way.
     ///
-    /// It is also behind if its quorum has a node that has added the time to a shorter lease than the lock had.
+    /// Another round is also needed if a node of the quorum has added the time to a shorter lease than the lock had.
     pub(super) fn if_behind(&self, asked: NewLease, drift: Drift) -> Option<NewLease> {
         let is_cut = || matches!(asked, NewLease::LongerBy(_)) && self.has_lagging_node(drift);
         let is_behind =
@@ -112,12 +113,13 @@ impl EndedRound {
         }
     }
 
-    /// On how many nodes it has extended an acquisition after this step.
+    /// The number of nodes on which the round has extended an acquisition that began after this step.
     pub(super) fn began_after(&self, step: u64) -> usize {
         self.extensions().filter(|(_, acquired_at)| began_after(*acquired_at, step)).count()
     }
 
-    /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.
+    /// Describes the lock, so that it can be copied. `None` if no node has it, or if another Redlock library wrote its
+    /// key.
     pub(super) fn lock(
         &self,
         hold: Hold<'_>,

@@ -1,7 +1,7 @@
 //! Decides up to which sequence number a release deletes its owner's values.
 //!
-//! Invariant: a release never goes beyond the step or the grant that it names. One by the owner id alone goes only as
-//! far as its own clock and the sequence numbers that nodes have shown it.
+//! Invariant: a release never goes beyond the step or the grant that it names. A release that names only the owner id
+//! goes only as far as its own clock and the sequence numbers that nodes have shown it.
 
 /// The sequence number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node
 /// has it, since callers could make it up.
@@ -12,7 +12,7 @@ const MOST_AHEAD: u64 = 100_000;
 pub(crate) struct Bounds {
     /// The sequence number of its first round.
     pub(crate) first: u64,
-    /// Its sequence number if nobody reads the replies.
+    /// The sequence number for a release in the background, which has only one round because nobody reads its replies.
     pub(crate) at_once: u64,
     /// The highest sequence number of a later round.
     last: u64,
@@ -35,8 +35,8 @@ impl Bounds {
         Self { first: number, at_once: number, last: number }
     }
 
-    /// For a valid grant with this sequence number. Another process may have extended it by name. The exact number comes
-    /// first, since nodes need not record that one.
+    /// For a valid grant with this sequence number. Another process may have extended the lock by its name, so a later
+    /// round may go up to `present`. The first round uses the exact number, because nodes need not record that one.
     pub(crate) fn of_grant(number: u64, present: u64) -> Self {
         let last = number.max(present);
         Self { first: number, at_once: last, last }

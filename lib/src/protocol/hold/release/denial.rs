@@ -65,8 +65,8 @@ pub(crate) struct Deletion {
     pub(super) is_open: bool,
 }
 
-/// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
-/// `pings` that followed it. `None` if that is not known yet.
+/// Judges a release again whose `replies` say that the lock is not held. This time it leaves out the nodes that don't
+/// vote, as the `pings` after the release show. `None` if the outcome is not known yet.
 ///
 /// N2 has restarted empty. Its reply to the release does not show that, so the client pings all nodes. N2 does not vote,
 /// and so counts as unknown instead of absent. With N1's deletion, A may have had a quorum, and the release succeeds.

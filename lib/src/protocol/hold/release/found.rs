@@ -12,8 +12,8 @@ struct OnNode {
     has_deleted: bool,
     /// Its reply was so slow that it [may have had the lock](super::denial::may_have_had_it).
     was_slow: bool,
-    /// The sequence number of a value that a late reply has shown. It is the highest possible one for entries in place
-    /// of a whole lock, which no round deletes.
+    /// The sequence number of a value that the node has kept, as a late reply has shown. It is `u64::MAX` if the node
+    /// has entries instead of the whole lock, because no round deletes those.
     kept: u64,
 }
 
@@ -37,7 +37,7 @@ impl Found {
         self.0[node].kept = self.0[node].kept.max(number);
     }
 
-    /// Whether each node has deleted the lock so far. Once one has, so may the slow ones.
+    /// Whether each node has deleted the lock so far. Once any node has, the slow nodes count as if they had, too.
     fn freed(&self) -> impl Iterator<Item = bool> {
         let has_any = self.0.iter().any(|node| node.has_deleted);
         self.0.iter().map(move |node| node.has_deleted || has_any && node.was_slow)
@@ -47,7 +47,8 @@ impl Found {
         self.freed().filter(|is_freed| *is_freed).count()
     }
 
-    /// The replies to a round. A node that has deleted the lock in an earlier one counts as if it had now.
+    /// Counts the replies to a round. A node that has deleted the lock in an earlier round counts as if it had done so
+    /// now.
     pub(super) fn counts(&self, replies: &Replies) -> Counts {
         const RELEASED: Vote = Vote::Released { since: None };
         Counts::of(replies.votes().zip(self.freed()).map(|(vote, is_freed)| match vote {

@@ -25,13 +25,14 @@ pub(super) struct Later {
 pub(super) enum Verdict {
     /// Nothing of the acquisition is left.
     Ended(HoldOutcome),
-    /// The caller needs this step for the rest. The lock `is_held` if a quorum may have that.
+    /// Values of the acquisition are left, and the caller needs this step to release them. `is_held` says whether a
+    /// quorum may have them.
     Rest { step: u64, is_held: bool },
 }
 
 impl Later {
-    /// Whether the inspection needs no further replies. Finished jobs on the other nodes are a quorum, too, but don't
-    /// show the later value.
+    /// Whether the inspection needs no further replies. A quorum is not always enough: the other nodes may have
+    /// finished jobs, which don't show the later value.
     pub(super) fn is_shown(inspection: &Replies, owner: &OwnerId, step: u64) -> bool {
         let seen = Sighting::of(inspection, owner, step);
         seen.shows_enough() && (seen.highest > step || seen.later > 0)

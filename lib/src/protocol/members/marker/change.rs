@@ -41,7 +41,7 @@ pub(crate) enum Change {
     WaitAtOnce(DataLoss, ClusterSettings),
     /// Gives an emptied server its earlier marker, if [`StoredMarker::may_restore`] allows that.
     Restore(Box<StoredMarker>),
-    /// Activates a prepared node .
+    /// Activates a prepared node.
     Activate { nonce: String, position: usize, settings: ClusterSettings },
     /// Treats a server as one that has lost data.
     Renew { generation: u64 },
@@ -70,7 +70,7 @@ pub(crate) enum Change {
     Resume { generation: u64 },
     /// Records what a client has found out about the old server. Evidence shortens the wait.
     Conclude { generation: u64, finding: Result<Evidence, Gap> },
-    /// Another change, and in the same write a longer wait.
+    /// Applies another change, and in the same write lengthens the wait for an old server that may still grant locks.
     Outwaiting(Box<Change>, OldServer),
 }
 
@@ -78,7 +78,7 @@ impl Change {
     pub(crate) const READ: Self = Self::Command(MarkerCommand::Read);
     pub(crate) const RAISE: Self = Self::Command(MarkerCommand::Raise);
 
-    /// Adds to this change that a node that waits also outwaits this old server.
+    /// Extends this change so that a node that is waiting also waits for the leases of this old server.
     pub(crate) fn outwaiting(self, old: Option<OldServer>) -> Self {
         match old {
             Some(old) => Self::Outwaiting(Box::new(self), old),
@@ -274,8 +274,9 @@ fn lose_to_rival(
     marker.cause = Some(Cause::Restarted);
 }
 
-/// Begins the wait of a single node in the same write that records an eviction. The server is the same, so reclaims
-/// count as `before`, or at once if it voted. Separate steps would never finish while it keeps evicting.
+/// Begins the wait of a single node in the same write that records an eviction. Separate steps would never finish while
+/// the server keeps evicting. It is still the same server, so reclaims count from the same time as `before`, or at once
+/// if it was voting.
 fn wait_again(stored: &mut StoredMarker, before: &Recovery, run: &ServerRun, now: WallTime) {
     let Phase::VotesFrom { .. } = before.phase else { return };
     let (position, generation) = (before.generations.position, before.generations.own + 1);
@@ -304,9 +305,9 @@ fn skip_wait(stored: &mut StoredMarker, now: WallTime) {
     (stored.marker.cause, stored.marker.floor_base) = (None, token_at(now.plus(TOKEN_LEAD)));
 }
 
-/// Begins the wait of a server that `?init=` has found empty. The wait and the floor base allow for clients
-/// that know it without reclaims.
-/// Reclaims don't, since the holders would end meanwhile.
+/// Begins the wait of a server that `?init=` has found empty. The wait and the floor base are long enough for clients
+/// that still know the node without reclaims. But reclaims begin after the short discovery time, because holders would
+/// lose their locks during a longer one.
 fn begin_first_wait(stored: &mut StoredMarker, run: &ServerRun, now: WallTime) {
     let Some(generation) = number_alone(stored, Phase::Numbered, now) else { return };
     let (wait, floor_base) = (Duration::ZERO, FencingToken::ZERO);
@@ -385,7 +386,7 @@ fn apply_command(
                 recovery.begin_record(before.as_ref(), now);
             }
             if has_evicted {
-                // The public causes have none for this.
+                // The public `Cause` has no variant for an eviction.
                 (marker.cause, recovery.evictions.is_cause) = (None, true);
             }
         }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use crate::time::WallTime;
 
-/// A client that allows eviction says so in the marker for this long. Idle ones write it once a minute.
+/// A client that allows eviction records that in the marker, and the record lasts this long. Idle clients renew it once
+/// a minute.
 const ALLOWED_FOR: Duration = Duration::from_mins(3);
 
 /// The reason why a node does not vote after an eviction.
@@ -46,7 +47,8 @@ pub(crate) struct EvictionRecord {
     pub(crate) is_watched: bool,
     /// Whether the last loss of data was an eviction.
     pub(crate) is_cause: bool,
-    /// Until then, clients that allow eviction use the server. Other clients must not take its vote from them.
+    /// Until this time, clients that allow eviction use the server. Other clients must not guard it meanwhile, because
+    /// those clients would lose its vote.
     pub(crate) allowed_until: WallTime,
 }
 

@@ -42,8 +42,8 @@ pub(crate) struct OldServer {
 }
 
 impl OldServer {
-    /// Lengthens the wait of a node, unless it votes or its operator has chosen a short wait. The client
-    /// `is_first` if it has just begun that wait.
+    /// Lengthens the wait of a node, unless it votes or its operator has chosen a short wait. `is_first` says whether
+    /// this client has just begun that wait.
     pub(super) fn outwait(
         mut self,
         stored: &mut StoredMarker,
@@ -70,7 +70,8 @@ impl OldServer {
         if !is_first && !self.is_seen {
             return;
         }
-        // The address had moved before the generation began. So a client that arrives late adds nothing.
+        // The address had already moved when the generation began. So a client that notices the move late does not
+        // lengthen the wait further.
         let since = recovery.numbered().map_or(self.since, |it| time_of(it.own).min(self.since));
         let settings = &mut recovery.settings;
         match self.reclaims_after {

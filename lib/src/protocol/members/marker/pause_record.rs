@@ -35,7 +35,7 @@ pub(crate) enum Proof {
     Handover,
 }
 
-/// Why there is no evidence. A later reason says more, and replaces an earlier one.
+/// Why there is no evidence. A reason further down in this list says more, and so replaces one further up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Gap {
     NoClient,
@@ -48,7 +48,7 @@ pub(crate) enum Gap {
 }
 
 impl Gap {
-    /// Whether the servers may still close it.
+    /// Whether the missing evidence may still come.
     pub(crate) const fn may_close(self) -> bool {
         matches!(self, Self::NoAnswer | Self::NotDemoted | Self::MissingReplica)
     }
@@ -289,7 +289,8 @@ fn joined(hashes: impl Iterator<Item = u32>) -> String {
     hashes.map(|it| format!("{it:x}")).collect::<Vec<_>>().join(",")
 }
 
-/// The indexes of the `known` replicas that are not among the `followers`, of which so many are `others`.
+/// Returns the indexes of the `known` replicas that are not among the `followers`. `others` is the number of followers
+/// that are none of the known replicas.
 ///
 /// Behind a gateway, all replicas have the same address. So each follower stands for only one replica, and the last
 /// known ones count as missing if too few followers are left for the others.

@@ -264,7 +264,8 @@ impl StoredMarker {
         self.evictions(run).is_some_and(|(record, seen)| record.is_behind(seen, now))
     }
 
-    /// Records the server's statistics, unless they show a loss. The higher they are, the longer a reset shows.
+    /// Records the server's statistics, unless they show a loss. The higher the recorded counters are, the longer a
+    /// reset of the statistics can be noticed.
     pub(crate) fn follow_statistics(&mut self, run: &ServerRun, now: WallTime) {
         let seen = self.evictions(run).map(|(_, seen)| seen);
         if let (Some(seen), Some(recovery)) = (seen, &mut self.recovery) {
@@ -334,7 +335,8 @@ impl StoredMarker {
         counted.max(self.marker.floor_base).max(self.marker.oldest_token())
     }
 
-    /// The marker with its wait as a guard, for reports and the comparison of clocks. Its guard is no longer than the maximum lease.
+    /// The marker in its public form, for reports and for the comparison of clocks. The wait appears as a guard, which
+    /// is no longer than the maximum lease.
     pub(crate) fn to_public(&self, run: &ServerRun, now: WallTime) -> Marker {
         let mut marker = self.marker.clone();
         if let Some(recovery) = &self.recovery {
@@ -399,7 +401,7 @@ impl Marked {
         self.recovery()?.pause.as_ref()
     }
 
-    /// The generations, unless the server needs a new one .
+    /// The generations, unless the server needs a new one.
     pub(crate) fn generations(&self) -> Option<&Generations> {
         self.stored.as_ref()?.generations().map(|generations| &**generations)
     }

@@ -1,4 +1,4 @@
-//! The last server that a client has admitted for a node, and what that demands of the next one.
+//! The last server that a client has admitted for a node, and the conditions that the next server must therefore meet.
 //!
 //! The next server may have a valid marker that knows nothing of the last one: it was initialised on its own, or the
 //! address has returned to it. So its marker alone does not show that it may vote.
@@ -120,7 +120,8 @@ impl Admitted {
         let ends_early =
             planned_end < protected_until.max(found_at.plus(wait)).plus(discovery_time);
         let is_too_early = if stored.cluster.id == self.cluster {
-            // No stale address explains a server that has voted beside the last one for so long. It is a restored copy.
+            // A stale address can't explain a server that has voted beside the last one for so long. So it must be a
+            // restored copy.
             let is_copy = votes_from.plus(way.stale_time + discovery_time) < found_at;
             if stored.cluster.nodes > 1 {
                 is_copy && position == self.position && generation > self.generation
@@ -147,9 +148,9 @@ impl Admitted {
     }
 }
 
-/// When the last wait ends, and when it was meant to end. A rebuild or `cluster resume` may have ended it sooner. The
-/// first generation of `cluster init --new` has had no wait at all. Evidence says nothing of other servers, so it also
-/// shortens the plan.
+/// Returns when the last wait ends, and when it was planned to end. A rebuild or `cluster resume` may have ended it
+/// sooner than planned. The first generation of `cluster init --new` has had no wait at all. If evidence has shortened
+/// the wait, the planned end is that short one, too, because evidence says nothing about other servers.
 fn ends_of_wait(recovery: &Recovery, now: WallTime) -> (WallTime, WallTime) {
     let Phase::VotesFrom { time, .. } = recovery.phase else {
         let end = now.plus(recovery.wait_left(now));

@@ -19,8 +19,9 @@ use crate::protocol::members::settings::TOKEN_LEAD;
 use crate::protocol::token::FencingToken;
 use crate::time::{Moment, WallTime};
 
-/// Leases are replicated as absolute times, so they end early on a successor whose clock is ahead. A lease has a margin of
-/// a hundredth for that, so the successor waits until those are over that are shorter than this many times its lead.
+/// Leases are replicated as absolute times, so they end early on a successor whose clock is ahead. The margin for
+/// drift, a hundredth of each lease, covers that for long leases. So the successor only waits for the end of leases
+/// that are shorter than this many times its lead.
 const LEASE_PER_LEAD: u32 = 100;
 /// With a greater lead, that wait would cost holders more than reclaims do.
 const GREATEST_LEAD: Duration = Duration::from_millis(20);
@@ -67,7 +68,7 @@ impl ClockGap {
     }
 }
 
-/// What a client knows that has used an earlier server of a node.
+/// What a client knows about an earlier server of a node that it has used.
 #[derive(Clone, Debug)]
 pub(crate) struct OldPrimary {
     pub(crate) run_id: Arc<str>,

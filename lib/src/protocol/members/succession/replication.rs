@@ -70,7 +70,7 @@ impl AsPrimary {
     }
 }
 
-/// The sum of all such answers of one run of a server.
+/// What all such answers of one run of a server have shown together.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReplicationHistory {
     asked_at: Moment,
@@ -78,7 +78,7 @@ pub(super) struct ReplicationHistory {
     /// Whether it has been a primary, and then a replica.
     pub(super) was_demoted: bool,
     pub(super) as_primary: Option<AsPrimary>,
-    /// With those that have left, from the last one that was heard to the first.
+    /// Its replicas, including those that have left. The one that was heard last comes first.
     replicas: Vec<Replica>,
 }
 

@@ -14,7 +14,7 @@ use crate::protocol::members::marker::stored::{Marked, Recovery};
 use crate::protocol::token::FencingToken;
 use crate::time::Moment;
 
-/// Even an idle client reads the marker more often than this. So one that has not was suspended.
+/// Even an idle client reads the marker more often than this. So a client that has not done so was suspended.
 const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 
 /// One run of a server.
@@ -78,7 +78,7 @@ impl Trail {
     /// Notes the present server.
     pub(super) fn meet(&mut self, marked: &Marked) {
         let id = marked.server_id();
-        // A record disputes all evidence if it gets so many servers, so more of them make no difference.
+        // A pause record with this many servers disputes all evidence anyway, so more of them need not be kept.
         self.servers.retain(|it| *it != id);
         self.servers.truncate(2 * MOST_SERVERS);
         self.servers.push(id);

@@ -13,12 +13,13 @@ use crate::protocol::vote::Vote;
 /// The permits and generations that the quorum has shown.
 #[derive(Clone, Debug)]
 pub(crate) struct Confirmed {
-    /// Those of the first 64 nodes that belong to it, a bit each.
+    /// A bit mask of the nodes that belong to the quorum. It covers the first 64 nodes.
     pub(crate) nodes: u64,
     permits: Option<Arc<PermitNumbers>>,
     /// Whether the owner was granted no other permits.
     pub(crate) has_all_permits: bool,
-    /// Those that one of its nodes knows. A new generation is announced to all nodes that vote.
+    /// The generations that one node of the quorum knows. One is enough, because a new generation is announced to all
+    /// nodes that vote.
     generations: Option<Arc<Generations>>,
 }
 
@@ -36,7 +37,7 @@ impl Confirmed {
         }
     }
 
-    /// A late vote as it would have counted.
+    /// Returns a late vote as it would have counted if it had come in time.
     pub(crate) fn judge<'a>(&self, vote: &'a Vote, details: &Details) -> &'a Vote {
         let outdates = |known: &Arc<Generations>| known.outdates(details.generations.as_deref());
         if vote.is_confirmation() && self.generations.as_ref().is_some_and(outdates) {

@@ -125,7 +125,8 @@ impl Replies {
         (!permits.numbers.is_empty() || permits.is_exclusive()).then_some(permits)
     }
 
-    /// Whether the replies show that no permits but the agreed ones were granted, and that any may have been.
+    /// Whether the replies show that the agreed permits include all that were granted, and that some may have been
+    /// granted.
     pub(crate) fn rules_out_other_permits(&self) -> bool {
         let Some(agreed) = &self.agreed else { return false };
         let quorum = majority(self.all.len());

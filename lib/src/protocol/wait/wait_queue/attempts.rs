@@ -15,13 +15,17 @@ use crate::time::Moment;
 /// A queue without waiters is kept for this long, in case a request waits again. Until then, the process keeps its order.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// A busy application gets up to this much longer than [`CLAIM_TIMEOUT`]. Meanwhile, the queue looks at it this often.
+/// A busy application gets up to this much longer than [`CLAIM_TIMEOUT`] to take a lock. Meanwhile, the queue checks on
+/// it at the interval below.
 const LONGEST_BACKLOG: Duration = Duration::from_secs(2);
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
 impl<W: Clone, L> WaitQueue<W, L> {
-    /// For a queue that does not run in the runtime of its waiters, before each tick. If their tasks wait 0.6 s for their
-    /// turn, none could take its lock in time. So a claim ends only when the runtime has `served` its tasks up to then.
+    /// Gives a busy application more time to take its locks. A queue that does not run in the runtime of its waiters
+    /// calls this before each tick.
+    ///
+    /// If the application's tasks wait 0.6 s for their turn, no waiter could take its lock in time. So the time to take
+    /// a lock counts as over only when the runtime has `served` the tasks that were woken by then.
     pub(crate) fn allow_for_backlog(&mut self, now: Moment, served: impl FnOnce() -> Moment) {
         let is_overdue = self.waiters.first_granted().is_some_and(|(until, _)| until <= now);
         let served = if is_overdue { served() } else { Moment::default() };
@@ -51,12 +55,13 @@ impl<W: Clone, L> WaitQueue<W, L> {
         out.push(Action::Sleep(next.map_or(claim, |next| next.min(claim))));
     }
 
-    /// Wakes all waiters, and forgets each until it is polled. Otherwise the lock could stay unused once for each.
+    /// Wakes all waiters, and makes no attempt for any of them until it has been polled. If the whole process is
+    /// blocked, the lock would otherwise be won and left unused once for each waiter.
     fn put_all_to_sleep(&mut self, now: Moment, out: &mut Actions<W, L>) {
         while let Some(position) = self.waiters.first()
             && let Some(mut progress) = self.waiters.progress(position).cloned()
         {
-            // It joins like a request that has not tried yet, since its process has had a turn.
+            // The waiter joins again like a request that has not tried yet, because its process has had a turn.
             progress.last_failure.proposed = 0;
             self.end_wait(position, WaiterPhase::Asleep(progress), now, out);
         }
@@ -159,7 +164,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         // Attempts that are under way may take some of the free permits.
         let asked = || self.attempts.values().map(|want| want.count());
         let unasked = |free: u32| asked().fold(free, u32::saturating_sub);
-        // Without that number, the attempts double with each round trip, until they fail.
+        // If the number of free permits is unknown, the number of attempts doubles with each round trip, until they
+        // fail.
         let guess = winner.count().saturating_mul(2);
         let mut room = free.filter(|_| is_permit).map_or(guess, unasked);
         while let Some((position, profile)) = self.next_to_try()
@@ -190,7 +196,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if progress.last_failure.is_contended() {
             self.standing.refused();
         } else {
-            // In an outage, new requests must learn of that from attempts of their own.
+            // During an outage, new requests must not give way, so that their own attempts show them the outage.
             self.standing.forget_rivals();
         }
         self.entry.must_wait();

@@ -76,7 +76,7 @@ pub(crate) enum Event<W, L> {
 
 /// Something that the driver must do. The order of actions matters.
 pub(crate) enum Action<W, L> {
-    /// Make an attempt, and report its end. The request has its progress until then.
+    /// Make an attempt, and report its end. Until then, the request keeps its progress, and not the queue.
     Attempt { position: Position, waiter: W, progress: Progress },
     /// Have the waiter's future polled.
     Wake(W),

@@ -13,7 +13,8 @@ use crate::protocol::want::Want;
 use crate::time::Moment;
 
 impl<W: Clone, L> WaitQueue<W, L> {
-    /// Until when a new request must leave the lock to other processes. Plain readers take it from none.
+    /// Until when a new request must leave the lock to other processes. A plain reader never has to, because it keeps
+    /// no other reader out.
     pub(crate) fn backs_off_until(&self, want: Want) -> Moment {
         if want.is_plain_reader() { Moment::default() } else { self.backs_off_until }
     }
@@ -66,7 +67,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         } else {
             self.releases.record_own(number);
             self.standing.released(now);
-            // The replies show whether any still listen.
+            // The replies to the release will show whether any rivals still listen.
             self.standing.doubt_rivals(now);
             self.update_place(now);
         }
@@ -84,7 +85,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
     }
 
-    /// Handles a release that a quorum has published. It is not certain if a subscription has only just begun.
+    /// Handles a release that a quorum has published. `is_certain` is `false` if a subscription has only just begun, so
+    /// that a release may merely have been missed.
     pub(super) fn released_by_another(
         &mut self,
         is_certain: bool,

@@ -1,4 +1,4 @@
-//! Connects the waiters of this process with its [standing](super::super::standing) among other processes.
+//! Connects the waiters of this process with its [place](super::super::standing) on the waiting list of all processes.
 //!
 //! Invariant: a process does not wait on the list while those ahead may wait for one of its requests.
 
@@ -10,7 +10,7 @@ use crate::protocol::wait::progress::FailedAttempt;
 use crate::protocol::wait::standing::Order;
 use crate::time::Moment;
 
-/// Subscriptions outlast their need by this time only, since others take each subscriber for a waiter.
+/// A subscription ends this soon after it was last needed, because other processes take each subscriber for a waiter.
 pub(super) const LISTEN: Duration = Duration::from_millis(100);
 
 /// How the process has come to wait.
@@ -62,7 +62,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         (!self.has_waiters()).then(|| self.idle_since + LISTEN)
     }
 
-    /// Whether this first waiter waits for the processes ahead. Plain readers take the lock from none of them.
+    /// Whether this first waiter must wait for the processes ahead on the list. A plain reader need not, because it
+    /// keeps no other reader out.
     pub(super) fn follows_list(&self, first: Profile) -> bool {
         let hides_ticket = !first.has_ticket && self.waiters.any_has_ticket();
         !first.want.is_plain_reader() && !hides_ticket && !self.waiters.any_blocks_others()
@@ -71,7 +72,9 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// Takes or leaves the place, and decides whether to listen to releases.
     pub(super) fn update_place(&mut self, now: Moment) {
         let first = self.waiters.first().and_then(|it| Some((it, self.waiters.get(it)?.profile)));
-        // Others must not wait for a process that reaches no quorum, nor for the permits that a reservation leaves to them.
+        // The process takes no place if it reaches no quorum, because others must not wait for it then. Nor does it
+        // while it has a reservation for permits, because others must not wait for the permits that the reservation
+        // leaves to them.
         let is_refused = self.last.as_ref().is_none_or(FailedAttempt::is_contended);
         let reserves =
             |position, it: Profile| it.want.count() > 0 && self.waiters.blocks_others(position);
@@ -102,7 +105,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
     }
 
-    /// `subscribers` includes this process.
+    /// Records how many processes have received a release. `subscribers` includes this process.
     pub(super) fn published_to(&mut self, subscribers: u32) {
         self.fairness.published_to(subscribers);
         if subscribers > 1 {

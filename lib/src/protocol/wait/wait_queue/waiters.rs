@@ -25,7 +25,7 @@ pub(super) enum WaiterPhase<L> {
     Granted { lock: L, until: Moment },
     /// It has lost its place, which its future has not noticed yet.
     Dismissed(Option<Progress>),
-    /// It may not be polled any more, so the queue makes no attempt for it.
+    /// Its future may no longer be polled, so the queue makes no attempt for it until it is.
     Asleep(Progress),
 }
 
