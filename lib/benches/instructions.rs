@@ -27,7 +27,7 @@ use everlock::clock::{Clock, Moment, WallTime};
 use everlock::protocol::{ClusterInfo, Vote};
 use everlock::testing::prelude::*;
 use everlock::testing::{
-    Baseline, Call, Counts, Drift, MarkerCommand, NodeClock, NodeState, Reply, Terms, VoteCount,
+    Baseline, Counts, Drift, MarkerCommand, NodeClock, NodeState, Reply, RoundId, Terms, VoteCount,
 };
 use everlock::{AcquireOptions, FencingToken, LockRef, OwnerId, Redlock, RedlockBuilder, Resource};
 use everlock_testkit::{RedisCluster, RedisServer, TempDir};
@@ -265,7 +265,7 @@ fn rules(times: u64) {
             lock: resource.clone(),
             owner: owner.clone(),
             lease: LEASE,
-            round_id: Call::new(number, time),
+            round_id: RoundId::new(number, time),
             token: FencingToken::new(number),
             mode: everlock::testing::AcquireMode::Plain,
             min_hold: Duration::ZERO,

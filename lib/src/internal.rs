@@ -9,7 +9,7 @@ pub use crate::client::acquire::Tentative;
 pub use crate::client::guard::LossCause;
 pub use crate::client::inspect::pause::Pause;
 pub use crate::client::inspect::presence::Presence;
-pub use crate::client::spec::{CallState, Locks, Minimum, Spec, Wait, schedule};
+pub use crate::client::spec::{AcquireState, Locks, Minimum, Spec, Wait, schedule};
 pub use crate::cluster::placement::{Placement, Primary};
 pub use crate::cluster::status::{NodeStatus, is_ready};
 pub use crate::cluster::upgrade::{FORMAT, NEWEST_FORMAT};

@@ -30,7 +30,7 @@ pub use crate::protocol::node_state::{NodeState, explored};
 pub use crate::protocol::op::{ANY_TIME, AcquireMode, Op, Turn};
 pub use crate::protocol::quorum::hold_outcome::Counts;
 pub use crate::protocol::quorum::vote_count::{Failure, Terms, VoteCount};
-pub use crate::protocol::stored::entry::{Call, Entry};
+pub use crate::protocol::stored::entry::{Entry, RoundId};
 pub use crate::protocol::validity::Drift;
 pub use crate::protocol::vote::Reply;
 pub use crate::protocol::wait::schedule::{Plan, Schedule};

@@ -18,7 +18,7 @@ use self::reported::Reported;
 pub use self::tentative::Tentative;
 use super::group::{Group, PerGroup};
 use super::hold::Releaser;
-use super::spec::CallState;
+use super::spec::AcquireState;
 use super::wait::Waiters;
 use crate::client::attempt::Acquired;
 use crate::client::attempt::request::Names;
@@ -51,7 +51,7 @@ impl Acquirer {
         &self,
         locks: Locks,
         spec: Box<Spec>,
-        mut state: CallState,
+        mut state: AcquireState,
     ) -> Result<Tentative, Error> {
         let locks = self.with_keys(locks, &spec)?;
         let reported = Reported::begin(&self.first().env, &mut state);
@@ -79,7 +79,9 @@ impl Acquirer {
         key: Resource,
         spec: Box<Spec>,
     ) -> Result<Tentative, Error> {
-        self.acquire_key((key.clone(), key), spec, CallState::default()).await.map(Tentative::from)
+        self.acquire_key((key.clone(), key), spec, AcquireState::default())
+            .await
+            .map(Tentative::from)
     }
 
     /// Fails if [`Self::enter`] would refuse the request without asking the nodes.
@@ -92,7 +94,7 @@ impl Acquirer {
         &self,
         names: Names,
         spec: Box<Spec>,
-        state: CallState,
+        state: AcquireState,
     ) -> impl Future<Output = Result<Acquired, Error>> {
         self.waiters.of(&names.1).acquire(names, spec, state)
     }

@@ -23,7 +23,7 @@ use self::holding::Holding;
 pub(crate) use self::renewal::Renewer;
 use self::run::Run;
 pub use self::with_lock::Outcome;
-use super::spec::{CallState, Locks, Spec};
+use super::spec::{AcquireState, Locks, Spec};
 use crate::config::QueuePlace;
 use crate::error::Error;
 use crate::observe::lock_events::Stopwatch;
@@ -91,7 +91,7 @@ impl Guard {
         mut spec: Box<Spec>,
         place: Option<QueuePlace>,
     ) -> Result<Self, Error> {
-        let mut tenure = renewer.prepare_guard(&mut spec)?;
+        let mut options = renewer.prepare_guard(&mut spec)?;
         let (on_event, name) = (renewer.group.env.on_event.as_ref(), locks.names().first());
         let stopwatch = on_event
             .zip(name)
@@ -108,21 +108,21 @@ impl Guard {
             renewer.acquirer.check(&locks, &spec).map_err(refused)?;
         }
         let claim = renewer.owners.claim(locks.names(), &spec);
-        let state = CallState { place, ..CallState::default() };
+        let state = AcquireState { place, ..AcquireState::default() };
         let run = spec.job.map(|job| Box::new(Run::new(job)));
         let acquired = match spec.job {
             Some(job) => Box::pin(renewer.jobs.start(locks, spec, job)).await,
             None => renewer.acquirer.enter(locks, spec, state).await,
         };
         let grant = acquired.map_err(refused)?.take();
-        tenure.follow_default(renewer);
-        let (hold, first) = Holding::begin(renewer, grant, tenure);
+        options.follow_default(renewer);
+        let (hold, first) = Holding::begin(renewer, grant, options);
         if !claim.grant(&hold, &first.grant) {
             hold.leave_to_successor();
             return Err(refused(Error::Lost));
         }
         let mut guard =
-            Self { hold, held: first, may_upgrade: tenure.is_upgradable, stopwatch, run };
+            Self { hold, held: first, may_upgrade: options.is_upgradable, stopwatch, run };
         if let Some(stopwatch) = &mut guard.stopwatch {
             stopwatch.acquired(guard.held.token());
         }
@@ -165,7 +165,7 @@ impl Guard {
 
     /// The lease of its renewals.
     pub(crate) fn lease(&self) -> Duration {
-        self.hold.tenure.lease
+        self.hold.options.lease
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::acquire::{Acquirer, Tentative};
 use super::grant::Grant;
 use super::group::{Group, PerGroup};
-use super::spec::{CallState, Locks, Minimum, Spec, Wait};
+use super::spec::{AcquireState, Locks, Minimum, Spec, Wait};
 use crate::config::{Caller, DEFAULT_LEASE, MIN_LEASE};
 use crate::error::{ConfigError, Error};
 use crate::names::{OwnerId, Resource};
@@ -70,8 +70,10 @@ impl Jobs {
         let (mut is_standby, mut patient_until) = (false, first.now() + patience);
         loop {
             let begun = async {
-                let lock =
-                    self.acquirer.enter(locks.clone(), spec.clone(), CallState::default()).await?;
+                let lock = self
+                    .acquirer
+                    .enter(locks.clone(), spec.clone(), AcquireState::default())
+                    .await?;
                 self.begin(lock.grant(), job, is_standby, spec.lease).await.map(|()| lock)
             };
             let next = match begun.await {

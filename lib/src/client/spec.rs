@@ -1,7 +1,7 @@
 //! The typed description of an acquire request, which is all that the client knows of its caller.
 //!
 //! Handles, leases, the proxy and the packages for Python and Node.js build a [`Spec`] directly. For the low-level
-//! methods, `spec/options.rs` makes one from their options. A `Spec` is plain data, and a [`CallState`] has what
+//! methods, `spec/options.rs` makes one from their options. A `Spec` is plain data, and an [`AcquireState`] has what
 //! changes while the acquire runs.
 //!
 //! Invariant: a `Spec` that reaches the client has passed [`Spec::checked`].
@@ -13,7 +13,7 @@ mod wait;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::call_state::CallState;
+pub use self::call_state::AcquireState;
 pub(crate) use self::call_state::LeaseCut;
 pub use self::wait::Wait;
 use crate::config::process_note::MAX_NOTE_BYTES;

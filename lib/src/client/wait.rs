@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use self::list::Way;
+use self::list::ListSender;
 pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, LockQueue};
 use self::reservation::SentReservation;
@@ -45,7 +45,7 @@ use crate::protocol::wait::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position,
 pub(crate) struct Waiters {
     pub(crate) context: Arc<AttemptContext>,
     queues: Mutex<HashMap<Resource, Arc<LockQueue>>>,
-    ways: OnceLock<Vec<Arc<Way>>>,
+    list_senders: OnceLock<Vec<Arc<ListSender>>>,
     /// Tells whether a request follows a long time in which the client had none.
     rests: Mutex<Rests>,
 }
@@ -73,7 +73,7 @@ impl Waiters {
             let is_cancelling = move || waiters.upgrade().is_some_and(|it| it.is_cancelling());
             context.group.env.background.wait_while(is_cancelling);
             let rests = Rests::new(context.group.now()).into();
-            Self { context, queues: Mutex::default(), ways: OnceLock::new(), rests }
+            Self { context, queues: Mutex::default(), list_senders: OnceLock::new(), rests }
         })
     }
 
@@ -81,8 +81,8 @@ impl Waiters {
         &self.context.group
     }
 
-    fn ways(&self) -> &[Arc<Way>] {
-        self.ways.get_or_init(|| Way::to_all(&self.group().nodes))
+    fn list_senders(&self) -> &[Arc<ListSender>] {
+        self.list_senders.get_or_init(|| ListSender::to_all(&self.group().nodes))
     }
 
     /// The queue of a lock, if it has one.

@@ -15,7 +15,7 @@ use crate::client::hold::{Extension, Released};
 use crate::client::inspect::pause::Pause;
 use crate::client::inspect::presence::Presence;
 use crate::client::inspect::revoke::Revocation;
-use crate::client::spec::{CallState, Locks, Spec};
+use crate::client::spec::{AcquireState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
 use crate::cluster::{Cluster, NodeStatus, Placement};
 use crate::config::scope::Spelling;
@@ -118,7 +118,7 @@ methods! {
     fn node_count(self: &Self) -> usize;
     fn pending_cleanups(self: &Self) -> usize;
     fn finish_rebuilds(self: &Self, within: Duration) -> impl Future<Output = ()>;
-    fn acquire_tentatively(self: &Self, locks: Locks, spec: Spec, state: CallState)
+    fn acquire_tentatively(self: &Self, locks: Locks, spec: Spec, state: AcquireState)
         -> impl Future<Output = Result<Tentative, Error>>;
     fn acquire_guard(self: &Self, locks: Locks, spec: Spec) -> impl Future<Output = Result<Guard, Error>>;
     fn acquire_guard_in(self: &Self, locks: Locks, spec: Spec, place: Option<QueuePlace>)

@@ -23,7 +23,7 @@ use crate::client::acquire::Tentative;
 use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::inspect::status::votes_on;
-use crate::client::spec::{CallState, Locks, Spec, Wait};
+use crate::client::spec::{AcquireState, Locks, Spec, Wait};
 use crate::clock::{Clock, Moment};
 use crate::config::{Caller, MIN_LEASE};
 use crate::entropy;
@@ -101,7 +101,7 @@ impl RedlockBackend {
             match self
                 .client
                 .acquirer
-                .enter(locks, spec, CallState::default())
+                .enter(locks, spec, AcquireState::default())
                 .await
                 .map(Tentative::take)
             {

@@ -69,7 +69,7 @@ use super::quorum::replies::Details;
 use super::quorum::stragglers::Keep;
 use super::quorum::vote_count::{Failure, VoteCount, Won};
 use super::shared::PermitNumbers;
-use super::stored::entry::Call;
+use super::stored::entry::RoundId;
 use super::token::FencingToken;
 use super::vote::Vote;
 use crate::time::Moment;
@@ -128,7 +128,7 @@ pub(crate) enum Outcome {
 /// What a quorum has granted.
 #[derive(Clone, Debug)]
 pub(crate) struct Granted {
-    pub(crate) round_id: Call,
+    pub(crate) round_id: RoundId,
     pub(crate) token: FencingToken,
     pub(crate) valid_until: Moment,
     pub(crate) permits: Option<Arc<PermitNumbers>>,

@@ -227,17 +227,17 @@ impl NodeState {
                 self.extend(reading, lock, owner, (*number, *began_by), *lease)
             }
             Op::Copy { owner, number, acquired_at, lease, min_hold, .. } => {
-                let entry = Entry::Held { number: *number, since: *acquired_at };
+                let entry = Entry::Pinned { number: *number, since: *acquired_at };
                 let expires = now.plus(rest(*min_hold, *acquired_at, *number).max(*lease));
                 self.copy(reading, lock, Lock { entry, owner: owner.clone(), expires })
             }
             Op::Revoke { number, acquired_at, life, .. } => {
-                let entry = Entry::Held { number: *number, since: *acquired_at };
+                let entry = Entry::Pinned { number: *number, since: *acquired_at };
                 let owner = OwnerId::unchecked(revocation::OWNER);
                 self.copy(reading, lock, Lock { entry, owner, expires: now.plus(*life) })
             }
             Op::RecordRun { version, started, text, life, .. } => {
-                let entry = Entry::Held { number: *version, since: *started };
+                let entry = Entry::Pinned { number: *version, since: *started };
                 let owner = OwnerId::unchecked(text);
                 self.record_run(reading, lock, &Lock { entry, owner, expires: now.plus(*life) })
             }
@@ -298,7 +298,7 @@ impl NodeState {
             }
         }
         let lease = *min_hold.max(lease);
-        let (mut entry, mut expires) = (Entry::Call(*round_id), now.plus(lease));
+        let (mut entry, mut expires) = (Entry::Unpinned(*round_id), now.plus(lease));
         if let Some(lock) = self.lock(resource, now) {
             if plain {
                 self.tokens.raise(resource, *token);
@@ -327,7 +327,7 @@ impl NodeState {
             self.tokens.highest(resource)
         });
         let is_highest = self.tokens.raise(resource, *token);
-        if is_highest || entry == Entry::Call(*round_id) {
+        if is_highest || entry == Entry::Unpinned(*round_id) {
             self.set(resource, entry, owner, expires);
         }
         reading.taken(*token, is_highest, floor.filter(|_| !is_highest))

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::shared::{Access, PermitNumbers, Take};
-use super::stored::entry::Call;
+use super::stored::entry::RoundId;
 use super::token::FencingToken;
 use crate::names::{OwnerId, Resource};
 
 /// In place of `began_by`: the extension is for any acquisition of its owner.
-pub const ANY_TIME: u64 = Call::MAX_NUMBER;
+pub const ANY_TIME: u64 = RoundId::MAX_NUMBER;
 
 /// How a node takes a whole lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub enum Op {
         owner: OwnerId,
         lease: Duration,
         min_hold: Duration,
-        round_id: Call,
+        round_id: RoundId,
         token: FencingToken,
         mode: AcquireMode,
         /// With FIFO, the node adds or renews this ticket, and grants the lock only if no other waiter is ahead.
@@ -83,7 +83,7 @@ pub enum Op {
     /// A release that leaves the lock for the rest of its minimum hold: `finish.lua`.
     Finish { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, min_hold: Duration },
     /// Deletes the lock if only this round has taken it: `undo.lua`.
-    Undo { lock: Resource, owner: OwnerId, round_id: Call, publish: bool },
+    Undo { lock: Resource, owner: OwnerId, round_id: RoundId, publish: bool },
     /// Returns the holder: `GET` and `PTTL`.
     Inspect { lock: Resource },
     /// Records a sequence number as the highest one of the lock, and deletes nothing: `release.lua`.
@@ -99,7 +99,7 @@ pub enum Op {
         owner: OwnerId,
         take: Arc<Take>,
         lease: Duration,
-        round_id: Call,
+        round_id: RoundId,
         token: FencingToken,
         turn: Option<Turn>,
     },
@@ -133,7 +133,7 @@ pub enum Op {
         tombstone: bool,
     },
     /// Deletes the owner's entry if only this round has taken it: `release_share.lua`.
-    UndoShare { lock: Resource, owner: OwnerId, is_upgrade: bool, round_id: Call, publish: bool },
+    UndoShare { lock: Resource, owner: OwnerId, is_upgrade: bool, round_id: RoundId, publish: bool },
     /// Returns the owner's entry: `holder.lua`.
     InspectShare { lock: Resource, owner: OwnerId, is_upgrade: bool },
 

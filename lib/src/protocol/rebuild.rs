@@ -16,7 +16,7 @@ use std::time::Duration;
 use self::shares::StoredShare;
 use super::stored::codes::StoredOwner;
 use super::stored::entry::Entry;
-use super::stored::heir::Heir;
+use super::stored::heir::NextOwner;
 use super::vote::majority;
 use crate::protocol::vote::blocker::Blocker;
 
@@ -49,7 +49,7 @@ pub(crate) fn shared_value() -> String {
     let acquired_at = Blocker::Shares.acquired_at();
     format!(
         "{}{}",
-        Entry::Held { number: acquired_at, since: acquired_at }.head(),
+        Entry::Pinned { number: acquired_at, since: acquired_at }.head(),
         StoredOwner::Shares
     )
 }
@@ -69,25 +69,29 @@ impl Candidate {
     /// the placeholder also stands for any other owner.
     fn all(lock: &StoredLock) -> Vec<Self> {
         let entry = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
-        let Some(heir) = entry.and_then(|(_, owner)| Heir::of(owner)) else {
+        let Some(next_owner) = entry.and_then(|(_, owner)| NextOwner::of(owner)) else {
             return vec![Self::of(lock)];
         };
-        let others = Self { lease: heir.waits(lock.lease), ..Self::of(lock) };
-        let heir = Self { owner: heir.owner.into(), entry: Some(heir.entry), lease: lock.lease };
-        [heir, others].into_iter().filter(|one| !one.lease.is_zero()).collect()
+        let others = Self { lease: next_owner.waits(lock.lease), ..Self::of(lock) };
+        let next_owner = Self {
+            owner: next_owner.owner.into(),
+            entry: Some(next_owner.entry),
+            lease: lock.lease,
+        };
+        [next_owner, others].into_iter().filter(|one| !one.lease.is_zero()).collect()
     }
 
     pub(crate) fn of(lock: &StoredLock) -> Self {
         let entry = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
         let entry = entry.map(|(entry, owner)| {
-            (entry, Heir::of(owner).map_or(owner, |_| StoredOwner::PLACEHOLDER))
+            (entry, NextOwner::of(owner).map_or(owner, |_| StoredOwner::PLACEHOLDER))
         });
         Self {
             owner: entry.map_or(&*lock.value, |(_, owner)| owner.as_bytes()).to_vec(),
             // A client whose clock is behind may have written a copy with a sequence number below its `acquired_at`.
             entry: entry.map(|(entry, _)| match entry {
-                Entry::Call(_) => entry.joined(entry),
-                Entry::Held { since: acquired_at, .. } => entry.held_at(acquired_at),
+                Entry::Unpinned(_) => entry.joined(entry),
+                Entry::Pinned { since: acquired_at, .. } => entry.held_at(acquired_at),
             }),
             lease: lock.lease,
         }
@@ -170,15 +174,15 @@ pub(crate) fn remaining(earlier: &[Candidate], mut later: Vec<Candidate>) -> Vec
 /// The value for the rebuilt node.
 pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
     let lease = candidates.iter().map(|candidate| candidate.lease).max()?;
-    let with_heir = heir(candidates).map(|heir| heir.placeholder());
-    let placeholder = with_heir.as_deref().unwrap_or(StoredOwner::PLACEHOLDER);
+    let with_next_owner = next_owner(candidates).map(|next_owner| next_owner.placeholder());
+    let placeholder = with_next_owner.as_deref().unwrap_or(StoredOwner::PLACEHOLDER);
     // Other Redlock clients ignore cutoffs, so their values are never stale.
     let number = candidates.iter().map(|one| one.entry.map_or(u64::MAX, Entry::number)).max()?;
     let (owner, entry) = match candidates {
         [one] => (&*one.owner, one.entry),
         _ => (
             placeholder.as_bytes(),
-            Some(Entry::Held { number, since: Blocker::Placeholder.acquired_at() }),
+            Some(Entry::Pinned { number, since: Blocker::Placeholder.acquired_at() }),
         ),
     };
     let head = entry.map(Entry::head);
@@ -190,19 +194,19 @@ pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
 }
 
 /// The owner whose lease is longer than all others. `None` if it is the only one, or can't extend the lock.
-fn heir(candidates: &[Candidate]) -> Option<Heir<'_>> {
+fn next_owner(candidates: &[Candidate]) -> Option<NextOwner<'_>> {
     let (index, last) = candidates.iter().enumerate().max_by_key(|(_, one)| one.lease)?;
     let others = candidates.iter().enumerate().filter(|(other, _)| *other != index);
     let time = last.lease.saturating_sub(others.map(|(_, other)| other.lease).max()?);
     let entry = last.entry.filter(|_| !last.is_placeholder() && time.as_millis() > 0)?;
     let owner = std::str::from_utf8(&last.owner).ok()?;
-    Some(Heir { entry: entry.held_at(0), owner, time })
+    Some(NextOwner { entry: entry.held_at(0), owner, time })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::stored::entry::Call;
+    use crate::protocol::stored::entry::RoundId;
 
     fn lock(entry: Entry, owner: &str, seconds: u64) -> StoredLock {
         let value = format!("{}{owner}", entry.head()).into_bytes();
@@ -210,15 +214,15 @@ mod tests {
     }
 
     fn unpinned(owner: &str, number: u64, seconds: u64) -> StoredLock {
-        lock(Entry::Call(Call::of_client(number, 1)), owner, seconds)
+        lock(Entry::Unpinned(RoundId::of_client(number, 1)), owner, seconds)
     }
 
     fn copied(owner: &str, number: u64, seconds: u64) -> StoredLock {
-        lock(Entry::Call(Call::of_client(number, 1).copied()), owner, seconds)
+        lock(Entry::Unpinned(RoundId::of_client(number, 1).copied()), owner, seconds)
     }
 
     fn pinned(owner: &str, (acquired_at, number): (u64, u64), seconds: u64) -> StoredLock {
-        lock(Entry::Held { number, since: acquired_at }, owner, seconds)
+        lock(Entry::Pinned { number, since: acquired_at }, owner, seconds)
     }
 
     fn placeholder(seconds: u64) -> StoredLock {
@@ -227,28 +231,29 @@ mod tests {
 
     /// The placeholder with this as the highest sequence number of its owners.
     fn up_to(number: u64, mut placeholder: StoredLock) -> StoredLock {
-        let head = Entry::Held { number, since: Blocker::Placeholder.acquired_at() }.head_bytes();
+        let head = Entry::Pinned { number, since: Blocker::Placeholder.acquired_at() }.head_bytes();
         placeholder.value[..head.len()].copy_from_slice(&head);
         placeholder
     }
 
     /// A placeholder whose last seconds are for a value of this owner.
-    fn with_heir(seconds: u64, (owner, number): (&str, u64), last: u64) -> StoredLock {
-        let (entry, time) = (Entry::Held { number, since: number }, Duration::from_secs(last));
-        pinned(&Heir { entry, owner, time }.placeholder(), (0, number), seconds)
+    fn with_next_owner(seconds: u64, (owner, number): (&str, u64), last: u64) -> StoredLock {
+        let (entry, time) = (Entry::Pinned { number, since: number }, Duration::from_secs(last));
+        pinned(&NextOwner { entry, owner, time }.placeholder(), (0, number), seconds)
     }
 
     #[test]
     fn a_placeholder_stands_for_other_owners_only_until_their_leases_end() {
-        let (waits, has_it) = (with_heir(20, ("a", 5), 12), with_heir(12, ("a", 5), 12));
+        let (waits, has_it) =
+            (with_next_owner(20, ("a", 5), 12), with_next_owner(12, ("a", 5), 12));
         let (a, b) = (unpinned("a", 5, 30), unpinned("b", 6, 15));
         let (waits, has_it, a, b) = (Some(&waits), Some(&has_it), Some(&a), Some(&b));
         for (witness, nodes, expected) in [
             (vec![waits, None], 3, waits.cloned()),
-            (vec![waits, a], 3, Some(with_heir(30, ("a", 5), 22))),
-            (vec![waits, b], 3, Some(up_to(6, with_heir(20, ("a", 5), 5)))),
+            (vec![waits, a], 3, Some(with_next_owner(30, ("a", 5), 22))),
+            (vec![waits, b], 3, Some(up_to(6, with_next_owner(20, ("a", 5), 5)))),
             (vec![has_it, None], 3, Some(pinned("a", (5, 5), 12))),
-            (vec![has_it, b], 3, Some(with_heir(15, ("b", 6), 3))),
+            (vec![has_it, b], 3, Some(with_next_owner(15, ("b", 6), 3))),
             (vec![waits, None, None, None], 5, None),
             (vec![waits, b, None, None], 5, Some(copied("b", 6, 15))),
         ] {
@@ -273,8 +278,8 @@ mod tests {
         let (blocked, foreign) =
             (placeholder(30), StoredLock { value: b"a".to_vec(), ..b.clone() });
         let (retry, repeated) =
-            (copied("a", 7, 9), lock(Entry::Call(Call::of_client(7, 2)), "a", 9));
-        let older = lock(Entry::Call(Call::new(5, 1)), "a", 9);
+            (copied("a", 7, 9), lock(Entry::Unpinned(RoundId::of_client(7, 2)), "a", 9));
+        let older = lock(Entry::Unpinned(RoundId::new(5, 1)), "a", 9);
         let (a, later_a, b, blocked) = (Some(&a), Some(&later_a), Some(&b), Some(&blocked));
         for (witness, nodes, expected) in [
             (vec![None, None], 3, None),
@@ -283,7 +288,7 @@ mod tests {
             (vec![a, Some(&retry)], 3, Some(copied("a", 7, 9))),
             (vec![a, Some(&repeated)], 3, Some(pinned("a", (5, 7), 9))),
             (vec![a, later_a], 3, Some(pinned("a", (5, 8), 9))),
-            (vec![a, b], 3, Some(with_heir(20, ("b", 6), 11))),
+            (vec![a, b], 3, Some(with_next_owner(20, ("b", 6), 11))),
             (vec![a, blocked], 3, Some(up_to(5, placeholder(30)))),
             (vec![Some(&foreign), None], 3, Some(foreign.clone())),
             (vec![Some(&foreign), a], 3, Some(up_to(u64::MAX, placeholder(20)))),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::stored::codes::StoredOwner;
 use super::stored::entry::Entry;
-use super::stored::heir::Heir;
+use super::stored::heir::NextOwner;
 use super::stored::revocation;
 use crate::names::{InvalidName, OwnerId, Resource, note};
 use crate::protocol::inspect::survey::{ListedKind, Seen, SeenHolder};
@@ -152,8 +152,8 @@ impl Record {
     /// Reads a record. If a rebuild or a move has found different records, it has stored a placeholder, whose next
     /// owner is the record that was written last.
     fn read(value: &SeenHolder) -> Option<Self> {
-        match Heir::of(&value.owner) {
-            Some(heir) => Self::parse(heir.entry, heir.owner),
+        match NextOwner::of(&value.owner) {
+            Some(next_owner) => Self::parse(next_owner.entry, next_owner.owner),
             None => Self::parse(value.entry?, &value.owner),
         }
     }
@@ -236,7 +236,7 @@ mod tests {
         else {
             panic!("it is another operation");
         };
-        Entry::Held { number: version, since: started }.head() + &text
+        Entry::Pinned { number: version, since: started }.head() + &text
     }
 
     fn read(value: &str) -> Option<Record> {

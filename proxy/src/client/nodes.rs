@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use everlock::clock::Moment;
 use everlock::internal::prelude::*;
-use everlock::internal::{AttemptCounter, CallState, LONGEST_MAX_LEASE, Want};
+use everlock::internal::{AcquireState, AttemptCounter, LONGEST_MAX_LEASE, Want};
 use everlock::observer::{Event, Observer};
 use everlock::protocol::{Report, Step};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource};
@@ -57,7 +57,7 @@ pub(super) async fn acquire(
     spec.want = config.step.iter().fold(spec.want, Want::after);
     let names = lock.keys().map(Resource::new).collect::<std::result::Result<Vec<_>, _>>();
     let locks = names.map_err(Error::from)?.into();
-    let state = CallState::new(AttemptCounter::default(), config.place.clone());
+    let state = AcquireState::new(AttemptCounter::default(), config.place.clone());
     let acquired = match redlock.acquire_tentatively(locks, spec, state).await {
         Ok(locks) => config.begin_run(redlock, &locks).await.map(|()| locks.take()),
         Err(error) => Err(error),

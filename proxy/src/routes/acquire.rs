@@ -7,7 +7,7 @@ use std::time::Duration;
 use everlock::Error;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{AskAgain, AttemptCounter, CallState, Spec, Tentative};
+use everlock::internal::{AcquireState, AskAgain, AttemptCounter, Spec, Tentative};
 use everlock_http_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
 use futures_util::future::{Either, FutureExt as _, TryFutureExt as _};
 use hyper::StatusCode;
@@ -46,7 +46,7 @@ pub(crate) async fn handle(
     // The attempts are counted until this is dropped, also if the client disconnects.
     let _metered = app.authenticator.meter(caller, attempts).await?;
     let namespaces = app.authenticator.namespaces_to_acquire(caller).await?;
-    let state = CallState::new(attempts.clone(), config.place.clone());
+    let state = AcquireState::new(attempts.clone(), config.place.clone());
     let (who, key) = (caller.identity.as_str(), &config.key);
     let mut pending =
         app.insights.begin_acquire(who, key, &config.uuid, setting(&config), attempts);
@@ -130,7 +130,7 @@ fn acquire_names<'a>(
     namespaces: &'a Namespaces,
     config: &'a AcquireConfig,
     spec: Spec,
-    state: CallState,
+    state: AcquireState,
 ) -> impl Future<Output = Result<NamedGrant, Error>> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
     // The boxes keep the future of other clients small.

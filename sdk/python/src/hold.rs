@@ -7,8 +7,8 @@ use std::time::Duration;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{
-    CallState, Caller, Locks, LossCause, MIN_LEASE, Minimum, Schedule, Spec, Tentative, Wait, Want,
-    schedule,
+    AcquireState, Caller, Locks, LossCause, MIN_LEASE, Minimum, Schedule, Spec, Tentative, Wait,
+    Want, schedule,
 };
 use everlock::{Error, Grant, Guard, Held, Redlock, Resource, RunOutcome, StopReason};
 use pyo3::exceptions::{PyException, PyValueError};
@@ -104,7 +104,7 @@ impl Request {
     pub(crate) async fn grant(mut self, redlock: &Redlock, wait: Duration) -> Result<Grant, Error> {
         self.spec.wait = Wait::up_to(wait);
         redlock
-            .acquire_tentatively(self.locks, self.spec, CallState::default())
+            .acquire_tentatively(self.locks, self.spec, AcquireState::default())
             .await
             .map(Tentative::take)
             .map_err(|error| with_own_advice(error, redlock, self.lease))

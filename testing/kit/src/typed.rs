@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use everlock::internal::prelude::*;
-use everlock::internal::{AttemptCounter, CallState, Locks, Minimum, QueuePlace, Spec, Tentative};
+use everlock::internal::{
+    AcquireState, AttemptCounter, Locks, Minimum, QueuePlace, Spec, Tentative,
+};
 use everlock::{AcquireOptions, Error, Grant, Redlock, Resource};
 
 /// A request with more than the public options.
 #[derive(Clone, Debug)]
 pub struct Typed {
     spec: Spec,
-    state: CallState,
+    state: AcquireState,
 }
 
 impl Typed {
@@ -18,7 +20,7 @@ impl Typed {
     pub fn of(options: AcquireOptions) -> Self {
         Self {
             spec: Spec::of(options).expect("the options fit together"),
-            state: CallState::default(),
+            state: AcquireState::default(),
         }
     }
 
@@ -32,14 +34,14 @@ impl Typed {
     /// For a waiter with `fifo` that has this place in the queue.
     pub fn in_place(options: AcquireOptions, place: QueuePlace) -> Self {
         Self {
-            state: CallState::new(AttemptCounter::default(), Some(place)),
+            state: AcquireState::new(AttemptCounter::default(), Some(place)),
             ..Self::of(options.fifo(true))
         }
     }
 
     /// For a caller that counts the attempts.
     pub fn counted(options: AcquireOptions, counter: AttemptCounter) -> Self {
-        Self { state: CallState::new(counter, None), ..Self::of(options) }
+        Self { state: AcquireState::new(counter, None), ..Self::of(options) }
     }
 
     /// Names the step that a conversion follows.

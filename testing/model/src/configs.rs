@@ -109,11 +109,11 @@ pub fn everything(nodes: usize) -> rebuild::Config {
         replaced: &[0, 1, 2],
         attempts: [2, 2],
         extends: true,
-        repairs: true,
+        copies: true,
         slow_clock: false,
         claims: 2,
         lost_copies: true,
-        heirs: true,
+        next_owners: true,
         rules: rebuild::Rules::default(),
     }
 }

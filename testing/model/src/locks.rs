@@ -1,4 +1,4 @@
-//! The model of acquire, undo, extend, repair and release. Connections may be lost before the server has
+//! The model of acquire, undo, extend, copy and release. Connections may be lost before the server has
 //! read all commands, and nodes may lose their data.
 //!
 //! **One node is enough.** A valid lock needs the votes of a quorum, and two quorums share a node. So P1
@@ -8,7 +8,7 @@
 //!
 //! **Tokens** are the subject of [`super::tokens`]. Here, any reply to `ZADD` may mean that another
 //! client has proposed a higher token. So each owner has a separate token clock and a separate floor.
-//! It also has a separate release number, since the releases of others could only refuse more repairs.
+//! It also has a separate release number, since the releases of others could only refuse more copies.
 //!
 //! **Time.** A lease may end at any moment after the validities that it outlasts. Clients may pause
 //! between any two steps, and read replies late where this makes a difference.

@@ -131,9 +131,9 @@ pub enum Extended {
     },
 }
 
-/// The reply to a repair.
+/// The reply to a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repaired {
+pub enum Copied {
     /// The owner has the lock on this node.
     Stored,
     /// Another owner has the lock.
@@ -231,7 +231,7 @@ impl Key {
                 if number > up_to {
                     return Released::Newer(number);
                 }
-                // Another process may extend the lock at the same time, and must not repair it later.
+                // Another process may extend the lock at the same time, and must not store a copy of it later.
                 if matches!(lock.entry, Entry::Pinned(_)) {
                     self.record_release(up_to);
                 } else if number < up_to {
@@ -284,19 +284,19 @@ impl Key {
     }
 
     /// Stores a copy of the owner's lock, unless the lock may have been released since this sequence number.
-    pub fn repair(&mut self, now: Time, owner: usize, number: u64, lease: Time) -> Repaired {
+    pub fn store_copy(&mut self, now: Time, owner: usize, number: u64, lease: Time) -> Copied {
         self.expire(now);
         if self.released.0 >= number {
-            return Repaired::Refused;
+            return Copied::Refused;
         }
         let expires = now + lease;
         let lock = self.lock.get_or_insert(Lock { entry: Entry::Pinned(number), owner, expires });
         if lock.owner != owner {
-            return Repaired::Other;
+            return Copied::Other;
         }
         lock.entry = Entry::Pinned(lock.entry.number().max(number));
         lock.expires = lock.expires.max(expires);
-        Repaired::Stored
+        Copied::Stored
     }
 
     fn record_release(&mut self, number: u64) {

@@ -1,5 +1,5 @@
 //! The model of a rebuild: witnesses, copies, placeholders and claims, while two owners acquire, undo,
-//! extend, repair and release one lock.
+//! extend, copy and release one lock.
 //!
 //! Positions get new servers in turn, so a rebuilt server is a source of the next rebuild. Old servers keep
 //! answering. [`super::generations`] explores rebuilds that overlap, the choice of peers, and tokens.
@@ -43,15 +43,15 @@ pub struct Config {
     /// Whether the first owner extends its lock once.
     pub extends: bool,
     /// Whether the first owner stores copies of its lock.
-    pub repairs: bool,
+    pub copies: bool,
     /// Whether a process whose clock is behind makes the extension, and has stored copies before.
     pub slow_clock: bool,
     /// The maximum number of claims for each rebuild, one or two.
     pub claims: u8,
     /// Whether a new server may lose its data again before it votes, and keep its marker.
     pub lost_copies: bool,
-    /// Whether a placeholder names the first owner as its heir, as if that had the longest lease.
-    pub heirs: bool,
+    /// Whether a placeholder names the first owner as its next owner, as if that had the longest lease.
+    pub next_owners: bool,
     /// The rules.
     pub rules: Rules,
 }
@@ -63,11 +63,11 @@ impl Default for Config {
             replaced: &[0],
             attempts: [1, 1],
             extends: false,
-            repairs: false,
+            copies: false,
             slow_clock: false,
             claims: 1,
             lost_copies: false,
-            heirs: false,
+            next_owners: false,
             rules: Rules::default(),
         }
     }
@@ -149,8 +149,10 @@ impl Model for Config {
             if one.key.is_some_and(|key| key.outlasts == 0) {
                 actions.push(Action::Expire { server });
             }
-            let heir = one.key.and_then(|key| key.heir);
-            if heir.is_some_and(|heir| heir.waits_for == 0 || !self.rules.heir_waits) {
+            let next_owner = one.key.and_then(|key| key.next_owner);
+            if next_owner
+                .is_some_and(|next_owner| next_owner.waits_for == 0 || !self.rules.next_owner_waits)
+            {
                 actions.push(Action::Inherit { server });
             }
         }

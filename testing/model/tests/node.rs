@@ -14,7 +14,7 @@ use everlock::protocol::Vote;
 use everlock::testing::{ANY_TIME, AcquireMode, NodeState, Op, Turn};
 use everlock::{FencingToken, OwnerId, Resource};
 use everlock_model::node::{
-    Acquired, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, Repaired, RoundId,
+    Acquired, Copied, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, RoundId,
     TICKET_LIFE, Time,
 };
 use everlock_testkit::Dice;
@@ -195,10 +195,10 @@ impl Both {
             }
             6 => {
                 let (number, lease) = (terms.round_id.number, terms.lease);
-                match self.key.repair(now, owner, number, lease) {
-                    Repaired::Stored => Vote::Granted,
-                    Repaired::Other => Vote::Exists,
-                    Repaired::Refused => Vote::Absent,
+                match self.key.store_copy(now, owner, number, lease) {
+                    Copied::Stored => Vote::Granted,
+                    Copied::Other => Vote::Exists,
+                    Copied::Refused => Vote::Absent,
                 }
             }
             7 => match self.key.release(now, owner, terms.round_id.number) {
@@ -228,7 +228,7 @@ fn command(kind: u64, terms: &Terms) -> Op {
     let resource = Resource::new("r").unwrap();
     let owner = OwnerId::new(OWNERS[terms.owner]).unwrap();
     let lease = Duration::from_micros(terms.lease);
-    let round_id = everlock::testing::Call::new(terms.round_id.number, terms.round_id.request);
+    let round_id = everlock::testing::RoundId::new(terms.round_id.number, terms.round_id.request);
     let token = FencingToken::new(terms.token);
     let number = terms.round_id.number;
     let (ticket, accepted) = terms.turn;

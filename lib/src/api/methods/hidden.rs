@@ -15,7 +15,7 @@ use crate::client::inspect::pause::Pause;
 use crate::client::inspect::presence::{Presence, presence_of};
 use crate::client::inspect::revoke::{Revocation, revoke_names};
 use crate::client::job::End;
-use crate::client::spec::{CallState, Locks, Spec};
+use crate::client::spec::{AcquireState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
 use crate::config::QueuePlace;
 use crate::error::Error;
@@ -31,7 +31,7 @@ impl Redlock {
         &self,
         locks: Locks,
         spec: Spec,
-        state: CallState,
+        state: AcquireState,
     ) -> impl Future<Output = Result<Tentative, Error>> {
         // In an async function, the future of each waiter would keep room for another copy of the request.
         match self.checked(spec) {

@@ -9,7 +9,7 @@ use crate::client::grant::Grant;
 use crate::client::grant::lock_ref::LockRef;
 use crate::client::guard::{Guard, Held, Outcome};
 use crate::client::hold::{Extension, Released};
-use crate::client::spec::{CallState, Locks, Minimum, Spec};
+use crate::client::spec::{AcquireState, Locks, Minimum, Spec};
 use crate::config::AcquireOptions;
 use crate::error::{ConfigError, Error};
 use crate::names::Resource;
@@ -184,7 +184,7 @@ impl Redlock {
         let acquiring = self.acquire_tentatively(
             Locks::One(name),
             without_guard(options)?,
-            CallState::default(),
+            AcquireState::default(),
         );
         acquiring.await.map(Tentative::take)
     }
@@ -205,7 +205,7 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let (locks, spec) = (Locks::Several(names_of(resources)?), without_guard(options)?);
-        self.acquire_tentatively(locks, spec, CallState::default()).await.map(Tentative::take)
+        self.acquire_tentatively(locks, spec, AcquireState::default()).await.map(Tentative::take)
     }
 
     /// Extends the lease, so that it lasts for at least `lease` from now. A longer lease stays as it is.

@@ -6,7 +6,7 @@ use super::Acquirer;
 use super::tentative::Tentative;
 use crate::client::attempt::request::Names;
 use crate::client::grant::lock_ref::LockRef;
-use crate::client::spec::{CallState, Spec};
+use crate::client::spec::{AcquireState, Spec};
 use crate::error::Error;
 use crate::protocol::want::Want;
 
@@ -16,7 +16,7 @@ impl Acquirer {
         &self,
         names: Names,
         spec: Box<Spec>,
-        state: CallState,
+        state: AcquireState,
     ) -> Result<Tentative, Error> {
         let (key, want) = (names.1.clone(), spec.want);
         let downgrade = match want {

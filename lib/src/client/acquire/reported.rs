@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::client::spec::CallState;
+use crate::client::spec::AcquireState;
 use crate::clock::Moment;
 use crate::config::AttemptCounter;
 use crate::environment::Environment;
@@ -21,7 +21,7 @@ pub(super) struct Reported<'a> {
 
 impl<'a> Reported<'a> {
     /// `None` if the client has no observer.
-    pub(super) fn begin(environment: &'a Environment, state: &mut CallState) -> Option<Self> {
+    pub(super) fn begin(environment: &'a Environment, state: &mut AcquireState) -> Option<Self> {
         environment.observer.is_some().then(|| Self {
             environment,
             started: environment.clock.now(),

@@ -15,7 +15,7 @@ use super::Acquirer;
 use super::tentative::Tentative;
 use crate::client::attempt::Acquired;
 use crate::client::attempt::request::Names;
-use crate::client::spec::{CallState, Role, Spec};
+use crate::client::spec::{AcquireState, Role, Spec};
 use crate::clock::Moment;
 use crate::entropy;
 use crate::error::Error;
@@ -49,7 +49,7 @@ impl Acquirer {
         &self,
         locks: Vec<Names>,
         spec: Box<Spec>,
-        state: CallState,
+        state: AcquireState,
     ) -> Result<Tentative, Error> {
         let clock = &self.first().env.clock;
         let deadline = clock.now() + spec.wait.longest();
@@ -107,7 +107,7 @@ impl Acquirer {
         locks: &[Names],
         held: &mut [Option<Acquired>],
         spec: &Spec,
-        state: &CallState,
+        state: &AcquireState,
     ) -> Result<(), (usize, Error)> {
         for adoption in [Adoption::Deferred, Adoption::AtOnce] {
             let holds_other = held.iter().any(Option::is_some);
@@ -131,7 +131,7 @@ impl Acquirer {
         &self,
         locks: &[Names],
         spec: &Spec,
-        state: &CallState,
+        state: &AcquireState,
         mut deadline: Moment,
     ) -> Option<Tentative> {
         let mut held: Vec<_> = locks.iter().map(|_| None).collect();

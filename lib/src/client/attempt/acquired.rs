@@ -10,7 +10,7 @@ use crate::client::grant::lock_ref::LockRef;
 use crate::client::grant::validity::Validity;
 use crate::client::group::driver::Operation;
 use crate::protocol::acquire::{Acquire, Granted};
-use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::entry::RoundId;
 use crate::protocol::wait::token_range::TokenRange;
 
 /// An acquired lock that the caller has not taken yet. If it is dropped, it is undone, or released if a section passed it
@@ -27,7 +27,7 @@ struct Untaken(Option<WonFrom>);
 /// Where an acquired lock came from.
 enum WonFrom {
     /// The round with this id, which its attempt can still undo. Nodes may lack its lock unless it `is_everywhere`.
-    Round { attempt: Arc<Operation<AttemptHost, Acquire>>, id: Call, is_everywhere: bool },
+    Round { attempt: Arc<Operation<AttemptHost, Acquire>>, id: RoundId, is_everywhere: bool },
     /// Another section of this client. The function releases the lock.
     Section(Box<dyn FnOnce() + Send + Sync>),
     /// Nowhere yet: the request has [deferred](crate::protocol::quorum::adoption::Adoption::Deferred) its adoption.

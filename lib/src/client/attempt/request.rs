@@ -17,7 +17,7 @@ use crate::client::group::Group;
 use crate::client::group::broadcast::Broadcast;
 use crate::client::group::concurrency::{PendingSlot, Rank, Slot};
 use crate::client::heal::Healer;
-use crate::client::spec::{CallState, Minimum, Role, Spec};
+use crate::client::spec::{AcquireState, Minimum, Role, Spec};
 use crate::clock::Moment;
 use crate::entropy::roll;
 use crate::error::Error;
@@ -55,7 +55,7 @@ pub(crate) struct Request {
     pub(crate) name: Resource,
     pub(crate) goal: Goal,
     pub(crate) spec: Box<Spec>,
-    pub(crate) state: CallState,
+    pub(crate) state: AcquireState,
     pub(crate) began: Moment,
     /// Traces the commands to the nodes, also those that the queue's task sends.
     pub(crate) trace: Option<Arc<dyn Trace>>,
@@ -71,7 +71,7 @@ impl Request {
         context: &Arc<AttemptContext>,
         (name, key): Names,
         spec: Box<Spec>,
-        state: CallState,
+        state: AcquireState,
     ) -> Arc<Self> {
         let (group, now) = (&context.group, context.group.now());
         Arc::new(Self {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Guard;
 use super::held::Loss;
 use crate::client::acquire::Tentative;
-use crate::client::spec::{CallState, Locks, Spec, Wait};
+use crate::client::spec::{AcquireState, Locks, Spec, Wait};
 use crate::clock::Moment;
 use crate::error::{ConfigError, Error};
 use crate::protocol::want::Want;
@@ -130,7 +130,7 @@ impl Guard {
 
     /// The longest wait of the request that has acquired the lock.
     pub(crate) fn max_wait(&self) -> Duration {
-        self.hold.tenure.max_wait
+        self.hold.options.max_wait
     }
 
     /// Upgrades this reader. Its lock is renewed until the nodes have granted the upgrade. It stays a reader if they
@@ -181,7 +181,8 @@ impl Guard {
         let spec = Spec { owner: Some(self.owner().clone()), wait: limits, ..Spec::new(want) };
         // The maximum lease may have been lowered since the acquisition.
         let spec = spec.with_lease(Some(self.lease())).checked(renewer.group.max_lease())?;
-        let state = CallState { cut: self.hold.limit.cut(valid_until), ..CallState::default() };
+        let state =
+            AcquireState { cut: self.hold.limit.cut(valid_until), ..AcquireState::default() };
         renewer.acquirer.enter(Locks::One(self.resource().clone()), spec, state).await
     }
 }

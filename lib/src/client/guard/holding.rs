@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 
 use super::held::{Held, Loss, Signal};
 use super::renewal::{Renewals, Renewer};
-use super::tenure::Tenure;
+use super::tenure::GuardOptions;
 use super::time_limit::SharedLimit;
 use crate::client::grant::Grant;
 use crate::client::hold::RevocationCheck;
@@ -44,7 +44,7 @@ use crate::runtime::thread::is_own_thread;
 /// One acquisition.
 pub(super) struct Holding {
     pub(super) renewer: Arc<Renewer>,
-    pub(super) tenure: Tenure,
+    pub(super) options: GuardOptions,
     pub(super) limit: SharedLimit,
     /// The minimum and the maximum hold count from here.
     since: Moment,
@@ -104,12 +104,16 @@ enum State {
 
 impl Holding {
     /// Begins to hold a lock. The caller must end that with [`Self::release`] or [`Self::abandon`].
-    pub(super) fn begin(renewer: &Arc<Renewer>, grant: Grant, tenure: Tenure) -> (Arc<Self>, Held) {
+    pub(super) fn begin(
+        renewer: &Arc<Renewer>,
+        grant: Grant,
+        options: GuardOptions,
+    ) -> (Arc<Self>, Held) {
         let (since, state) = (renewer.group.now(), Mutex::new(State::Ended));
         let hold = Self {
             renewer: Arc::clone(renewer),
-            limit: SharedLimit::of_grant(renewer.group.env.settings.drift, &grant, &tenure, since),
-            tenure,
+            limit: SharedLimit::of_grant(renewer.group.env.settings.drift, &grant, &options, since),
+            options,
             since,
             signal: Arc::default(),
             state,
@@ -127,14 +131,14 @@ impl Holding {
 
     /// Whether the minimum hold is not over yet.
     pub(super) fn is_within_minimum(&self) -> bool {
-        !self.tenure.min_hold.is_zero() && self.age(self.since) < self.tenure.min_hold
+        !self.options.min_hold.is_zero() && self.age(self.since) < self.options.min_hold
     }
 
     /// Changes the reason of an expiry to `HeldTooLong` if the lock has reached its time limit, so that it does not
     /// look like an outage.
     fn explain(&self, term: &Term, loss: Loss) -> Loss {
         let (leases, end) =
-            (self.renewer.group.leases(self.tenure.lease), term.grant.valid_until());
+            (self.renewer.group.leases(self.options.lease), term.grant.valid_until());
         let is_at_limit = loss.reason == LossReason::Expired
             && self.limit.time().is_some_and(|limit| limit.is_reached(leases, end));
         if is_at_limit { Loss { reason: LossReason::HeldTooLong, ..loss } } else { loss }
@@ -186,7 +190,7 @@ impl Holding {
             // Nodes may have executed an extension whose response was lost.
             self.finish_in_background(term);
         }
-        if loss.is_revoked || !self.tenure.min_hold.is_zero() {
+        if loss.is_revoked || !self.options.min_hold.is_zero() {
             self.release_at_limit(term);
         }
     }
@@ -195,10 +199,10 @@ impl Holding {
     /// the nodes after its loss.
     fn release_at_limit(&self, term: &Term) {
         let (leases, now) =
-            (self.renewer.group.leases(self.tenure.lease), self.renewer.group.now());
+            (self.renewer.group.leases(self.options.lease), self.renewer.group.now());
         let promised = term.promised.get().copied().unwrap_or(now);
         if let Some(time) = self.limit.time().and_then(|it| it.release_at(leases, promised, now)) {
-            self.renewer.release_at(time.max(self.since + self.tenure.min_hold), &term.grant);
+            self.renewer.release_at(time.max(self.since + self.options.min_hold), &term.grant);
         }
     }
 
@@ -346,12 +350,12 @@ impl Holding {
 
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let (grant, signal) = (Arc::new(grant), Arc::clone(&self.signal));
-        let (weak, has_max_hold) = (Arc::<Self>::downgrade(self), self.tenure.max_hold.is_some());
+        let (weak, has_max_hold) = (Arc::<Self>::downgrade(self), self.options.max_hold.is_some());
         let held = Held { grant: Arc::clone(&grant), signal, hold: weak, has_max_hold };
         let (renewals, first) = Renewals::begin(
             &self.renewer,
             &grant,
-            &self.tenure,
+            &self.options,
             self.limit.get(),
             (self.since, now),
         );

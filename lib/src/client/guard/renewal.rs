@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::held::Loss;
 use super::owners::Owners;
-use super::tenure::Tenure;
+use super::tenure::GuardOptions;
 use super::time_limit::SharedLimit;
 use crate::client::acquire::Acquirer;
 use crate::client::grant::Grant;
@@ -85,15 +85,15 @@ impl Renewals {
     pub(super) fn begin(
         renewer: &Renewer,
         grant: &Grant,
-        tenure: &Tenure,
+        options: &GuardOptions,
         limit: Option<Limit>,
         (since, now): (Moment, Moment),
     ) -> (Self, Moment) {
-        let (lease, not_after) = (tenure.lease, limit.and_then(Limit::last_renewal));
-        let covers_minimum = tenure.min_hold > lease && !grant.has_minimum();
+        let (lease, not_after) = (options.lease, limit.and_then(Limit::last_renewal));
+        let covers_minimum = options.min_hold > lease && !grant.has_minimum();
         let renewal = Renewal::new(now).for_lease(lease).not_after(not_after).on_grid(GRID);
         let left = grant.valid_until().saturating_since(now);
-        let first = tenure.time_limit.map_or(lease, |(_, first)| first.min(lease));
+        let first = options.time_limit.map_or(lease, |(_, first)| first.min(lease));
         // The grant may be old: sections of `with_lock` pass it on, and each may end before its first renewal.
         let age = first.saturating_sub(renewer.group.drift_of(first) + left);
         if let Some(within) = renewer.group.renew_within(left) {
@@ -102,7 +102,7 @@ impl Renewals {
         // If short sections renewed the lock, they would go on passing it on while other processes wait.
         let age = if grant.validity.is_of_first_section() { age } else { Duration::ZERO };
         let limit = not_after.filter(|_| covers_minimum);
-        let is_renewed = tenure.is_renewed;
+        let is_renewed = options.is_renewed;
         let renewals =
             Self { renewal, lease, is_renewed, since, confirmed: Mutex::default(), limit };
         let first = renewals.follow(grant, age, now);

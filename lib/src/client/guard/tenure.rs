@@ -11,7 +11,7 @@ use crate::protocol::want::Want;
 
 /// How the caller wants the lock to be held. These options also apply after a conversion.
 #[derive(Clone, Copy)]
-pub(super) struct Tenure {
+pub(super) struct GuardOptions {
     /// The lease of each renewal. The first one may be longer, to cover the minimum hold.
     pub(super) lease: Duration,
     /// Whether the lease is the deployment's default, because the caller has chosen none.
@@ -27,7 +27,7 @@ pub(super) struct Tenure {
     pub(super) is_upgradable: bool,
 }
 
-impl Tenure {
+impl GuardOptions {
     /// Gives the lock the default lease, unless the caller has chosen one. A client that has started in an outage knows
     /// that default only after its grant.
     pub(super) fn follow_default(&mut self, renewer: &Renewer) {
@@ -41,11 +41,11 @@ impl Tenure {
 impl Renewer {
     /// Prepares a request for a guard, and returns the options that the guard keeps. The request may get the note of
     /// this process and a longer default lease, and its lease is adjusted to its time limit and its minimum hold.
-    pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<Tenure, ConfigError> {
+    pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<GuardOptions, ConfigError> {
         // The nodes keep no minimum hold for a shared lock. If its guard ends within the minimum, it stays until its
         // lease ends, so a longer default lease would keep others out for longer.
         let may_stay_for_lease = spec.minimum != Minimum::None && !spec.is_plain();
-        let mut tenure = Tenure {
+        let mut options = GuardOptions {
             lease: spec.lease,
             has_default_lease: spec.has_default_lease && spec.is_renewed && !may_stay_for_lease,
             is_renewed: spec.is_renewed,
@@ -55,19 +55,19 @@ impl Renewer {
             max_wait: spec.wait.longest(),
             is_upgradable: spec.want == Want::UpgradableRead,
         };
-        tenure.follow_default(self);
-        spec.lease = tenure.lease;
+        options.follow_default(self);
+        spec.lease = options.lease;
         if spec.owner.is_none() && spec.note.is_none() {
             spec.note =
                 self.group.env.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));
         }
         self.secure_minimum(spec)?;
         if let Some(time) = spec.time_limit {
-            check_time_limit(time, tenure.min_hold, tenure.max_hold)?;
+            check_time_limit(time, options.min_hold, options.max_hold)?;
             spec.lease = spec.lease.min(time);
-            tenure.time_limit = Some((time, spec.lease));
+            options.time_limit = Some((time, spec.lease));
         }
-        Ok(tenure)
+        Ok(options)
     }
 
     /// Decides what enforces the minimum hold. The nodes do so for a plain lock. For any other lock, the first lease is

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use super::tenure::Tenure;
+use super::tenure::GuardOptions;
 use crate::client::grant::Grant;
 use crate::client::spec::LeaseCut;
 use crate::clock::Moment;
@@ -19,15 +19,20 @@ pub(super) struct SharedLimit(OnceLock<Arc<Mutex<Limit>>>);
 
 impl SharedLimit {
     /// The limit of an acquisition that begins `now`.
-    pub(super) fn of_grant(drift: Drift, grant: &Grant, tenure: &Tenure, now: Moment) -> Self {
+    pub(super) fn of_grant(
+        drift: Drift,
+        grant: &Grant,
+        options: &GuardOptions,
+        now: Moment,
+    ) -> Self {
         let limit = Self::default();
-        if let Some((time, first)) = tenure.time_limit {
+        if let Some((time, first)) = options.time_limit {
             limit.set(Limit::Time(TimeLimit::of_grant(time, grant.valid_until(), first, drift)));
             limit.apply_to(grant);
-        } else if let Some(most) = tenure.max_hold {
+        } else if let Some(most) = options.max_hold {
             limit.set(Limit::MaxHold {
                 end: now + most,
-                has_default_lease: tenure.has_default_lease,
+                has_default_lease: options.has_default_lease,
             });
         }
         limit

@@ -73,7 +73,7 @@ impl MissedReleases {
         let tombstones: Vec<_> = found.filter_map(|it| Tombstone::read(&it.value)).collect();
         for node in suspects {
             if let Some(&Vote::Newer { number }) = replies.of(node).map(|reply| &reply.vote)
-                && tombstones.iter().any(|it| it.covers(Entry::Held { number, since: number }))
+                && tombstones.iter().any(|it| it.covers(Entry::Pinned { number, since: number }))
             {
                 self.cleanup.send(node, holder.release(hold.lock, number), RETRY_FOR, None);
             }

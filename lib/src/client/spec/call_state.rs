@@ -13,7 +13,7 @@ use crate::protocol::validity::Drift;
 
 /// The state of one acquire, which may need several requests. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct CallState {
+pub struct AcquireState {
     /// Counts the attempts for the caller and the observer.
     pub(crate) counter: Option<AttemptCounter>,
     /// The waiter's place from an earlier call, or for a later one. Without `fifo`, it keeps the waiter's precedence over
@@ -33,7 +33,7 @@ pub(crate) struct LeaseCut {
     pub(crate) valid_until: Moment,
 }
 
-impl CallState {
+impl AcquireState {
     /// Creates the state for a caller that reads the `counter` itself, because it may drop the future before a result.
     /// `place` keeps the waiter's place in the queue from one acquire to the next.
     pub fn new(counter: AttemptCounter, place: Option<QueuePlace>) -> Self {

@@ -26,13 +26,13 @@ use crate::time::micros;
 const MOST_REQUESTS: usize = 64;
 
 /// Sends the requests for the waiting lists of all locks to one node, and limits how many are under way.
-pub(super) struct Way {
+pub(super) struct ListSender {
     requests: Semaphore,
     /// How long the last request took.
     round_trip: Mutex<Duration>,
 }
 
-impl Way {
+impl ListSender {
     /// Creates one for each node. Returns none if any node keeps no waiting lists.
     pub(super) fn to_all(nodes: &[Arc<dyn Node>]) -> Vec<Arc<Self>> {
         let have_lists = nodes.iter().all(|node| node.has_waiting_lists());
@@ -117,12 +117,12 @@ impl List {
                 let change =
                     PlaceChange { old: on.place, new, order: self.order, permits, roll_call };
                 (on.place, on.lacks_update, on.is_busy) = (new, false, true);
-                let (way, to) = (
-                    Arc::clone(&waiters.ways()[index]),
+                let (sender, to) = (
+                    Arc::clone(&waiters.list_senders()[index]),
                     (Arc::clone(node), Arc::clone(&waiters.group().env.clock)),
                 );
                 self.requests
-                    .push(way.send(to, queue.key.clone(), change).map(move |_| index).boxed());
+                    .push(sender.send(to, queue.key.clone(), change).map(move |_| index).boxed());
             }
         }
         until.filter(|_| !is_over)
@@ -174,6 +174,7 @@ impl ListOnNode {
 
 /// The time in which a quorum of the nodes has last answered.
 fn round_trip(waiters: &Waiters) -> Duration {
-    let mut times: Vec<_> = waiters.ways().iter().map(|way| *way.round_trip.lock()).collect();
+    let mut times: Vec<_> =
+        waiters.list_senders().iter().map(|sender| *sender.round_trip.lock()).collect();
     *times.select_nth_unstable(waiters.group().quorum() - 1).1
 }

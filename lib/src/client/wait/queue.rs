@@ -24,7 +24,7 @@ use crate::protocol::acquire::ticket::requests_ahead;
 use crate::protocol::op::Op;
 use crate::protocol::token::FencingToken;
 use crate::protocol::wait::progress::Progress;
-use crate::protocol::wait::standing::{Standing, Update};
+use crate::protocol::wait::standing::{ListView, Update};
 use crate::protocol::wait::wait_queue;
 use crate::protocol::wait::wait_queue::{Position, Profile};
 
@@ -77,15 +77,15 @@ impl Waiter {
 
 impl LockQueue {
     pub(super) fn new(waiters: &Arc<Waiters>, key: &Resource) -> Self {
-        let (group, nodes) = (waiters.group(), waiters.ways().len());
-        let standing =
-            Standing::new(nodes, if nodes > 0 { roll(&*group.env.entropy) } else { 0.0 });
+        let (group, nodes) = (waiters.group(), waiters.list_senders().len());
+        let list_view =
+            ListView::new(nodes, if nodes > 0 { roll(&*group.env.entropy) } else { 0.0 });
         Self {
             key: key.clone(),
             waiters: Arc::downgrade(waiters),
             clock: Arc::clone(&group.env.clock),
             concurrency: Arc::clone(&group.concurrency.attempts),
-            state: Mutex::new(wait_queue::WaitQueue::new(group.quorum(), standing, group.now())),
+            state: Mutex::new(wait_queue::WaitQueue::new(group.quorum(), list_view, group.now())),
             sent: Mutex::default(),
             update: Mutex::default(),
             contested: Mutex::default(),

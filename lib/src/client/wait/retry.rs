@@ -16,7 +16,7 @@ use super::{Waiters, wait};
 use crate::client::attempt::request::{Names, Request};
 use crate::client::attempt::ticket::Ticket;
 use crate::client::attempt::{Acquired, Attempt, AttemptResult};
-use crate::client::spec::{CallState, Spec};
+use crate::client::spec::{AcquireState, Spec};
 use crate::error::Error;
 
 impl Waiters {
@@ -25,7 +25,7 @@ impl Waiters {
         self: &Arc<Self>,
         names: Names,
         spec: Box<Spec>,
-        state: CallState,
+        state: AcquireState,
     ) -> impl Future<Output = Result<Acquired, Error>> {
         let request = Request::new(&self.context, names, spec, state);
         self.rests.lock().note_request(request.began);

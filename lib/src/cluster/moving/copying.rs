@@ -190,7 +190,8 @@ mod tests {
     fn the_later_revocation_stays_in_whichever_order_the_groups_answer() {
         let name = revocation::key(&Resource::new("r").unwrap(), "a");
         let stored = |number, seconds| StoredLock {
-            value: (Entry::Held { number, since: number }.head() + revocation::OWNER).into_bytes(),
+            value: (Entry::Pinned { number, since: number }.head() + revocation::OWNER)
+                .into_bytes(),
             lease: Duration::from_secs(seconds),
             shares: None,
         };

@@ -16,7 +16,7 @@ use crate::protocol::quorum::stragglers::Keep;
 use crate::protocol::quorum::vote_count::{Terms, VoteCount};
 use crate::protocol::shared::{Access, Take};
 use crate::protocol::step::UNKNOWN;
-use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::entry::RoundId;
 use crate::protocol::token::FencingToken;
 use crate::protocol::want::Want;
 use crate::time::Moment;
@@ -83,7 +83,7 @@ impl Proposal {
         });
 
         let (lock, owner, round_id) =
-            (goal.key.clone(), goal.owner.clone(), Call::of_client(number, goal.id));
+            (goal.key.clone(), goal.owner.clone(), RoundId::of_client(number, goal.id));
         let is_first = self.is_fresh && turn.is_none() && !goal.renews;
         let op = if let Some(take) = take.map(Arc::new) {
             Op::AcquireShare { lock, owner, take, lease, round_id, token, turn }

@@ -14,7 +14,7 @@ use crate::protocol::machine::{RoundWait, Route};
 use crate::protocol::quorum::replies::Replies;
 use crate::protocol::quorum::stragglers::Keep;
 use crate::protocol::quorum::vote_count::{Failure, VoteCount, Won};
-use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::entry::RoundId;
 use crate::protocol::token::{FencingToken, TokenClock};
 use crate::protocol::vote::Vote;
 use crate::time::Moment;
@@ -26,7 +26,7 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 /// A round that was sent.
 #[derive(Clone, Debug)]
 pub(super) struct Round {
-    pub(super) id: Call,
+    pub(super) id: RoundId,
     pub(super) token: FencingToken,
     /// When it was proposed, as an event index.
     pub(super) proposed: u64,

@@ -8,13 +8,13 @@ use super::view::{AttemptView, Effect};
 use crate::protocol::heal::copies::Confirmation;
 use crate::protocol::heal::leftover::{Undone, may_be_copied};
 use crate::protocol::quorum::replies::{Confirmed, Details, Replies};
-use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::entry::RoundId;
 use crate::protocol::vote::Vote;
 use crate::time::Moment;
 
 #[derive(Clone, Debug)]
 pub(super) struct Winner {
-    id: Call,
+    id: RoundId,
     started: Moment,
     lock: Confirmation,
     confirmed: Confirmed,

@@ -14,7 +14,7 @@ use crate::protocol::rebuild::shares::StoredShare;
 use crate::protocol::rebuild::{StoredLock, shared_value};
 use crate::protocol::shared::{Access, Take, UPGRADABLE_PERMIT};
 use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::entry::{Entry, RoundId};
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::majority;
 
@@ -65,7 +65,7 @@ impl Blocked<'_> {
         (seen.clone().filter(shows_holder).count() >= majority(nodes.len())).then_some(())?;
         let here = nodes[node].as_ref()?;
         let end = |writer: Writer<'_>| {
-            let may_replace_it = |it: &&StoredShare| matches!(it.entry, Entry::Held { since: acquired_at, .. } if acquired_at > writer.entry.since());
+            let may_replace_it = |it: &&StoredShare| matches!(it.entry, Entry::Pinned { since: acquired_at, .. } if acquired_at > writer.entry.since());
             let readers = seen.clone().filter_map(|stored| reader(stored, writer.owner));
             match readers.filter(may_replace_it).max_by_key(|it| it.entry.number()) {
                 Some(read) => self.downgrade(&writer, read),
@@ -106,7 +106,7 @@ impl Blocked<'_> {
             owner: OwnerId::unchecked(writer.owner),
             take: Arc::new(take),
             lease: Duration::from_millis(1),
-            round_id: Call::of_client(read.entry.since().max(writer.entry.number()), 0),
+            round_id: RoundId::of_client(read.entry.since().max(writer.entry.number()), 0),
             token: FencingToken::ZERO,
             turn: None,
         }
@@ -123,7 +123,7 @@ mod tests {
     /// `W`: a writer since 5, `N`: one after the cutoff, `U`: an upgrade since 5, `h`: the holder, `d`: a reader after the
     /// writer, `e`: one from before it, `c`: a reader's unpinned entry, `-`: nothing.
     fn node(text: &str) -> Option<StoredLock> {
-        let pinned = |number| Entry::Held { number, since: number };
+        let pinned = |number| Entry::Pinned { number, since: number };
         let share = |owner: &str, entry, numbers: &[u16]| {
             let total = if numbers.is_empty() { 0 } else { UPGRADABLE_PERMIT };
             let permits = PermitNumbers { numbers: numbers.to_vec(), total };
@@ -133,8 +133,8 @@ mod tests {
             'h' => share("holder", pinned(8), &[1]),
             'U' => share("w", pinned(5), &[]),
             'd' => share("w", pinned(7).held_at(9), &[3]),
-            'e' => share("w", Entry::Held { number: 9, since: 4 }, &[3]),
-            _ => share("w", Entry::Call(Call::new(7, 1)), &[3]),
+            'e' => share("w", Entry::Pinned { number: 9, since: 4 }, &[3]),
+            _ => share("w", Entry::Unpinned(RoundId::new(7, 1)), &[3]),
         };
         let (value, shares) = match text {
             "-" => return None,

@@ -8,7 +8,7 @@ use super::survey::{Seen, SeenHolder};
 use crate::protocol::members::settings::TOKEN_LEAD;
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::stored::heir::Heir;
+use crate::protocol::stored::heir::NextOwner;
 use crate::time::micros;
 
 /// What a release by force ends under one key.
@@ -51,8 +51,10 @@ impl Ending {
             }
             if one.is_placeholder() {
                 ending.placeholders.insert(one.owner.clone());
-                // The heir may take its placeholder meanwhile.
-                ending.jobs.extend(Heir::of(&one.owner).map(|heir| job(heir.owner).to_vec()));
+                // The next owner may take its placeholder meanwhile.
+                ending.jobs.extend(
+                    NextOwner::of(&one.owner).map(|next_owner| job(next_owner.owner).to_vec()),
+                );
             } else {
                 ending.jobs.insert(job(&one.owner).to_vec());
             }
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     fn node(owner: &str, acquired_at: u64, number: u64) -> Seen {
-        let value = Entry::Held { number, since: acquired_at }.head() + owner;
+        let value = Entry::Pinned { number, since: acquired_at }.head() + owner;
         Seen::new(vec![SeenHolder::of(&value, None, false, 0)], 0)
     }
 

@@ -231,7 +231,8 @@ mod tests {
             let acquired_at = char
                 .to_digit(10)
                 .map_or(Blocker::Placeholder.acquired_at(), |it| 10 + u64::from(it));
-            let value = format!("{}{char}", Entry::Held { number: 20, since: acquired_at }.head());
+            let value =
+                format!("{}{char}", Entry::Pinned { number: 20, since: acquired_at }.head());
             let holder = SeenHolder::of(&value, None, false, 0);
             Seen { holders: Vec::from_iter((char != '-').then_some(holder)), ..Seen::default() }
         };
@@ -264,7 +265,7 @@ mod tests {
     #[test]
     fn a_node_that_has_missed_a_release_does_not_date_the_next_acquisition() {
         let [old, new] = [11, 17].map(|acquired_at| {
-            let value = format!("{}owner", Entry::Held { number: 20, since: acquired_at }.head());
+            let value = format!("{}owner", Entry::Pinned { number: 20, since: acquired_at }.head());
             Seen::new(vec![SeenHolder::of(&value, None, false, 0)], 0)
         });
         assert!(!is_unanimous(&[&old, &new]));
@@ -275,7 +276,7 @@ mod tests {
     #[test]
     fn the_limit_is_the_lowest_total_of_the_present_acquisitions() {
         let holder = |owner: &str, since, total| {
-            let value = format!("{}{owner}", Entry::Held { number: 20, since }.head());
+            let value = format!("{}{owner}", Entry::Pinned { number: 20, since }.head());
             SeenHolder::of(&value, None, false, total)
         };
         let stale = Seen::new(vec![holder("a", 11, 2)], 0);

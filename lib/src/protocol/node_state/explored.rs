@@ -24,7 +24,7 @@ use crate::protocol::quorum::replies::Details;
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone, doubted, tombstone_for};
 use crate::protocol::rebuild::witness::Witness;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::entry::{Entry, RoundId};
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
 use crate::time::WallTime;
@@ -147,7 +147,7 @@ impl Order {
         let (number, permits, min_hold) =
             (micros(self.number), self.kind.permits(self.owner), Duration::ZERO);
         let hold = Hold { lock: &lock, owner: &owner, share: permits.as_ref(), min_hold };
-        let round_id = |request: u8| Call::of_client(number, request.into());
+        let round_id = |request: u8| RoundId::of_client(number, request.into());
         match self.verb {
             Verb::Acquire { request, token, follows, adopts } => {
                 let (round_id, token) = (round_id(request), FencingToken::new(micros(token)));

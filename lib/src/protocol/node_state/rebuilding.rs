@@ -8,7 +8,7 @@ use crate::protocol::rebuild::shares::{EndedShare, StoredShare};
 use crate::protocol::rebuild::{StoredLock, tombstone};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::stored::heir::Heir;
+use crate::protocol::stored::heir::NextOwner;
 use crate::protocol::token::FencingToken;
 use crate::time::WallTime;
 
@@ -38,7 +38,7 @@ impl NodeState {
         Some(stored)
     }
 
-    /// The lock that an extension makes of a placeholder, if this owner is its heir. The same rules as in `extend.lua`.
+    /// The lock that an extension makes of a placeholder, if this owner is its next owner. The same rules as in `extend.lua`.
     pub(super) fn inherited(
         &self,
         name: &Resource,
@@ -46,20 +46,27 @@ impl NodeState {
         now: WallTime,
     ) -> Option<Lock> {
         let lock = self.lock(name, now)?;
-        let heir = Heir::of(lock.owner.as_str())?;
-        let is_due = heir.owner == owner.as_str()
-            && heir.waits(lock.expires.saturating_since(now)).is_zero()
-            && self.tombstones.released_up_to(name, tombstone::HolderId::of_lock(heir.owner), now)
-                < heir.entry.number();
-        is_due.then(|| Lock { entry: heir.entry, owner: owner.clone(), expires: lock.expires })
+        let next_owner = NextOwner::of(lock.owner.as_str())?;
+        let is_due = next_owner.owner == owner.as_str()
+            && next_owner.waits(lock.expires.saturating_since(now)).is_zero()
+            && self.tombstones.released_up_to(
+                name,
+                tombstone::HolderId::of_lock(next_owner.owner),
+                now,
+            ) < next_owner.entry.number();
+        is_due.then(|| Lock {
+            entry: next_owner.entry,
+            owner: owner.clone(),
+            expires: lock.expires,
+        })
     }
 
-    /// Whether a placeholder counts as the shared lock that is its heir. The same rules as in `holders.lua`.
+    /// Whether a placeholder counts as the shared lock that is its next owner. The same rules as in `holders.lua`.
     pub(super) fn is_left_to_shares(&self, name: &Resource, now: WallTime) -> bool {
         self.lock(name, now).is_some_and(|lock| {
-            Heir::of(lock.owner.as_str()).is_some_and(|heir| {
-                StoredOwner::is_shares(heir.owner)
-                    && heir.waits(lock.expires.saturating_since(now)).is_zero()
+            NextOwner::of(lock.owner.as_str()).is_some_and(|next_owner| {
+                StoredOwner::is_shares(next_owner.owner)
+                    && next_owner.waits(lock.expires.saturating_since(now)).is_zero()
             })
         })
     }
@@ -150,11 +157,12 @@ mod tests {
     use crate::protocol::op::{NewLease, Op};
 
     #[test]
-    fn a_placeholder_stays_if_the_extension_of_its_heir_is_cut_off() {
+    fn a_placeholder_stays_if_the_extension_of_its_next_owner_is_cut_off() {
         let (now, time) = (WallTime::from_micros(1_000), Duration::from_mins(1));
         let (name, owner) = (Resource::new("r").unwrap(), OwnerId::new("heir").unwrap());
-        let entry = Entry::Held { number: 8, since: 5 };
-        let placeholder = OwnerId::unchecked(&Heir { entry, owner: "heir", time }.placeholder());
+        let entry = Entry::Pinned { number: 8, since: 5 };
+        let placeholder =
+            OwnerId::unchecked(&NextOwner { entry, owner: "heir", time }.placeholder());
         let mut node = NodeState::default();
         node.set(&name, entry, &placeholder, now.plus(time / 2));
         node.stale.cutoffs.raise(&name, FencingToken::new(10));

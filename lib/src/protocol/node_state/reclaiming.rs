@@ -79,14 +79,14 @@ impl NodeState {
                 expires = expires.max(other.expires);
             }
             match other.entry {
-                Entry::Held { number: its_number, since: its_acquired_at }
+                Entry::Pinned { number: its_number, since: its_acquired_at }
                     if is_own && other.permits.as_ref() == permits =>
                 {
                     (number, acquired_at) =
                         (number.max(its_number), acquired_at.max(its_acquired_at));
                     earliest = earliest.min(its_acquired_at);
                 }
-                Entry::Held { since: later, .. } if later >= asked.since() => {
+                Entry::Pinned { since: later, .. } if later >= asked.since() => {
                     // The response to the reader's own upgrade may have been lost. Both entries stay.
                     if is_own && is_upgrade && is_upgradable {
                         continue;
@@ -102,7 +102,7 @@ impl NodeState {
             return Some(Vote::blocked_by(Blocker::Revocation, Duration::ZERO));
         }
 
-        let entry = Entry::Held { number, since: acquired_at };
+        let entry = Entry::Pinned { number, since: acquired_at };
         if let Some(permits) = permits.cloned() {
             if let Some(holders) = self.shares.get_mut(lock) {
                 for id in &replaced {

@@ -6,7 +6,7 @@ use super::{Lock, NodeState, Reading};
 use crate::names::{OwnerId, Resource};
 use crate::protocol::rebuild::tombstone::{HolderId, Tombstone};
 use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::entry::{Entry, RoundId};
 use crate::protocol::stored::minimum::rest;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
@@ -26,7 +26,7 @@ impl NodeState {
         let released = || {
             self.tombstones.released_up_to(resource, HolderId::of_lock(lock.owner.as_str()), now)
         };
-        matches!(lock.entry, Entry::Call(round_id) if round_id.number().max(1) <= released())
+        matches!(lock.entry, Entry::Unpinned(round_id) if round_id.number().max(1) <= released())
     }
 
     pub(super) fn release(
@@ -57,7 +57,7 @@ impl NodeState {
         }
         let holder = tombstone.then(|| HolderId::of_lock(owner.as_str()));
         // The highest sequence number stands for any. No acquire could get above it.
-        if up_to < Call::MAX_NUMBER {
+        if up_to < RoundId::MAX_NUMBER {
             self.record_release(reading, (resource, holder), entry, up_to, life);
         }
         vote
@@ -120,9 +120,9 @@ impl NodeState {
         now: WallTime,
         resource: &Resource,
         owner: &OwnerId,
-        round_id: Call,
+        round_id: RoundId,
     ) -> Vote {
-        let is_its = |lock: &Lock| lock.owner == *owner && lock.entry == Entry::Call(round_id);
+        let is_its = |lock: &Lock| lock.owner == *owner && lock.entry == Entry::Unpinned(round_id);
         let deleted = self.lock(resource, now).is_some_and(is_its);
         if deleted {
             self.locks.remove(resource);

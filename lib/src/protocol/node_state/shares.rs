@@ -16,7 +16,7 @@ use crate::protocol::rebuild::shares::ShareId;
 use crate::protocol::rebuild::tombstone;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::entry::{Entry, RoundId};
 use crate::protocol::stored::unconverted;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
@@ -36,7 +36,7 @@ pub(super) enum KeyState {
 struct Asked<'a> {
     take: &'a Take,
     id: ShareId,
-    round_id: Call,
+    round_id: RoundId,
     token: FencingToken,
     expires: WallTime,
     /// The vote if other waiters are ahead in the queue.
@@ -151,11 +151,11 @@ impl NodeState {
             }
             Op::Reclaim { owner, permits, number, acquired_at, lease, .. } => {
                 let of = (owner, permits.as_deref());
-                let entry = Entry::Held { number: *number, since: *acquired_at };
+                let entry = Entry::Pinned { number: *number, since: *acquired_at };
                 reading.of_reclaim(self.reclaim(reading, (lock, key), of, entry, *lease))
             }
             Op::CopyShare { owner, permits, trims, number, acquired_at, lease, .. } => {
-                let entry = Entry::Held { number: *number, since: *acquired_at };
+                let entry = Entry::Pinned { number: *number, since: *acquired_at };
                 let copy = ShareEntry {
                     entry,
                     permits: PermitNumbers::clone(permits),
@@ -170,15 +170,16 @@ impl NodeState {
                 )
             }
             Op::ReleaseShare { owner, is_upgrade, up_to, tombstone, .. } => {
-                // `release_share.lua` does not look for an heir.
+                // `release_share.lua` does not look for a next owner.
                 let key = self.key(lock, now);
                 let id = id_of(owner, *is_upgrade);
                 self.release_entry(reading, (lock, key), &id, *up_to, *tombstone)
             }
             Op::UndoShare { owner, is_upgrade, round_id, .. } => {
                 let id = id_of(owner, *is_upgrade);
-                let deleted =
-                    self.entry_of(lock, &id).is_some_and(|it| it.entry == Entry::Call(*round_id));
+                let deleted = self
+                    .entry_of(lock, &id)
+                    .is_some_and(|it| it.entry == Entry::Unpinned(*round_id));
                 if deleted {
                     self.remove_entry(lock, &id, now);
                 }
@@ -202,7 +203,7 @@ impl NodeState {
             }
             Op::DeleteStale { owner, permits, cutoff, acquired_at, .. } => {
                 let of = (owner, permits.as_deref());
-                let entry = Entry::Held { number: *cutoff, since: *acquired_at };
+                let entry = Entry::Pinned { number: *cutoff, since: *acquired_at };
                 self.delete_stale(reading, (lock, key), of, entry)
             }
             Op::DeleteOvertaken { owner, token, .. } => Vote::Undone {
@@ -251,7 +252,7 @@ impl NodeState {
     pub(super) fn settle(&mut self, lock: &Resource) {
         if let Some(expires) = self.shares.get(lock).and_then(|all| all.expiries().max()) {
             let acquired_at = Blocker::Shares.acquired_at();
-            let entry = Entry::Held { number: acquired_at, since: acquired_at };
+            let entry = Entry::Pinned { number: acquired_at, since: acquired_at };
             self.set(lock, entry, &StoredOwner::Shares.id(), expires);
         } else {
             self.locks.remove(lock);
@@ -354,7 +355,7 @@ impl NodeState {
             return Err(Vote::Newer { number: released });
         }
         let mut holder = ShareEntry {
-            entry: Entry::Call(*round_id),
+            entry: Entry::Unpinned(*round_id),
             permits: PermitNumbers::any(take.access),
             expires: asked.expires,
         };

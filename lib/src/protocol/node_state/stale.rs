@@ -52,7 +52,7 @@ impl NodeState {
         token: u64,
     ) -> bool {
         let is_overtaken = |present: &Lock| {
-            matches!(present.entry, Entry::Call(round_id) if round_id.number() <= token && !round_id.is_copy())
+            matches!(present.entry, Entry::Unpinned(round_id) if round_id.number() <= token && !round_id.is_copy())
                 && present.owner != *owner
         };
         self.lock(lock, reading.time).is_some_and(is_overtaken)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{NewLease, Op};
 use crate::names::{OwnerId, Resource};
 use crate::protocol::shared::PermitNumbers;
-use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::entry::RoundId;
 
 /// What an owner holds.
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ impl Hold<'_> {
         }
     }
 
-    pub(crate) fn undo(self, round_id: Call, publish: bool) -> Op {
+    pub(crate) fn undo(self, round_id: RoundId, publish: bool) -> Op {
         match self.names() {
             (lock, owner, None) => Op::Undo { lock, owner, round_id, publish },
             (lock, owner, Some(is_upgrade)) => {

@@ -74,7 +74,7 @@ mod tests {
     use crate::protocol::shared::{PermitNumbers, UPGRADABLE_PERMIT};
     use crate::protocol::stored::entry::Entry;
 
-    const ENTRY: Entry = Entry::Held { number: 6, since: 5 };
+    const ENTRY: Entry = Entry::Pinned { number: 6, since: 5 };
 
     fn share(numbers: &[u16], seconds: u64) -> StoredShare {
         let total = if numbers.is_empty() { 0 } else { UPGRADABLE_PERMIT };
@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn an_earlier_reader_with_another_permit_does_not_hide_a_downgrade() {
-        let earlier = StoredShare { entry: Entry::Held { number: 2, since: 2 }, ..share(&[8], 1) };
+        let earlier =
+            StoredShare { entry: Entry::Pinned { number: 2, since: 2 }, ..share(&[8], 1) };
         let (earlier, reader) = (shared(earlier), shared(share(&[7], 9)));
         for (writer, expected) in [(Some(whole(20)), vec![share(&[7], 20)]), (None, vec![])] {
             let values = [Some(&earlier), Some(&reader), writer.as_ref(), None];

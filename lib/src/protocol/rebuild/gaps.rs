@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     fn lock(owner: &str, seconds: u64) -> StoredLock {
-        let value = (Entry::Held { number: 8, since: 5 }.head() + owner).into_bytes();
+        let value = (Entry::Pinned { number: 8, since: 5 }.head() + owner).into_bytes();
         StoredLock { value, lease: Duration::from_secs(seconds), shares: None }
     }
 

@@ -19,7 +19,7 @@ use crate::names::{OwnerId, Resource};
 use crate::protocol::op::Op;
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::entry::{Entry, RoundId};
 
 /// The beginning of the keys of all tombstones.
 pub(crate) const KEY_PREFIX: &str = "everlock~tombstone:";
@@ -47,13 +47,13 @@ impl Tombstone {
 
     /// The entry for the tombstone of a release with this sequence number.
     pub(crate) const fn entry(up_to: u64) -> Entry {
-        Entry::Held { number: up_to, since: up_to }
+        Entry::Pinned { number: up_to, since: up_to }
     }
 
     /// The entry for the tombstone of a job with a minimum hold. It stops copies, but covers no value: no lock has this
     /// `acquired_at`.
     pub(crate) const fn of_job(up_to: u64) -> Entry {
-        Entry::Held { number: up_to, since: Call::MAX_NUMBER }
+        Entry::Pinned { number: up_to, since: RoundId::MAX_NUMBER }
     }
 
     pub(crate) fn covers(self, value: Entry) -> bool {
@@ -181,11 +181,11 @@ pub(crate) fn without_released(
 mod tests {
     use super::*;
 
-    const LAST: Entry = Entry::Held { number: 8, since: 5 };
+    const LAST: Entry = Entry::Pinned { number: 8, since: 5 };
     const DELETED: Tombstone = Tombstone { up_to: 8, acquired_at: Some(5) };
 
     fn whole(owner: &str, acquired_at: u64, number: u64) -> StoredLock {
-        let value = (Entry::Held { number, since: acquired_at }.head() + owner).into_bytes();
+        let value = (Entry::Pinned { number, since: acquired_at }.head() + owner).into_bytes();
         StoredLock { value, lease: LIFE, shares: None }
     }
 

@@ -30,7 +30,7 @@ pub(crate) enum StoredOwner<'a> {
     /// Readers or permits, whose entries are in other keys.
     #[display("{SHARES}")]
     Shares,
-    /// A placeholder. The text names its [heir](super::heir), or is empty.
+    /// A placeholder. The text names its [next owner](super::heir), or is empty.
     #[display("{PLACEHOLDER}{_0}")]
     Placeholder(&'a str),
     /// An owner that is never stored. A release in its name records a sequence number, and deletes nothing.
@@ -39,7 +39,7 @@ pub(crate) enum StoredOwner<'a> {
 }
 
 impl<'a> StoredOwner<'a> {
-    /// The text of a placeholder without an heir.
+    /// The text of a placeholder without a next owner.
     pub(crate) const PLACEHOLDER: &'static str = PLACEHOLDER;
 
     pub(crate) fn of(text: &'a str) -> Self {
@@ -47,8 +47,8 @@ impl<'a> StoredOwner<'a> {
             Self::Shares
         } else if let Some(job) = text.strip_prefix(FINISHED) {
             Self::Finished(job)
-        } else if let Some(heir) = text.strip_prefix(PLACEHOLDER) {
-            Self::Placeholder(heir)
+        } else if let Some(next_owner) = text.strip_prefix(PLACEHOLDER) {
+            Self::Placeholder(next_owner)
         } else {
             Self::Client(text)
         }

@@ -52,12 +52,12 @@ pub(crate) fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
 
 /// Identifies one round of an attempt to acquire a lock. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Call {
+pub struct RoundId {
     number: u64,
     request: u64,
 }
 
-impl Call {
+impl RoundId {
     /// The highest sequence number: 16 digits.
     pub(crate) const MAX_NUMBER: u64 = 9_999_999_999_999_999;
 
@@ -108,9 +108,9 @@ impl Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
     /// Only this round has taken the lock.
-    Call(Call),
+    Unpinned(RoundId),
     /// The request was repeated, or the lock extended. No undo deletes it.
-    Held {
+    Pinned {
         /// The token clock when that was last done.
         number: u64,
         /// The sequence number of the round that took it.
@@ -122,48 +122,48 @@ impl Entry {
     /// The token clock when the lock was last taken or extended.
     pub const fn number(self) -> u64 {
         match self {
-            Self::Call(round_id) => round_id.number,
-            Self::Held { number, .. } => number,
+            Self::Unpinned(round_id) => round_id.number,
+            Self::Pinned { number, .. } => number,
         }
     }
 
     /// The token clock when the lock was first taken.
     pub const fn since(self) -> u64 {
         match self {
-            Self::Call(round_id) => round_id.number,
-            Self::Held { since: acquired_at, .. } => acquired_at,
+            Self::Unpinned(round_id) => round_id.number,
+            Self::Pinned { since: acquired_at, .. } => acquired_at,
         }
     }
 
     /// Whether only a round of the same request has taken the lock, or this is the copy of an earlier one.
-    pub(crate) fn is_of(self, round_id: Call) -> bool {
-        matches!(self, Self::Call(own) if own.request == round_id.request
+    pub(crate) fn is_of(self, round_id: RoundId) -> bool {
+        matches!(self, Self::Unpinned(own) if own.request == round_id.request
             || own.number < round_id.number && own.request == round_id.copied().request)
     }
 
     /// Whether this round may replace the entry. It may if the entry is from an earlier round of the same request,
     /// which is being undone.
-    pub(crate) fn is_replaced_by(self, round_id: Call) -> bool {
+    pub(crate) fn is_replaced_by(self, round_id: RoundId) -> bool {
         self.is_of(round_id) && self.number() <= round_id.number
     }
 
     /// Whether it is an unpinned value that has come from its client, and not from a rebuild.
     pub(crate) const fn is_original_round(self) -> bool {
-        matches!(self, Self::Call(round_id) if !round_id.is_copy())
+        matches!(self, Self::Unpinned(round_id) if !round_id.is_copy())
     }
 
     /// What a rebuild stores for two values of one owner: the later round id if both are of one request, or else a
     /// pinned entry.
     pub(crate) fn joined(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Call(one), Self::Call(other))
+            (Self::Unpinned(one), Self::Unpinned(other))
                 if one.may_be_copied()
                     && other.may_be_copied()
                     && one.copied().request == other.copied().request =>
             {
-                Self::Call(one.max(other).copied())
+                Self::Unpinned(one.max(other).copied())
             }
-            _ => Self::Held {
+            _ => Self::Pinned {
                 number: self.number().max(other.number()),
                 since: self.since().min(other.since()),
             },
@@ -173,7 +173,7 @@ impl Entry {
     /// The entry after a repeated request or an extension with this sequence number.
     #[must_use]
     pub(crate) fn held_at(self, number: u64) -> Self {
-        Self::Held { number: number.max(self.number()), since: self.since() }
+        Self::Pinned { number: number.max(self.number()), since: self.since() }
     }
 
     /// The value of the lock's key.
@@ -189,8 +189,8 @@ impl Entry {
     /// The part of the value before the owner, without an allocation.
     pub(crate) fn head_bytes(self) -> [u8; HEAD_BYTES] {
         let (kind, second) = match self {
-            Self::Call(round_id) => (b':', digits::<16>(round_id.request)),
-            Self::Held { since: acquired_at, .. } => (b'+', digits::<10>(acquired_at)),
+            Self::Unpinned(round_id) => (b':', digits::<16>(round_id.request)),
+            Self::Pinned { since: acquired_at, .. } => (b'+', digits::<10>(acquired_at)),
         };
         let mut head = [b' '; HEAD_BYTES];
         head[..16].copy_from_slice(&digits::<10>(self.number()));
@@ -209,8 +209,8 @@ impl Entry {
         let head = value.first_chunk::<HEAD_BYTES>().filter(|head| head.ends_with(b" "))?;
         let (number, second) = (number_of::<10>(&head[..16])?, &head[17..33]);
         match head[16] {
-            b':' => Some(Self::Call(Call::new(number, number_of::<16>(second)?))),
-            b'+' => Some(Self::Held { number, since: number_of::<10>(second)? }),
+            b':' => Some(Self::Unpinned(RoundId::new(number, number_of::<16>(second)?))),
+            b'+' => Some(Self::Pinned { number, since: number_of::<10>(second)? }),
             _ => None,
         }
     }
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn values_are_read_as_they_were_written() {
         let owner = OwnerId::new("an owner").unwrap();
-        let unpinned = Entry::Call(Call::new(1_797_546_840_123_456, u64::MAX));
+        let unpinned = Entry::Unpinned(RoundId::new(1_797_546_840_123_456, u64::MAX));
         for entry in [unpinned, unpinned.held_at(1_797_546_850_123_456)] {
             let value = entry.value(&owner);
             assert_eq!(Entry::parse(&value), Some((entry, "an owner")), "{value}");
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn numbers_have_16_digits() {
         assert_eq!(
-            Entry::Call(Call::new(7, 0xc0_ffee)).head(),
+            Entry::Unpinned(RoundId::new(7, 0xc0_ffee)).head(),
             "0000000000000007:0000000000c0ffee "
         );
         assert_eq!(&digits::<10>(u64::MAX), b"9999999999999999");

@@ -4,7 +4,7 @@
 //! Without this rule, a stale key on one peer would block the rebuilt node for as long as the holder's own lease, and
 //! each further rebuild would spread that. `entry.lua` reads the same text.
 //!
-//! Invariant: an heir has the lock only after the leases of all other candidates.
+//! Invariant: a next owner has the lock only after the leases of all other candidates.
 
 use std::time::Duration;
 
@@ -14,21 +14,21 @@ use super::entry::Entry;
 const BEFORE_TIME: &str = "; the last ";
 const BEFORE_OWNER: &str = " ms are for ";
 
-/// A Lua pattern that finds the time and the value of the heir in the owner of a placeholder.
+/// A Lua pattern that finds the time and the value of the next owner in the owner of a placeholder.
 pub(crate) fn lua_pattern() -> String {
     format!("{BEFORE_TIME}(%d+){BEFORE_OWNER}(.*)")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Heir<'a> {
+pub(crate) struct NextOwner<'a> {
     pub(crate) entry: Entry,
     pub(crate) owner: &'a str,
     /// By how much its lease is longer than all others. Only whole milliseconds are stored.
     pub(crate) time: Duration,
 }
 
-impl<'a> Heir<'a> {
-    /// Reads the owner of a key. `None` unless it is a placeholder with an heir.
+impl<'a> NextOwner<'a> {
+    /// Reads the owner of a key. `None` unless it is a placeholder with a next owner.
     pub(crate) fn of(placeholder: &'a str) -> Option<Self> {
         let StoredOwner::Placeholder(text) = StoredOwner::of(placeholder) else { return None };
         let text = text.strip_prefix(BEFORE_TIME)?;
@@ -40,8 +40,8 @@ impl<'a> Heir<'a> {
     /// The text that is stored as the owner of its placeholder.
     pub(crate) fn placeholder(&self) -> String {
         let (time, head) = (self.time.as_millis(), self.entry.head());
-        let heir = format!("{BEFORE_TIME}{time}{BEFORE_OWNER}{head}{}", self.owner);
-        StoredOwner::Placeholder(&heir).to_string()
+        let next_owner = format!("{BEFORE_TIME}{time}{BEFORE_OWNER}{head}{}", self.owner);
+        StoredOwner::Placeholder(&next_owner).to_string()
     }
 
     /// How long it must still wait for the other leases to end, if this much is left of the placeholder's `lease`.
@@ -57,9 +57,9 @@ mod tests {
     #[test]
     fn an_owner_id_that_looks_like_the_text_stays_whole() {
         let owner = "x; the last 9 ms are for 0000000000000001+0000000000000001 y";
-        let (entry, time) = (Entry::Held { number: 8, since: 5 }, Duration::from_millis(70));
-        let heir = Heir { entry, owner, time };
-        assert_eq!(Heir::of(&heir.placeholder()), Some(heir));
-        assert_eq!([owner, StoredOwner::PLACEHOLDER].map(Heir::of), [None, None]);
+        let (entry, time) = (Entry::Pinned { number: 8, since: 5 }, Duration::from_millis(70));
+        let next_owner = NextOwner { entry, owner, time };
+        assert_eq!(NextOwner::of(&next_owner.placeholder()), Some(next_owner));
+        assert_eq!([owner, StoredOwner::PLACEHOLDER].map(NextOwner::of), [None, None]);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A process has one *place*, whose *rank* is the number of places ahead of it. A node tells the process its rank in a
 //! *call*, which it publishes to that process's own channel. It does so when the process takes or renews its place, and
-//! when the place moves up within the [`FRONT`]. [`Standing`](super::standing::Standing) decides what the process then
+//! when the place moves up within the [`FRONT`]. [`ListView`](super::standing::ListView) decides what the process then
 //! does.
 //!
 //! The list is separate from the queue of `fifo`, because its places would count in that queue's length, fill it, and

@@ -102,7 +102,7 @@ enum Rivals {
 
 /// One process's view of one waiting list.
 #[derive(Debug)]
-pub(crate) struct Standing {
+pub(crate) struct ListView {
     /// Zero if the nodes keep no lists.
     nodes: usize,
     listed: Option<Listed>,
@@ -122,7 +122,7 @@ pub(crate) struct Standing {
     is_offered: bool,
 }
 
-impl Standing {
+impl ListView {
     /// `nodes` is zero if they keep no lists. `roll` is a random number in `0.0..1.0`.
     pub(crate) fn new(nodes: usize, roll: f64) -> Self {
         Self {
@@ -339,13 +339,13 @@ mod tests {
     fn a_process_tries_out_of_turn_only_if_the_lock_stays_free_and_the_list_stands_still() {
         let at = |millis| Moment::from_origin(Duration::from_millis(millis));
         for (rank, room, until) in [(2, 1, 1_000), (1, 1, 1_500), (2, 0, 1_900)] {
-            let mut standing = Standing::new(1, 0.0);
-            standing.line_up(Order::Last, 1, at(0));
+            let mut list_view = ListView::new(1, 0.0);
+            list_view.line_up(Order::Last, 1, at(0));
             let call =
                 ListCall { serial: 1, rank: 2, room: 1, has_rivals: true, must_answer: false };
-            standing.called(0, call, at(0));
-            standing.called(0, ListCall { rank, room, ..call }, at(500));
-            assert_eq!(standing.holds_back_until(at(900)), Some(at(until)));
+            list_view.called(0, call, at(0));
+            list_view.called(0, ListCall { rank, room, ..call }, at(500));
+            assert_eq!(list_view.holds_back_until(at(900)), Some(at(until)));
         }
     }
 }

@@ -31,7 +31,7 @@ use self::waiters::{LocalWaiter, WaiterPhase, WaiterTable};
 use super::fairness::Fairness;
 use super::progress::{FailedAttempt, Progress};
 use super::release_quorum::ReleaseQuorum;
-use super::standing::Standing;
+use super::standing::ListView;
 use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
 use crate::protocol::op::Op;
 use crate::protocol::want::Want;
@@ -70,7 +70,7 @@ pub(crate) struct WaitQueue<W, L> {
     /// release is sent again, with `PUBLISH`.
     withheld: Option<Op>,
     fairness: Fairness,
-    standing: Standing,
+    list_view: ListView,
     entry: Arrival,
     /// When the subscriptions to releases end; `None` while they are needed.
     listens_until: Option<Moment>,
@@ -89,7 +89,7 @@ pub(crate) struct WaitQueue<W, L> {
 
 impl<W: Clone, L> WaitQueue<W, L> {
     /// An empty queue, for nodes with this quorum.
-    pub(crate) fn new(quorum: usize, standing: Standing, now: Moment) -> Self {
+    pub(crate) fn new(quorum: usize, list_view: ListView, now: Moment) -> Self {
         Self {
             waiters: WaiterTable::new(),
             attempts: BTreeMap::new(),
@@ -102,7 +102,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             last_release: 0,
             withheld: None,
             fairness: Fairness::default(),
-            standing,
+            list_view,
             entry: Arrival::Again,
             listens_until: Some(now + rivals::LISTEN),
             backs_off_until: Moment::default(),
@@ -143,7 +143,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             }
             Event::PassedOn { position, lock, roll } => {
                 self.fairness.kept(now, false);
-                self.standing.served();
+                self.list_view.served();
                 self.prompted_at = None;
                 self.grant(position, lock, roll, now, out);
             }
@@ -160,7 +160,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Event::Called { node, call } => self.called(node, call, now, out),
         }
         self.update_place(now);
-        if self.standing.has_news() {
+        if self.list_view.has_news() {
             actions.insert(0, Action::WakeTask);
         }
         actions
@@ -206,7 +206,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
         self.try_by(progress.next_attempt());
         if !self.has_waiters() {
-            self.entry = Arrival::of(proposed > 0, self.standing.must_yield(now));
+            self.entry = Arrival::of(proposed > 0, self.list_view.must_yield(now));
         }
         self.waiters.insert(
             position,

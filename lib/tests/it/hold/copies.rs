@@ -221,7 +221,7 @@ async fn a_copy_that_follows_its_release_is_deleted_if_the_clock_of_the_node_was
 
         world.faulty[2].refuse_once();
         let grant = client.acquire("r", once().lease(10 * SECOND)).await.unwrap();
-        links[2].plan(only(is_repair, Mishap::RequestDelayed(ms(50))));
+        links[2].plan(only(is_copy, Mishap::RequestDelayed(ms(50))));
         sleep(ms(30)).await;
         clocks[2].skew(-seconds_behind);
         other.release((grant.resource(), grant.owner())).await.unwrap();

@@ -55,7 +55,7 @@ fn block_first_node(world: &World) {
         lock: Resource::new("r").unwrap(),
         owner: OwnerId::new("ahead").unwrap(),
         lease: MAX_LEASE,
-        round_id: Call::new(u64::MAX, 1),
+        round_id: RoundId::new(u64::MAX, 1),
         token: FencingToken::ZERO,
         mode: AcquireMode::Plain,
         turn: None,
@@ -162,7 +162,7 @@ async fn a_lock_that_is_released_during_its_cutoff_is_not_copied() {
     let copies = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&copies);
     world.faulty[0].plan(move |command| {
-        let is_copy = is_repair(command);
+        let is_copy = is_copy(command);
         seen.fetch_or(is_copy, Ordering::Relaxed);
         None
     });
@@ -225,7 +225,8 @@ async fn a_rebuilt_node_counts_no_round_that_a_lost_cutoff_may_cover() {
         };
         let vote = world.memory[0].apply(&extend).vote;
         assert_eq!(matches!(vote, Vote::Extended { .. }), counts, "{vote:?}");
-        let (round_id, token) = (Call::new(number, 1), FencingToken::new(now + u64::from(counts)));
+        let (round_id, token) =
+            (RoundId::new(number, 1), FencingToken::new(now + u64::from(counts)));
         let acquire = Op::Acquire {
             lock: resource,
             owner,
@@ -356,7 +357,7 @@ async fn a_node_that_fails_at_the_grant_does_not_cost_the_lock_beside_a_dead_att
             lock: Resource::new("r").unwrap(),
             owner: OwnerId::new("dead").unwrap(),
             lease: MAX_LEASE,
-            round_id: Call::new(number, 1),
+            round_id: RoundId::new(number, 1),
             token: FencingToken::new(number),
             mode: AcquireMode::Adopt,
             turn: None,

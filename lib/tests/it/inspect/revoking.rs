@@ -238,7 +238,7 @@ async fn a_conversion_that_overtakes_a_revocation_is_revoked_or_reported() {
             let (operator, links) = world.client_with_links(3).await;
             let _first = client.acquire("r", first.clone()).await.unwrap();
             let listed = operator.list("r", None).await.unwrap().locks[0].holders[0].acquisition;
-            let is_revocation = is_repair;
+            let is_revocation = is_copy;
             for link in &links {
                 link.plan(only(is_revocation, Mishap::RequestDelayed(ms(20))));
             }

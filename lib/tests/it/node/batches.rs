@@ -72,7 +72,7 @@ impl Commands {
         let owner = OwnerId::new(self.pick(&["one", "two words", "a\0b", "*"])).unwrap();
         let (number, token) = (self.number(now), self.token(now));
         let request = self.pick(&[0, 1, 2, 3, u64::MAX]);
-        let round_id = Call::new(number, request);
+        let round_id = RoundId::new(number, request);
         let lease = (self.ticks(40) + PAST_TICK).min(MAX_LEASE);
         let turn = Turn { request, ticket: self.token(now), accepted: self.below(2) == 0 };
         let publish = self.below(2) == 0;

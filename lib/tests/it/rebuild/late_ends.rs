@@ -216,7 +216,6 @@ async fn a_late_copy_does_not_follow_the_release_of_what_a_rebuild_has_stored() 
     for options in [as_owner(), as_owner().permits(2)] {
         let (world, other, _) = pair_of_format(3, 3).await;
         let (client, links) = world.client_with_links(3).await;
-        let is_copy = is_repair;
         links[1].plan(move |it| Some(if is_copy(it) { LATE } else { CUT }));
         let grant = client.acquire("r", options).await.unwrap();
         rebuild(&world, 1, &other).await;
@@ -241,7 +240,6 @@ async fn a_late_copy_does_not_bring_back_a_lock_from_a_node_that_had_an_earlier_
         let earlier = first.acquire("r", options.clone()).await.unwrap();
         first.release(&earlier).await.unwrap();
         sleep(ms(1)).await;
-        let is_copy = is_repair;
         links[1].plan(only(is_copy, Mishap::RequestDelayed(ms(20))));
         let grant = client.acquire("r", options).await.unwrap();
         sleep(ms(10)).await;

@@ -59,7 +59,7 @@ async fn a_late_copy_does_not_lengthen_a_job_that_has_finished() {
     let (world, other, _) = pair_of_format(3, 3).await;
     let (client, links) = world.client_with_links(3).await;
     links[2].plan(|command| {
-        let is_copy = is_repair(command);
+        let is_copy = is_copy(command);
         let mishap = if is_copy { Mishap::RequestDelayed(MINIMUM * 2) } else { CUT };
         Some(if is_acquire(command) { Mishap::ReplyLost } else { mishap })
     });

@@ -9,7 +9,7 @@ pub(crate) use everlock::internal::NewLease;
 pub(crate) use everlock::observer::{Event, Observer};
 pub(crate) use everlock::protocol::{Fault, FaultKind, Vote};
 pub(crate) use everlock::testing::prelude::*;
-pub(crate) use everlock::testing::{AcquireMode, Call, Node, Op, Turn};
+pub(crate) use everlock::testing::{AcquireMode, Node, Op, RoundId, Turn};
 pub(crate) use everlock::{
     AcquireOptions, ConfigError, Error, FencingToken, Grant, Held, LockRef, LossReason, NodeId,
     Outcome, OwnerId, Redlock, RedlockBuilder, Resource,

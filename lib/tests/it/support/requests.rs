@@ -104,7 +104,7 @@ pub(crate) fn is_undo(op: &Op) -> bool {
     op.name() == "undo"
 }
 
-pub(crate) fn is_repair(op: &Op) -> bool {
+pub(crate) fn is_copy(op: &Op) -> bool {
     op.name() == "repair"
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn acquire_command(name: &str, owner: &str, number: u64) -> Op {
         lock: Resource::new(name).unwrap(),
         owner: OwnerId::new(owner).unwrap(),
         lease: MINUTE,
-        round_id: Call::new(number, 1),
+        round_id: RoundId::new(number, 1),
         token: FencingToken::new(number),
         mode: AcquireMode::Plain,
         turn: None,
@@ -136,7 +136,7 @@ pub(crate) fn undo_command(name: &str, owner: &str, number: u64) -> Op {
     Op::Undo {
         lock: Resource::new(name).unwrap(),
         owner: OwnerId::new(owner).unwrap(),
-        round_id: Call::new(number, 1),
+        round_id: RoundId::new(number, 1),
         publish: false,
     }
 }
@@ -165,7 +165,7 @@ pub(crate) fn without_copies(
     mut plan: impl FnMut(&Op) -> Option<Mishap> + Send + 'static,
 ) -> impl FnMut(&Op) -> Option<Mishap> + Send + 'static {
     move |command| match command {
-        _ if is_repair(command) => Some(Mishap::Refused(FaultKind::Refused)),
+        _ if is_copy(command) => Some(Mishap::Refused(FaultKind::Refused)),
         _ => plan(command),
     }
 }

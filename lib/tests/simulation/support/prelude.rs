@@ -10,7 +10,7 @@ pub(crate) use everlock::clock::{Clock, Moment, WallTime};
 pub(crate) use everlock::protocol::Vote;
 pub(crate) use everlock::testing::prelude::*;
 pub(crate) use everlock::testing::{
-    AcquireMode, Call, Entry, MemoryNode, Node, NodeState, Op, Reply,
+    AcquireMode, Entry, MemoryNode, Node, NodeState, Op, Reply, RoundId,
 };
 pub(crate) use everlock::{
     AcquireOptions, Error, FencingToken, Grant, Guard, Held, OwnerId, Redlock, Resource,

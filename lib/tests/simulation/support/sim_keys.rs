@@ -25,7 +25,7 @@ pub(crate) struct Keys {
 }
 
 impl SimNode {
-    /// Checks that no repair restores a lock after a release that found no lock here.
+    /// Checks that no copy restores a lock after a release that found no lock here.
     pub(crate) fn note_command(&self, command: &Op, vote: &Vote) {
         let Some(of) = lock_and_owner(command).filter(|(lock, _)| lock.as_str() != CONVERTED)
         else {

@@ -36,7 +36,7 @@ struct Asking {
 }
 
 struct Attempt {
-    round_id: Call,
+    round_id: RoundId,
     token: FencingToken,
     sent: u64,
     /// The nodes that gave it the lock.

@@ -185,7 +185,7 @@ impl SimNode {
             return false;
         };
         self.held(&resource).is_some_and(|(holder, entry)| {
-            let own = matches!(entry, Entry::Call(of) if of.request() == round_id.request());
+            let own = matches!(entry, Entry::Unpinned(of) if of.request() == round_id.request());
             holder == owner && !own
         })
     }

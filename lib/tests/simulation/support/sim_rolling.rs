@@ -83,7 +83,7 @@ async fn leave_stale_keys(world: &World, node: &SimNode) {
             lock: Resource::new(name).unwrap(),
             owner: OwnerId::new(DEAD).unwrap(),
             lease: ms(1_900),
-            round_id: Call::new(number, 0),
+            round_id: RoundId::new(number, 0),
             token: FencingToken::new(number),
             mode: AcquireMode::Plain,
             turn: None,

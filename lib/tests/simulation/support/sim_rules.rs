@@ -15,7 +15,7 @@ pub(crate) enum Rule {
     /// A release that finds no lock raises the highest token.
     ReleaseRaisesFloor,
     /// A node refuses a copy of a lock that was released since.
-    RepairBelowFloor,
+    CopyBelowFloor,
     /// A grant counts only if its token is higher than all earlier ones.
     Fencing,
     /// A node that may have lost locks does not vote.
@@ -45,7 +45,7 @@ impl Rule {
         let is_rolling = terms.failures == Failures::Rolling;
         let has_occasion = match self {
             // A copy must be under way while another client of the owner releases the lock.
-            Self::ReleaseRaisesFloor | Self::RepairBelowFloor => {
+            Self::ReleaseRaisesFloor | Self::CopyBelowFloor => {
                 let (is_delayed, are_single) =
                     (terms.odds[5] >= 40, !terms.crowds && terms.in_turn < 100);
                 terms.shared_owners && terms.resources == 1 && is_delayed && are_single
@@ -64,7 +64,7 @@ impl Rule {
     /// The violations that the rule prevents.
     pub(crate) const fn prevents(self) -> &'static [Wrong] {
         match self {
-            Self::Undo | Self::ReleaseRaisesFloor | Self::RepairBelowFloor => &[Wrong::LeftBehind],
+            Self::Undo | Self::ReleaseRaisesFloor | Self::CopyBelowFloor => &[Wrong::LeftBehind],
             Self::Fencing => &[Wrong::Tokens],
             Self::UndoOfOneRound
             | Self::Guard
@@ -108,7 +108,7 @@ pub(crate) fn execute(memory: &MemoryNode, without: Option<Rule>, command: &Op) 
             nothing_but(Vote::Absent)
         }
         (
-            Rule::RepairBelowFloor,
+            Rule::CopyBelowFloor,
             Op::Copy { number, lease, .. } | Op::CopyShare { number, lease, .. },
             Some((resource, owner)),
         ) => {
@@ -116,7 +116,7 @@ pub(crate) fn execute(memory: &MemoryNode, without: Option<Rule>, command: &Op) 
                 lock: resource,
                 owner,
                 lease: *lease,
-                round_id: Call::new(*number, 0),
+                round_id: RoundId::new(*number, 0),
                 token: FencingToken::ZERO,
                 mode: AcquireMode::Plain,
                 turn: None,

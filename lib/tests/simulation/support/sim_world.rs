@@ -168,7 +168,7 @@ impl World {
                 };
                 let of = (resource, owner);
                 // A rebuild tags its copy of an unpinned value.
-                let is_held = !matches!(entry, Entry::Call(round_id) if round_id.request() >> 40 != 0xc0_91ed);
+                let is_held = !matches!(entry, Entry::Unpinned(round_id) if round_id.request() >> 40 != 0xc0_91ed);
                 let stays = is_held && (!self.notes.is_over(&of, entry) || node.may_keep(&of));
                 let owner = of.1.as_str();
                 if !kept.contains(&(index, owner)) && !owners.may_be_left(owner) && !stays {

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
-use everlock::internal::{CallState, MIN_LEASE, NewLease, Spec, Tentative, Wait, Want};
+use everlock::internal::{AcquireState, MIN_LEASE, NewLease, Spec, Tentative, Wait, Want};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, LockRef};
@@ -43,7 +43,7 @@ pub(in crate::routes) async fn acquire(
     customer: Names<'_>,
     user: Names<'_>,
     spec: Spec,
-    state: CallState,
+    state: AcquireState,
     config: &AcquireConfig,
 ) -> Result<NamedGrant, Error> {
     let (step, deadline) = (config.step.as_ref(), SystemClock.now() + config.longest_wait());
@@ -117,7 +117,7 @@ pub(in crate::routes) async fn extend(
             let want = held.permits.map_or(Want::Whole, |total| Want::permits(1, total));
             let mut spec = Spec::new(want).with_lease(Some(extension.remaining().max(MIN_LEASE)));
             (spec.owner, spec.wait) = (Some(held.owner.clone()), Wait::up_to(Duration::ZERO));
-            match customer.acquire(spec, CallState::default(), None).await {
+            match customer.acquire(spec, AcquireState::default(), None).await {
                 Ok(locks) => {
                     first = locks.take().step();
                     Ok(extension)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use everlock::internal::prelude::*;
-use everlock::internal::{CallState, NewLease, Spec, Tentative, Want};
+use everlock::internal::{AcquireState, NewLease, Spec, Tentative, Want};
 use everlock::operator::LockStatus;
 use everlock::protocol::Step;
 use everlock::{Error, Extension, Grant, LockRef, Receipt, Released};
@@ -40,7 +40,7 @@ impl<'a> Names<'a> {
     pub(in crate::routes) fn acquire(
         self,
         mut spec: Spec,
-        state: CallState,
+        state: AcquireState,
         step: Option<&Step>,
     ) -> impl Future<Output = Result<Tentative, Error>> + use<'a> {
         spec.want = step.into_iter().fold(spec.want, Want::after);

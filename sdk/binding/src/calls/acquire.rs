@@ -6,7 +6,7 @@ use std::time::Duration;
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{
-    AskAgain, AttemptCounter, CallState, Caller, Locks, Minimum, Schedule, Spec, Want,
+    AcquireState, AskAgain, AttemptCounter, Caller, Locks, Minimum, Schedule, Spec, Want,
 };
 use everlock::{Error, Grant, Guard, OwnerId, Redlock, Resource};
 use everlock_http_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, millis, receipt};
@@ -83,7 +83,7 @@ impl<'a> Request<'a> {
 pub(super) async fn acquire(session: &Arc<Session>, body: &str) -> Outcome {
     let Request { redlock, locks, spec, config, extras } =
         Request::read(&session.connection, body).await?;
-    let state = CallState::new(AttemptCounter::default(), config.place.clone());
+    let state = AcquireState::new(AttemptCounter::default(), config.place.clone());
     let acquired = match redlock.acquire_tentatively(locks, spec, state).await {
         Ok(locks) => config.begin_run(redlock, &locks).await.map(|()| locks.take()),
         Err(error) => Err(error),

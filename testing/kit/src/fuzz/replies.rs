@@ -8,7 +8,7 @@ use everlock::internal::{DEFAULT_MAX_LEASE, NewLease};
 use everlock::protocol::Vote;
 use everlock::testing::prelude::*;
 use everlock::testing::{
-    AcquireMode, Call, Drift, HEADROOM, Op, Reply, Terms, Turn, VoteCount, read_answer,
+    AcquireMode, Drift, HEADROOM, Op, Reply, RoundId, Terms, Turn, VoteCount, read_answer,
 };
 use everlock::{FencingToken, OwnerId, Resource};
 
@@ -102,7 +102,7 @@ fn encode(item: &Item, into: &mut Vec<u8>) {
 fn commands() -> [Op; 12] {
     let resource = || Resource::new("r").expect("a short name");
     let owner = || OwnerId::new("o").expect("a short name");
-    let (lease, round_id, token) = (Duration::from_secs(10), Call::new(NUMBER, 7), TOKEN);
+    let (lease, round_id, token) = (Duration::from_secs(10), RoundId::new(NUMBER, 7), TOKEN);
     let turn = Turn { request: 7, ticket: TOKEN, accepted: false };
     let acquire = |mode| Op::Acquire {
         lock: resource(),

@@ -26,8 +26,8 @@ use everlock::lease::Subscription;
 use everlock::protocol::{ClusterInfo, Fault, FaultKind, Vote};
 use everlock::testing::prelude::*;
 use everlock::testing::{
-    ANY_TIME, AcquireMode, Call, DataLoss, Marker, MarkerCommand, MarkerState, Node, Op, Reply,
-    ReplyReceiver,
+    ANY_TIME, AcquireMode, DataLoss, Marker, MarkerCommand, MarkerState, Node, Op, Reply,
+    ReplyReceiver, RoundId,
 };
 use everlock::{ConfigError, FencingToken, OwnerId, Redlock, Resource};
 use tokio::sync::mpsc;
@@ -231,7 +231,7 @@ impl Bench {
             lock: self.resource.clone(),
             owner: owner(by),
             lease: LEASE,
-            round_id: Call::new(self.number(step), request),
+            round_id: RoundId::new(self.number(step), request),
             token: self.token(step),
             mode: AcquireMode::Adopt,
             turn: None,
@@ -253,7 +253,7 @@ impl Bench {
         let undo = Op::Undo {
             lock: self.resource.clone(),
             owner: owner(by),
-            round_id: Call::new(self.number(step), request),
+            round_id: RoundId::new(self.number(step), request),
             publish: false,
         };
         match self.ask(undo).await {
@@ -379,10 +379,10 @@ macro_rules! node_conformance {
             extend::an_extension_cannot_exceed_the_maximum_lease
             extend::only_the_holder_can_extend
             extend::an_undo_keeps_an_extended_lock
-            extend::a_repair_restores_a_lost_lock
-            extend::a_repair_ignores_the_token_of_a_failed_rival
-            extend::a_repair_keeps_the_owners_lock_from_its_undo
-            extend::a_repair_does_not_restore_a_released_lock
+            extend::a_copy_restores_a_lost_lock
+            extend::a_copy_ignores_the_token_of_a_failed_rival
+            extend::a_copy_keeps_the_owners_lock_from_its_undo
+            extend::a_copy_does_not_restore_a_released_lock
             names::all_valid_names_are_accepted
             queue::only_the_lowest_ticket_is_granted
             queue::a_ticket_must_be_higher_than_all_earlier_ones

@@ -136,7 +136,7 @@ impl State {
             match link.confirmation {
                 Confirmation::Own => link.counted |= 2,
                 Confirmation::Absent | Confirmation::Other => {
-                    link.sent.push(Command::Repair(one.extension));
+                    link.sent.push(Command::Copy(one.extension));
                 }
                 Confirmation::None => {}
             }
@@ -254,7 +254,7 @@ impl State {
                     Extended::For(_) | Extended::TooLong(_) => Confirmation::None,
                 };
                 if one.extended && matches!(extended, Extended::Nothing { .. }) {
-                    link.sent.push(Command::Repair(one.extension));
+                    link.sent.push(Command::Copy(one.extension));
                 }
                 return;
             }

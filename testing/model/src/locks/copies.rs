@@ -66,7 +66,7 @@ impl State {
         for node in &mut self.nodes {
             let link = &mut node.links[client];
             if link.counted & confirmed == 0 {
-                link.sent.push(Command::Repair(one.copy));
+                link.sent.push(Command::Copy(one.copy));
             }
         }
     }
@@ -78,7 +78,7 @@ impl State {
         for node in &mut self.nodes {
             let link = &mut node.links[client];
             if std::mem::take(&mut link.confirmation) == Confirmation::Absent {
-                link.sent.push(Command::Repair(one.extension));
+                link.sent.push(Command::Copy(one.extension));
             }
             node.outlasts &= !extension;
             node.guard = node.guard.map(|guard| guard & !extension);
@@ -88,9 +88,8 @@ impl State {
 
     /// Call this before a client takes a sequence number.
     pub(super) fn note_crossed_release(&mut self, config: &Config, client: usize) {
-        let stores = |command: &Command| {
-            command.acquires().is_some() || matches!(command, Command::Repair(_))
-        };
+        let stores =
+            |command: &Command| command.acquires().is_some() || matches!(command, Command::Copy(_));
         let will_store = |link: &Link| link.lost.iter().flatten().chain(&link.sent).any(stores);
         let has_key = |node: &Node| {
             node.lock.is_some_and(|lock| lock.owner == config.owners[client])
@@ -103,7 +102,7 @@ impl State {
 
     /// Call this if a node's release number does not show a release.
     pub(super) fn note_missed_release(&mut self, config: &Config, node: usize, limit: Limit) {
-        // After its own release, a holder may still answer a late reply to its extension with a repair.
+        // After its own release, a holder may still answer a late reply to its extension with a copy.
         let may_copy = |one: &Client| {
             one.phase == Phase::Released
                 || one.phase == Phase::Done && limit == Limit::LostReleaseNumber

@@ -74,13 +74,13 @@ fn lowest_number(config: &Config, clients: &[Client], node: &Node, owner: usize)
         let link = &node.links[client];
         let commands = link.lost.iter().flatten().chain(&link.sent);
         let one = &clients[client];
-        let repairs = [one.extension, if config.first_copies { one.round_id } else { one.copy }];
-        let repairs = repairs.into_iter().filter(|number| *number > 0);
+        let copies = [one.extension, if config.first_copies { one.round_id } else { one.copy }];
+        let copies = copies.into_iter().filter(|number| *number > 0);
         let sent = commands.filter_map(|command| match command {
-            Command::Repair(number) => Some(*number),
+            Command::Copy(number) => Some(*number),
             command => command.acquires(),
         });
-        sent.chain(repairs).min()
+        sent.chain(copies).min()
     };
     let lowest = config.of_owner(owner).filter_map(of_client).min();
     lowest.unwrap_or(Number::MAX)

@@ -29,9 +29,9 @@ pub(super) fn of(config: &Config) -> Vec<Property<Config>> {
         ));
     }
     if config.extends.contains(&true) {
-        properties.push(Property::sometimes("a node is repaired", |_, state| {
-            let repairs = |command: &Command| matches!(command, Command::Repair(_));
-            any_link(state, |link| link.sent.iter().any(repairs))
+        properties.push(Property::sometimes("a node gets a copy", |_, state| {
+            let copies = |command: &Command| matches!(command, Command::Copy(_));
+            any_link(state, |link| link.sent.iter().any(copies))
         }));
     }
     if config.copies {

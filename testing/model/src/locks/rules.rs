@@ -43,14 +43,14 @@ rules! {
     release_repeats_end,
     /// A release raises the floor on nodes that don't have the lock.
     release_raises_floor,
-    /// A lock is repaired only on nodes whose release number allows it.
-    repair_checks_release,
-    /// The release number must be below the repair's sequence number, not equal to it.
-    repair_needs_lower_release,
-    /// A repair leaves the key of another owner alone.
-    repair_spares_others,
-    /// A repair never shortens the lease of the owner's key.
-    repair_keeps_lease,
+    /// A lock is copied only to nodes whose release number allows it.
+    copy_checks_release,
+    /// The release number must be below the copy's sequence number, not equal to it.
+    copy_needs_lower_release,
+    /// A copy leaves the key of another owner alone.
+    copy_spares_others,
+    /// A copy never shortens the lease of the owner's key.
+    copy_keeps_lease,
     /// A copy with a new sequence number is sent only if the nodes show that the lock may be on a quorum.
     copy_needs_evidence,
     /// The grant's last sequence number is at least that of its last copy.

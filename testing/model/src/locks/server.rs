@@ -4,8 +4,7 @@ use super::Config;
 use super::rules::Rules;
 use super::state::{Answer, Client, Command, Confirmation, Node, Number, validities};
 use crate::node::{
-    Acquired, Entry, Extended, Extension, Floor, Key, Lock, Marker, Released, Repaired, RoundId,
-    Time,
+    Acquired, Copied, Entry, Extended, Extension, Floor, Key, Lock, Marker, Released, RoundId, Time,
 };
 
 /// The time of the nodes does not change: the end of a lease is a separate step.
@@ -114,10 +113,10 @@ impl Node {
                 Some(_) => Confirmation::Other,
                 None => Confirmation::Absent,
             }),
-            Command::Repair(number) => {
-                if rules.repair(&mut key, owner, number) == Repaired::Stored {
+            Command::Copy(number) => {
+                if rules.store_copy(&mut key, owner, number) == Copied::Stored {
                     let replaced = before.is_some_and(|lock| lock.owner != owner);
-                    if replaced || !rules.repair_keeps_lease {
+                    if replaced || !rules.copy_keeps_lease {
                         self.outlasts = 0;
                     }
                     crossed = self.missed_release;
@@ -169,18 +168,18 @@ impl Rules {
         released
     }
 
-    fn repair(&self, key: &mut Key, owner: usize, number: Number) -> Repaired {
+    fn store_copy(&self, key: &mut Key, owner: usize, number: Number) -> Copied {
         let released = key.released;
         let is_equal = released.0 == number;
-        if !self.repair_checks_release || is_equal && !self.repair_needs_lower_release {
+        if !self.copy_checks_release || is_equal && !self.copy_needs_lower_release {
             key.released = Floor(0);
         }
-        if !self.repair_spares_others {
+        if !self.copy_spares_others {
             key.lock.take_if(|lock| lock.owner != owner);
         }
-        let repaired = key.repair(NOW, owner, number, LEASE);
+        let copied = key.store_copy(NOW, owner, number, LEASE);
         key.released = released;
-        repaired
+        copied
     }
 
     /// Changes the entry if a rule about retries is off. Returns whether another attempt of the same

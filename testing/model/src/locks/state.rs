@@ -28,7 +28,7 @@ pub(super) enum Command {
     /// Reads the lock's owner.
     Inspect,
     /// Stores a copy of the owner's lock.
-    Repair(Number),
+    Copy(Number),
     /// `CLIENT KILL ID` for these lost connections, a bit each.
     Kill(u8),
 }

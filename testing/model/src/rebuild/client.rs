@@ -98,8 +98,8 @@ impl Config {
             return;
         }
         numbers(one.round_ids).map(Command::Acquire).for_each(&mut add);
-        if self.repairs && owner == 0 && one.granted != 0 {
-            add(Command::Repair(one.clock));
+        if self.copies && owner == 0 && one.granted != 0 {
+            add(Command::Copy(one.clock));
         }
         if one.extension > 0 {
             add(Command::Extend(one.extension));
@@ -136,9 +136,9 @@ impl Config {
                 (key.number, key.acquired_at) = (round_id, round_id);
             }
             Command::Acquire(number) | Command::Extend(number) => key.hold(number),
-            Command::Repair(number) => {
+            Command::Copy(number) => {
                 key.hold(number);
-                if !self.rules.repair_keeps_acquired_at {
+                if !self.rules.copy_keeps_acquired_at {
                     key.acquired_at = number;
                 }
             }

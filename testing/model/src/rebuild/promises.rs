@@ -38,9 +38,11 @@ pub(super) fn of(config: &Config) -> Vec<Property<Config>> {
             },
         ));
     }
-    if config.heirs {
+    if config.next_owners {
         properties.push(Property::sometimes("a holder may inherit", |_, state: &State| {
-            outlives(state).and_then(|key| key.heir).is_some_and(|heir| heir.waits_for == 0)
+            outlives(state)
+                .and_then(|key| key.next_owner)
+                .is_some_and(|next_owner| next_owner.waits_for == 0)
         }));
     }
     if config.extends {

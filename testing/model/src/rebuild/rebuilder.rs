@@ -2,7 +2,7 @@
 
 use super::Config;
 use super::rules::Rules;
-use super::state::{Action, Heir, Key, Number, Pass, Rebuilder, Set, State, Stray, members};
+use super::state::{Action, Key, NextOwner, Number, Pass, Rebuilder, Set, State, Stray, members};
 
 impl Key {
     /// The latest `acquired_at` of an entry that may be the same acquisition as this one.
@@ -26,7 +26,7 @@ impl Rebuilder {
     fn copy_of(&self, rules: &Rules, owner: Option<u8>) -> Option<Key> {
         let copy = |key: Key| Key {
             pinned: key.pinned || rules.pinned_copies,
-            heir: None,
+            next_owner: None,
             number: if rules.at_least_acquired_at {
                 key.number.max(key.acquired_at)
             } else {
@@ -60,12 +60,15 @@ impl Rebuilder {
             let value = if rules.placeholder { Key::PLACEHOLDER } else { one };
             Key { outlasts: one.outlasts | other.outlasts, ..value }
         })?;
-        if config.heirs && copy.owner.is_none() {
+        if config.next_owners && copy.owner.is_none() {
             let others = copies.clone().filter(|key| !key.is_of(0));
             let waits_for = others.fold(0, |all, key| all | key.outlasts);
-            let heir = copies.clone().find(|key| key.is_of(0));
-            copy.heir =
-                heir.map(|Key { number, acquired_at, .. }| Heir { number, acquired_at, waits_for });
+            let next_owner = copies.clone().find(|key| key.is_of(0));
+            copy.next_owner = next_owner.map(|Key { number, acquired_at, .. }| NextOwner {
+                number,
+                acquired_at,
+                waits_for,
+            });
         }
         Some(copy)
     }
@@ -135,11 +138,11 @@ impl Config {
         let one = state.rebuilders[rebuilder].as_mut()?;
         one.read |= 1 << peer;
         let key = state.servers[peer].key.or(stray.map(Stray::key));
-        if let Some(key @ Key { heir: Some(heir), .. }) = key {
+        if let Some(key @ Key { next_owner: Some(next_owner), .. }) = key {
             one.witness.extend(key.inherited());
-            if self.rules.heir_shares {
-                // Its heir stays with it, so that the peer counts only once for that owner.
-                one.witness.push(Key { outlasts: heir.waits_for, ..key });
+            if self.rules.next_owner_shares {
+                // Its next owner stays with it, so that the peer counts only once for that owner.
+                one.witness.push(Key { outlasts: next_owner.waits_for, ..key });
             }
         } else {
             one.witness.extend(key);
@@ -160,7 +163,7 @@ impl Config {
         let owner = state.target().key.and_then(|key| key.owner);
         let mut keys = members(self.peers(state)).filter_map(|peer| state.servers[peer].key);
         keys.any(|key| {
-            owner.is_none() || key.owner == owner || key.heir.is_some() && owner == Some(0)
+            owner.is_none() || key.owner == owner || key.next_owner.is_some() && owner == Some(0)
         })
     }
 
@@ -174,7 +177,7 @@ impl Config {
     fn is_candidate(&self, one: &Rebuilder, owner: Option<u8>) -> bool {
         let seen = one.keys_of(owner).count();
         let hides = owner.is_some() && self.rules.count_placeholders;
-        let hidden = one.keys_of(None).filter(|key| key.heir.is_none() || owner != Some(0));
+        let hidden = one.keys_of(None).filter(|key| key.next_owner.is_none() || owner != Some(0));
         let hidden = if hides { hidden.count() } else { 0 };
         let unread = self.nodes - 1 - members(one.peers).count();
         seen > 0
@@ -193,9 +196,10 @@ impl Config {
         }
         let owners: Vec<_> =
             one.candidates.iter().copied().filter(remains).map(|it| it.0).collect();
-        let has_new_heir = self.heirs && owners.len() < one.candidates.len();
+        let has_new_next_owner = self.next_owners && owners.len() < one.candidates.len();
         one.set_candidates(rules, &owners);
-        one.copy(self).map(|copy| if copy.owner.is_none() && !has_new_heir { key } else { copy })
+        one.copy(self)
+            .map(|copy| if copy.owner.is_none() && !has_new_next_owner { key } else { copy })
     }
 
     pub(super) fn write(

@@ -13,10 +13,10 @@ rules! {
     highest_number,
     /// Several candidates get a placeholder, not the value of one of them.
     placeholder,
-    /// The heir of a placeholder gets the lock only after the leases of the other candidates.
-    heir_waits,
-    /// Until then, the placeholder on a peer stands for them, and not only for its heir.
-    heir_shares,
+    /// The next owner of a placeholder gets the lock only after the leases of the other candidates.
+    next_owner_waits,
+    /// Until then, the placeholder on a peer stands for them, and not only for its next owner.
+    next_owner_shares,
     /// A placeholder on a peer is a candidate.
     copy_placeholders,
     /// A peer with a placeholder counts for each owner.
@@ -31,8 +31,8 @@ rules! {
     up_to_highest,
     /// That sequence number is at least the `acquired_at` of each entry. A slow clock may have written a lower one.
     at_least_acquired_at,
-    /// A repair of the owner's key does not change the round that it began with.
-    repair_keeps_acquired_at,
+    /// A copy onto the owner's key does not change the round that it began with.
+    copy_keeps_acquired_at,
     /// A rebuilder writes only while the server does not vote.
     write_before_voting,
     /// A rebuilder writes only while its claim is the last one.

@@ -27,12 +27,12 @@ pub(super) struct Key {
     pub(super) outlasts: Validities,
     /// Whether a rebuilder stored it after it had left all peers. Only the promises read this.
     pub(super) orphan: bool,
-    pub(super) heir: Option<Heir>,
+    pub(super) next_owner: Option<NextOwner>,
 }
 
 /// The entry of the first owner that a placeholder turns into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Heir {
+pub(super) struct NextOwner {
     pub(super) number: Number,
     pub(super) acquired_at: Number,
     /// The validities that the leases of the other candidates outlast.
@@ -47,7 +47,7 @@ impl Key {
         acquired_at: 0,
         outlasts: 0,
         orphan: false,
-        heir: None,
+        next_owner: None,
     };
 
     pub(super) fn unpinned(owner: usize, number: Number) -> Self {
@@ -59,16 +59,16 @@ impl Key {
         self.owner.map(usize::from) == Some(owner)
     }
 
-    /// The key of a placeholder's heir.
+    /// The key of a placeholder's next owner.
     pub(super) fn inherited(self) -> Option<Self> {
-        let Heir { number, acquired_at, .. } = self.heir?;
-        Some(Self { owner: Some(0), number, acquired_at, heir: None, ..self })
+        let NextOwner { number, acquired_at, .. } = self.next_owner?;
+        Some(Self { owner: Some(0), number, acquired_at, next_owner: None, ..self })
     }
 
     pub(super) fn forget_all_but(&mut self, running: Validities) {
         self.outlasts &= running;
-        if let Some(heir) = &mut self.heir {
-            heir.waits_for &= running;
+        if let Some(next_owner) = &mut self.next_owner {
+            next_owner.waits_for &= running;
         }
     }
 
@@ -184,7 +184,7 @@ pub enum Command {
     /// Extends the owner's lock.
     Extend(Number),
     /// Stores a copy of the owner's lock.
-    Repair(Number),
+    Copy(Number),
     /// Releases the owner's lock up to this sequence number.
     Release(Number),
 }
@@ -236,7 +236,7 @@ pub enum Action {
     Finish { rebuilder: usize },
     /// The lease ends on a server.
     Expire { server: usize },
-    /// A placeholder becomes the lock of its heir.
+    /// A placeholder becomes the lock of its next owner.
     Inherit { server: usize },
     /// The new server returns to an earlier moment of its rebuild, without the copy.
     LoseCopies,

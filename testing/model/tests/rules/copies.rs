@@ -17,7 +17,7 @@ fn breaks(promise: &'static str, change: impl FnOnce(&mut Config)) {
 #[test]
 fn a_copy_replaces_the_lock_of_another_owner() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.repair_spares_others = false;
+        config.rules.copy_spares_others = false;
         config.attempts = [1; 3];
     });
 }
@@ -35,7 +35,7 @@ fn a_copy_shortens_the_lease_of_another_request() {
     copies(&mut config);
     one_owner(&mut config);
     assert!(!may_follow(&config, &follow(&config, &before), &after[0]));
-    config.rules.repair_keeps_lease = false;
+    config.rules.copy_keeps_lease = false;
     let state = follow(&config, &[&before[..], &after].concat());
     assert!(!(config.property(ONE_HOLDER).condition)(&config, &state));
 }

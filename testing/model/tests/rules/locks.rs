@@ -131,9 +131,9 @@ fn a_release_after_the_validity_misses_an_unconfirmed_extension() {
 }
 
 #[test]
-fn a_repair_restores_a_lock_released_after_the_validity() {
+fn a_copy_restores_a_lock_released_after_the_validity() {
     breaks(NOTHING_LEFT, |config| {
-        config.rules.repair_needs_lower_release = false;
+        config.rules.copy_needs_lower_release = false;
         config.attempts = [1, 0, 0];
         config.extends = [true, false, false];
     });
@@ -190,10 +190,10 @@ fn a_lock_whose_reply_was_lost_stays_after_its_release() {
 }
 
 #[test]
-fn a_repair_restores_a_released_lock() {
+fn a_copy_restores_a_released_lock() {
     breaks(NOTHING_LEFT, |config| {
         other_process(config);
-        config.rules.repair_checks_release = false;
+        config.rules.copy_checks_release = false;
         config.extends = [true, false, false];
     });
 }

@@ -223,7 +223,7 @@ fn of_new_servers() -> Vec<Named> {
         named::<rebuild::Config>("rebuild", SHORT, |_| ()),
         named::<rebuild::Config>("rebuild-retry", SHORT, |config| config.attempts = [2, 1]),
         named::<rebuild::Config>("rebuild-extend", SHORT, |config| config.extends = true),
-        named::<rebuild::Config>("rebuild-repair", SHORT, |config| config.repairs = true),
+        named::<rebuild::Config>("rebuild-copy", SHORT, |config| config.copies = true),
         named::<rebuild::Config>("rebuild-slow-clock", SHORT, |config| {
             config.extends = true;
             config.slow_clock = true;
@@ -238,10 +238,10 @@ fn of_new_servers() -> Vec<Named> {
             config.replaced = &[0, 1];
             config.extends = true;
         }),
-        named::<rebuild::Config>("rebuild-heirs", SHORT, |config| {
+        named::<rebuild::Config>("rebuild-next-owners", SHORT, |config| {
             config.replaced = &[0, 1];
             config.extends = true;
-            config.heirs = true;
+            config.next_owners = true;
         }),
         named::<rebuild::Config>("rebuild-twice-retry", LONG, |config| {
             config.replaced = &[0, 1];

@@ -54,18 +54,18 @@ fn a_second_rebuild_misses_the_lock_behind_a_placeholder() {
 }
 
 #[test]
-fn an_heir_that_does_not_wait_displaces_the_lock() {
+fn a_next_owner_that_does_not_wait_displaces_the_lock() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.heir_waits = false;
-        config.heirs = true;
+        config.rules.next_owner_waits = false;
+        config.next_owners = true;
     });
 }
 
 #[test]
-fn a_second_rebuild_takes_the_heir_for_the_holder() {
+fn a_second_rebuild_takes_the_next_owner_for_the_holder() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.heir_shares = false;
-        config.heirs = true;
+        config.rules.next_owner_shares = false;
+        config.next_owners = true;
         config.replaced = &[0, 1];
     });
 }
@@ -143,11 +143,11 @@ fn a_copy_from_a_slow_clock_looks_later_than_itself() {
 }
 
 #[test]
-fn a_repair_looks_like_a_later_attempt() {
+fn a_copy_looks_like_a_later_attempt() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.repair_keeps_acquired_at = false;
+        config.rules.copy_keeps_acquired_at = false;
         config.extends = true;
-        config.repairs = true;
+        config.copies = true;
     });
 }
 

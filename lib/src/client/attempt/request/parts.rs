@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-use crate::client::spec::CallState;
+use crate::client::spec::AcquireState;
 use crate::clock::Moment;
 use crate::protocol::acquire::input::TokenRule;
 use crate::protocol::quorum::vote_count::{Failure, VoteCount};
@@ -148,7 +148,7 @@ impl History {
 /// The request as one of the waiters for its lock.
 #[derive(Default)]
 pub(crate) struct Waiting {
-    /// Whether it has waited, unless the [`CallState`] records that for several requests.
+    /// Whether it has waited, unless the [`AcquireState`] records that for several requests.
     has_begun: AtomicBool,
     /// Its place among the waiters, unless it has a ticket.
     priority: OnceLock<u64>,
@@ -156,16 +156,16 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    fn flag<'a>(&'a self, call: &'a CallState) -> &'a AtomicBool {
+    fn flag<'a>(&'a self, call: &'a AcquireState) -> &'a AtomicBool {
         call.has_waited.as_deref().unwrap_or(&self.has_begun)
     }
 
     /// Records that the caller waits. Returns whether it does so for the first time.
-    pub(super) fn begin(&self, call: &CallState) -> bool {
+    pub(super) fn begin(&self, call: &AcquireState) -> bool {
         !self.flag(call).swap(true, Ordering::Relaxed)
     }
 
-    pub(super) fn has_begun(&self, call: &CallState) -> bool {
+    pub(super) fn has_begun(&self, call: &AcquireState) -> bool {
         self.flag(call).load(Ordering::Relaxed)
     }
 

@@ -19,8 +19,8 @@ use crate::protocol::hold::time_limit::{Limit, TimeLimit};
 impl Control for Holding {
     fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let minimum = self.tenure.min_hold.saturating_sub(self.age(self.since));
-            check_time_limit(time, minimum, self.tenure.max_hold)?;
+            let minimum = self.options.min_hold.saturating_sub(self.age(self.since));
+            check_time_limit(time, minimum, self.options.max_hold)?;
             // A lock that has just reached its limit keeps that as the reason of its loss.
             if let Some(term) = self.term().filter(|term| !term.grant.is_valid()) {
                 self.lose(&term, Loss::EXPIRED);

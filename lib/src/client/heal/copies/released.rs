@@ -26,7 +26,7 @@ impl Copies {
         let found = reader.read(&[holder.key(&lock.key)]).await.unwrap_or_default();
         let mut tombstones = found.iter().flatten().filter_map(|it| Tombstone::read(&it.value));
         if !tombstones
-            .any(|it| it.covers(Entry::Held { number: lock.number, since: lock.acquired_at }))
+            .any(|it| it.covers(Entry::Pinned { number: lock.number, since: lock.acquired_at }))
         {
             return false;
         }

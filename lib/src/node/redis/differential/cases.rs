@@ -7,7 +7,7 @@ use super::main_lock;
 use crate::names::OwnerId;
 use crate::protocol::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::entry::RoundId;
 use crate::protocol::stored::revocation;
 use crate::protocol::token::FencingToken;
 
@@ -65,7 +65,7 @@ impl Client {
 
     fn request(self, at: u64, token: u64, is_downgrade: bool) -> Op {
         let (lock, owner, lease) = (main_lock(), self.id(), self.lease);
-        let (round_id, token) = (Call::of_client(number(at), at), FencingToken::new(token));
+        let (round_id, token) = (RoundId::of_client(number(at), at), FencingToken::new(token));
         let Some((access, start)) = self.share else {
             let (min_hold, mode) = (Duration::ZERO, AcquireMode::Script);
             return Op::Acquire { lock, owner, lease, min_hold, round_id, token, mode, turn: None };
@@ -170,7 +170,7 @@ fn shared_locks() -> Vec<Vec<Op>> {
     let (lock, fewer) = (main_lock(), Some((Access::Permits { count: 1, total: 2 }, 1)));
     let cut_off = Op::CutOffOwner { lock: lock.clone(), owner: a.id(), cutoff: number(2) };
     let earlier = a.op(|hold| hold.extend(number(4), number(1), NewLease::AtLeast(SECOND)));
-    let undo = b.op(|hold| hold.undo(Call::of_client(number(2), 2), true));
+    let undo = b.op(|hold| hold.undo(RoundId::of_client(number(2), 2), true));
     let mut cases = vec![
         vec![a.acquire(1), Op::SetReservation { lock, turn, limit: 0 }, b.acquire(3)],
         vec![a.acquire(1), Client { share: fewer, ..a }.copy(2, 1)],

@@ -13,7 +13,7 @@ use crate::protocol::members::marker::HEADROOM;
 use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
 use crate::protocol::node_state::NodeState;
 use crate::protocol::op::{AcquireMode, Op};
-use crate::protocol::stored::entry::Call;
+use crate::protocol::stored::entry::RoundId;
 use crate::protocol::token::FencingToken;
 use crate::time::{WallTime, millis_ceil};
 
@@ -51,7 +51,7 @@ impl OldData {
         for LastGrant { lock, floor, token, owner, lease, recorded } in self.fences.iter().cloned()
         {
             // An attempt that is undone leaves only its token.
-            let (min_hold, round_id) = (Duration::ZERO, Call::new(token, 0));
+            let (min_hold, round_id) = (Duration::ZERO, RoundId::new(token, 0));
             let highest = FencingToken::new(floor.max(recorded.unwrap_or_default()));
             let attempt = Op::Acquire {
                 lock: lock.clone(),

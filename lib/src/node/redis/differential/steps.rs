@@ -30,7 +30,7 @@ use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::node_state::contents::Contents;
 use crate::protocol::node_state::ticket_queue::MAX_QUEUE;
 use crate::protocol::op::{Op, OpDiscriminants};
-use crate::protocol::stored::heir::Heir;
+use crate::protocol::stored::heir::NextOwner;
 use crate::protocol::token::FencingToken;
 use crate::time::WallTime;
 
@@ -363,10 +363,12 @@ impl Steps {
             now += self.fixed()?.0 * 1_000;
         } else if self.dice.one_in(self.haste) {
             let keys = data.keys.iter().chain(data.shares.iter().map(|(share, _)| share));
-            let heirs =
-                data.keys.iter().filter_map(|it| Some(it.expires.minus(Heir::of(&it.owner)?.time)));
+            let next_owners = data
+                .keys
+                .iter()
+                .filter_map(|it| Some(it.expires.minus(NextOwner::of(&it.owner)?.time)));
             let waiters = data.waiters.iter().take(4).map(|it| it.expires);
-            let ends = keys.map(|it| it.expires).chain(heirs).chain(waiters).map(millis);
+            let ends = keys.map(|it| it.expires).chain(next_owners).chain(waiters).map(millis);
             let mut ends: Vec<_> = ends.filter(|end| *end >= now).collect();
             ends.sort_unstable();
             ends.truncate(self.pick(&[1, 1, 2, 9]));

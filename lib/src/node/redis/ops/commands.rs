@@ -52,7 +52,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         }
         Op::Acquire { lock, owner, lease, min_hold, round_id, token, mode, turn } => {
             let (value, lease) =
-                (Entry::Call(*round_id).value(owner), millis_ceil(*min_hold.max(lease)));
+                (Entry::Unpinned(*round_id).value(owner), millis_ceil(*min_hold.max(lease)));
             acquire(write, keys, lock, (value, lease, *token), *mode, turn.as_ref());
         }
         Op::RenewTicket { lock, turn } => {
@@ -67,16 +67,16 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         }
         Op::Extend { .. } => extend(write, keys, iter::once(op), max_lease),
         Op::Copy { lock, owner, number, acquired_at, lease, min_hold } => {
-            let value = Entry::Held { number: *number, since: *acquired_at }.value(owner);
+            let value = Entry::Pinned { number: *number, since: *acquired_at }.value(owner);
             copy(write, keys, lock, &value, rest(*min_hold, *acquired_at, *number).max(*lease));
         }
         Op::Revoke { key, number, acquired_at, life } => {
             let value =
-                Entry::Held { number: *number, since: *acquired_at }.head() + revocation::OWNER;
+                Entry::Pinned { number: *number, since: *acquired_at }.head() + revocation::OWNER;
             copy(write, keys, key, &value, *life);
         }
         Op::RecordRun { key, version, started, text, life } => {
-            let value = Entry::Held { number: *version, since: *started }.head() + text;
+            let value = Entry::Pinned { number: *version, since: *started }.head() + text;
             let all = [&*keys.of(key.as_str()), keys.tokens(), keys.marker()];
             script(write, &RECORD_RUN, &all).arg(value).arg(millis_ceil(*life));
         }
@@ -97,7 +97,8 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         }
         Op::Undo { lock, owner, round_id, publish } => {
             let undo = script(write, variant(&UNDO, keys.is_sharded), &[keys.of(lock.as_str())]);
-            undo.arg(Entry::Call(*round_id).value(owner)).arg(publish.then(|| keys.channel(lock)));
+            undo.arg(Entry::Unpinned(*round_id).value(owner))
+                .arg(publish.then(|| keys.channel(lock)));
         }
         Op::LeaveQueue { lock, turn } => {
             let [queue, expiry] = queue_keys(keys, lock);
@@ -141,7 +142,7 @@ pub(crate) fn acquire_plainly<'a>(
     raise.arg(keys.tokens()).arg("GT").arg("CH");
     for acquire in acquires {
         if let Op::Acquire { lock, owner, lease, min_hold, round_id, token, .. } = acquire {
-            let (key, head) = (keys.argument(lock), Entry::Call(*round_id).head_bytes());
+            let (key, head) = (keys.argument(lock), Entry::Unpinned(*round_id).head_bytes());
             let value = Joined([&head, owner.as_str().as_bytes()]);
             // A write has many of these, and small blocks of memory are the cheapest.
             let mut set = Cmd::with_capacity(6, key.len() + value.len() + REST_OF_SET);

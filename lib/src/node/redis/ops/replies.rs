@@ -184,7 +184,7 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
         }
         (Op::Extend { owner, lease: NewLease::AtLeast(lease), .. }, None, [value]) => {
             let own = Entry::parse(text(value)?).filter(|(_, holder)| *holder == owner.as_str());
-            let (Entry::Held { since: acquired_at, .. }, _) = own? else { return None };
+            let (Entry::Pinned { since: acquired_at, .. }, _) = own? else { return None };
             let remaining = Duration::from_millis(millis_ceil(*lease));
             counted(Vote::Extended { remaining, since: Some(acquired_at) })?
         }

@@ -17,7 +17,7 @@ use crate::node::redis::scripts::{
 use crate::protocol::node_state::Reading;
 use crate::protocol::op::{Op, Turn};
 use crate::protocol::shared::{Access, PermitNumbers, Take, is_recorded};
-use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::entry::{Entry, RoundId};
 use crate::protocol::stored::unconverted;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Reply, Vote};
@@ -89,14 +89,14 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
                  permits: Option<&PermitNumbers>| {
         let stale = call(write, &STALE, (keys, lock)).arg(operation);
         stale.arg(field(owner.as_str(), permits.is_some_and(PermitNumbers::is_exclusive)));
-        stale.arg(Entry::Held { number, since: acquired_at }.head());
+        stale.arg(Entry::Pinned { number, since: acquired_at }.head());
         stale.arg(permits.map(|permits| (permits.total, PermitNumbers::text(&permits.numbers))));
     };
     match op {
         Op::AcquireShare { owner, take, lease, round_id: of, token, turn, .. } => {
             let share = share(write, (keys, lock), turn.is_some());
             share.arg(field(owner.as_str(), take.access == Access::Upgrade));
-            share.arg(Entry::Call(*of).head()).arg(millis_ceil(*lease)).arg(token.as_u64());
+            share.arg(Entry::Unpinned(*of).head()).arg(millis_ceil(*lease)).arg(token.as_u64());
             share.arg(take.access.total()).arg(take.start).arg(take.priority);
             if turn.is_some() || !is_usual(take, *of, *token) {
                 share.arg(terms(take));
@@ -117,13 +117,13 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         Op::Reclaim { owner, permits, number, acquired_at, lease, .. } => {
             let (reclaim, permits) = (call(write, &RECLAIM, (keys, lock)), permits.as_deref());
             reclaim.arg(field(owner.as_str(), permits.is_some_and(PermitNumbers::is_exclusive)));
-            reclaim.arg(Entry::Held { number: *number, since: *acquired_at }.head());
+            reclaim.arg(Entry::Pinned { number: *number, since: *acquired_at }.head());
             reclaim.arg(millis_ceil(*lease));
             reclaim
                 .arg(permits.map(|permits| (permits.total, PermitNumbers::text(&permits.numbers))));
         }
         Op::CopyShare { owner, permits, trims, number, acquired_at, lease, .. } => {
-            let head = Entry::Held { number: *number, since: *acquired_at }.head();
+            let head = Entry::Pinned { number: *number, since: *acquired_at }.head();
             let copy = holder(write, "copy", owner, permits.is_exclusive()).arg(head);
             copy.arg(millis_ceil(*lease))
                 .arg(permits.total)
@@ -136,7 +136,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         }
         Op::UndoShare { owner, is_upgrade, round_id, publish, .. } => {
             let sign = release_sign(*publish, false);
-            release(write, owner, *is_upgrade, Entry::Call(*round_id).head(), sign);
+            release(write, owner, *is_upgrade, Entry::Unpinned(*round_id).head(), sign);
         }
         Op::InspectShare { owner, is_upgrade, .. } => _ = holder(write, "find", owner, *is_upgrade),
         Op::CutOff { owner, permits, cutoff, .. } => {
@@ -173,7 +173,7 @@ fn share<'a>(
 }
 
 /// Whether `join.lua` may take a request that has no ticket. It reads no cutoff, so the token must not be ahead.
-fn is_usual(take: &Take, round_id: Call, token: FencingToken) -> bool {
+fn is_usual(take: &Take, round_id: RoundId, token: FencingToken) -> bool {
     matches!(take.access, Access::Read | Access::Permits { count: 1, .. })
         && take.taken.is_none()
         && token.as_u64() <= round_id.number()

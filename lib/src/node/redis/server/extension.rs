@@ -18,7 +18,7 @@ impl Server {
     /// Why the server would refuse extensions; `None` if it would not, or has failed for another reason.
     pub(crate) async fn extension_problem(&mut self) -> Option<String> {
         let (value, mut write) =
-            (Entry::Held { number: 2, since: 2 }.head() + OWNER, Pipeline::new());
+            (Entry::Pinned { number: 2, since: 2 }.head() + OWNER, Pipeline::new());
         write.cmd("SET").arg(&*self.0.keys.ping()).arg(value).arg("PX").arg(LIFE_MILLIS);
         self.0.send(&write).await.ok()?;
         // This script looks for a revocation as an extension does, and changes nothing without one.

@@ -966,7 +966,7 @@ mod tests {
     use super::*;
     use crate::names::{OwnerId, Resource};
     use crate::protocol::op::NewLease;
-    use crate::protocol::stored::entry::Call;
+    use crate::protocol::stored::entry::RoundId;
     use crate::protocol::token::FencingToken;
 
     #[test]
@@ -1013,7 +1013,7 @@ mod tests {
 
     fn request(word: &str) -> QueuedOp {
         let (lock, owner) = (Resource::new(&word[1..]).unwrap(), OwnerId::new("me").unwrap());
-        let (round_id, token) = (Call::new(1, 1), FencingToken::new(1));
+        let (round_id, token) = (RoundId::new(1, 1), FencingToken::new(1));
         let (lease, mode, turn) = (Duration::from_secs(1), AcquireMode::Plain, None);
         let op = match &word[..1] {
             "+" => {

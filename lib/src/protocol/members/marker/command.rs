@@ -180,7 +180,7 @@ fn guard(marker: &mut Option<Marker>, run_id: &str, now: WallTime, loss: DataLos
     // No guard is longer than the maximum lease: a later `voting_from` comes from a clock that was wrong. A
     // client that notices the loss later never prolongs a guard.
     let longest = now.plus(cluster.max_lease);
-    let standing = marker.as_ref().map_or_default(|present| present.voting_from);
+    let earlier_end = marker.as_ref().map_or_default(|present| present.voting_from);
     let voting_from = lost_at.min(now).plus(cluster.max_lease);
     // The node's clock may be behind after a restart, and tokens follow the other nodes' clocks.
     let since = now.saturating_since(lost_at);
@@ -188,7 +188,7 @@ fn guard(marker: &mut Option<Marker>, run_id: &str, now: WallTime, loss: DataLos
     *marker = Some(Marker {
         nonce: None,
         run_id: run_id.to_owned(),
-        voting_from: voting_from.max(standing).min(longest),
+        voting_from: voting_from.max(earlier_end).min(longest),
         floor_base: FencingToken::new(latest.plus(cluster.max_lease).as_micros()),
         highest_time: now.plus(HEADROOM),
         durable: loss.durable,

@@ -244,8 +244,16 @@ impl PauseRecord {
 
     /// Reads the word in a marker.
     pub(super) fn parse(word: &str) -> Option<Self> {
-        let [outcome, earlier, heir, generation, has_moved, doubted, stopped, followers] =
-            word.split(':').collect::<Vec<_>>()[..]
+        let [
+            outcome,
+            earlier,
+            inherited_server,
+            generation,
+            has_moved,
+            doubted,
+            stopped,
+            followers,
+        ] = word.split(':').collect::<Vec<_>>()[..]
         else {
             return None;
         };
@@ -253,7 +261,7 @@ impl PauseRecord {
         Some(Self {
             outcome: OUTCOMES.iter().find(|(_, word, _)| *word == outcome)?.0,
             earlier: WallTime::from_micros(earlier.parse().ok()?),
-            inherited: servers(heir)?.pop().zip(generation.parse().ok()),
+            inherited: servers(inherited_server)?.pop().zip(generation.parse().ok()),
             has_moved: has_moved == "1",
             doubted: servers(doubted)?,
             stopped: servers(stopped)?,
@@ -264,14 +272,14 @@ impl PauseRecord {
 
 impl fmt::Display for PauseRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (heir, generation) = self.inherited.unzip();
+        let (inherited_server, generation) = self.inherited.unzip();
         let servers = |list: &[ServerId]| joined(list.iter().map(|it| it.0));
         write!(
             f,
             "{}:{}:{}:{}:{}:{}:{}:{}",
             self.outcome.texts().0,
             self.earlier.as_micros(),
-            servers(heir.as_slice()),
+            servers(inherited_server.as_slice()),
             generation.unwrap_or_default(),
             u8::from(self.has_moved),
             servers(&self.doubted),

@@ -44,8 +44,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if self.attempts.is_empty() && std::mem::take(&mut self.has_missed_claim) {
             self.put_all_to_sleep(now, out);
         }
-        out.extend(self.standing.tick(now).map(Action::UpdateList));
-        let next = self.try_if_due(now, out).into_iter().chain(self.standing.due_at()).min();
+        out.extend(self.list_view.tick(now).map(Action::UpdateList));
+        let next = self.try_if_due(now, out).into_iter().chain(self.list_view.due_at()).min();
         if self.is_idle() && self.idle_since + LINGER <= now {
             return out.push(Action::End);
         }
@@ -158,7 +158,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             return;
         }
         let is_permit = winner.count() > 0;
-        if is_permit && (now < self.backs_off_until || self.standing.must_yield(now)) {
+        if is_permit && (now < self.backs_off_until || self.list_view.must_yield(now)) {
             return self.try_by(Some(now));
         }
         // Attempts that are under way may take some of the free permits.
@@ -194,10 +194,10 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.attempts.remove(&position);
         self.fairness.tried(false);
         if progress.last_failure.is_contended() {
-            self.standing.refused();
+            self.list_view.refused();
         } else {
             // During an outage, new requests must not give way, so that their own attempts show them the outage.
-            self.standing.forget_rivals();
+            self.list_view.forget_rivals();
         }
         self.entry.must_wait();
         self.leaves_nodes_until = progress.leaves_nodes_until();

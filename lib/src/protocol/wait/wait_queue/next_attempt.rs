@@ -52,7 +52,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// Until when this waiter leaves the lock to other processes. The reason may be the waiting list, a back-off, or
     /// that a holder needs a free node for its copy.
     pub(super) fn others_go_first_until(&self, profile: Profile, now: Moment) -> Moment {
-        let by_list = self.standing.holds_back_until(now).filter(|_| self.follows_list(profile));
+        let by_list = self.list_view.holds_back_until(now).filter(|_| self.follows_list(profile));
         let backs_off = !profile.has_ticket && !profile.want.is_plain_reader();
         by_list
             .max(backs_off.then_some(self.backs_off_until))

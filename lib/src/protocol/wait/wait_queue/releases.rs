@@ -31,7 +31,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         let Profile { want, joined, .. } = waiter.profile;
         let may_keep = self.attempts.is_empty()
             && self.fairness.may_keep(now)
-            && !self.standing.must_yield(now);
+            && !self.list_view.must_yield(now);
         let asked = joined.max(self.last_release);
         (may_keep && want.is_exclusive()).then_some((position, &waiter.handle, asked))
     }
@@ -57,18 +57,18 @@ impl<W: Clone, L> WaitQueue<W, L> {
         } else if takes_turns {
             self.backs_off_until = now + self.fairness.end_period();
         }
-        if first.is_none() || takes_turns && !is_in_period && self.standing.has_rivals(now) {
-            self.standing.end_turn();
+        if first.is_none() || takes_turns && !is_in_period && self.list_view.has_rivals(now) {
+            self.list_view.end_turn();
         }
-        let (keeps, next) = (is_in_period && !self.standing.must_yield(now), self.next_to_try());
+        let (keeps, next) = (is_in_period && !self.list_view.must_yield(now), self.next_to_try());
         if keeps && next.is_some() && want.is_exclusive() {
             self.withheld = Some(release);
             out.push(Action::Withhold);
         } else {
             self.releases.record_own(number);
-            self.standing.released(now);
+            self.list_view.released(now);
             // The replies to the release will show whether any rivals still listen.
-            self.standing.doubt_rivals(now);
+            self.list_view.doubt_rivals(now);
             self.update_place(now);
         }
         let not_before = |profile| match want {
@@ -95,11 +95,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         out: &mut Actions<W, L>,
     ) {
         let try_at = self.record_release(event_index, now);
-        self.standing.released(now);
+        self.list_view.released(now);
         if is_certain && let Some((_, first)) = self.waiters.waiting().next() {
             self.backs_off_until = Moment::default();
             if first.profile.want.is_exclusive() {
-                self.standing.end_turn();
+                self.list_view.end_turn();
             }
         }
         self.wake_first(try_at, out);

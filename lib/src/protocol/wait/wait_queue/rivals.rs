@@ -45,11 +45,11 @@ impl Arrival {
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Whether a new request must join the queue without an attempt.
     pub(crate) fn must_yield(&self, now: Moment) -> bool {
-        self.standing.must_yield(now)
+        self.list_view.must_yield(now)
     }
 
     pub(crate) fn has_rivals(&self, now: Moment) -> bool {
-        self.standing.has_rivals(now)
+        self.list_view.has_rivals(now)
     }
 
     /// When the subscriptions to releases end; `None` while they are needed.
@@ -85,12 +85,12 @@ impl<W: Clone, L> WaitQueue<W, L> {
                     Arrival::Refused => Order::Since(position.0),
                     Arrival::Asking | Arrival::Again => Order::Last,
                 };
-                self.standing.line_up(order, profile.want.total(), now);
+                self.list_view.line_up(order, profile.want.total(), now);
             }
-            _ => self.standing.leave(),
+            _ => self.list_view.leave(),
         }
         self.listens_until = match first {
-            Some((_, first)) if self.standing.is_far_back() && self.follows_list(first) => {
+            Some((_, first)) if self.list_view.is_far_back() && self.follows_list(first) => {
                 Some(Moment::default())
             }
             Some(_) if self.entry != Arrival::Asking => None,
@@ -99,7 +99,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     }
 
     pub(super) fn begin_turn(&mut self, now: Moment) {
-        self.standing.won(now);
+        self.list_view.won(now);
         if self.entry == Arrival::Refused {
             self.entry = Arrival::Again;
         }
@@ -109,7 +109,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     pub(super) fn published_to(&mut self, subscribers: u32) {
         self.fairness.published_to(subscribers);
         if subscribers > 1 {
-            self.standing.saw_rivals();
+            self.list_view.saw_rivals();
         }
     }
 
@@ -120,7 +120,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         now: Moment,
         out: &mut Actions<W, L>,
     ) {
-        let Some(should_try) = self.standing.called(node, call, now) else { return };
+        let Some(should_try) = self.list_view.called(node, call, now) else { return };
         if should_try {
             self.ahead = 0;
             self.try_by(Some(now));
@@ -128,7 +128,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if !call.admits() {
             self.entry.must_wait();
         }
-        if (should_try && call.has_rivals || !call.admits()) && self.standing.must_yield(now) {
+        if (should_try && call.has_rivals || !call.admits()) && self.list_view.must_yield(now) {
             self.fairness.record_yield();
             self.backs_off_until = Moment::default();
         }

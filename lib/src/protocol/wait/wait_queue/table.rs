@@ -12,7 +12,7 @@ use crate::protocol::quorum::vote_count::Failure;
 use crate::protocol::wait::list::ListCall;
 use crate::protocol::wait::progress::{FailedAttempt, Progress};
 use crate::protocol::wait::schedule::{Plan, Schedule};
-use crate::protocol::wait::standing::{Standing, Update};
+use crate::protocol::wait::standing::{ListView, Update};
 use crate::protocol::want::Want;
 use crate::time::Moment;
 
@@ -46,7 +46,7 @@ pub(super) enum Input {
     /// A node has published a release of this process to this many subscribers.
     Heard(u32),
     /// A node calls the present place, with its rank and the room of the lock.
-    Call(usize, u32, u32),
+    Called(usize, u32, u32),
 }
 
 /// The time in milliseconds, the event, and the actions.
@@ -63,12 +63,12 @@ struct Driver {
 /// For nodes that keep no waiting lists.
 #[track_caller]
 pub(super) fn check(rows: &[Row]) {
-    check_with(Standing::new(0, 0.0), rows);
+    check_with(ListView::new(0, 0.0), rows);
 }
 
 #[track_caller]
-pub(super) fn check_with(standing: Standing, rows: &[Row]) {
-    let queue = WaitQueue::new(2, standing, Moment::default());
+pub(super) fn check_with(list_view: ListView, rows: &[Row]) {
+    let queue = WaitQueue::new(2, list_view, Moment::default());
     let mut driver = Driver { queue, trying: BTreeMap::new(), event_index: 0, serial: 0 };
     for (index, &(millis, input, expected)) in rows.iter().enumerate() {
         let now = Moment::from_origin(Duration::from_millis(millis));
@@ -100,7 +100,7 @@ impl Driver {
                 Event::Failed { position: (id, 0), progress, ahead: 0 }
             }
             Input::Heard(subscribers) => Event::PublishedTo { subscribers },
-            Input::Call(node, rank, room) => {
+            Input::Called(node, rank, room) => {
                 let call = ListCall {
                     serial: self.serial,
                     rank,

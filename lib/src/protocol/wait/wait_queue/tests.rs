@@ -2,12 +2,12 @@
 
 use super::Deadline::{Ahead, Overdue, Reached};
 use super::table::Input::{
-    Abandon, Call, Fail, Heard, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Release, Tick,
-    Win, WinLeaving,
+    Abandon, Called, Fail, Heard, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Release,
+    Tick, Win, WinLeaving,
 };
 use super::table::{HELD, Row, check, check_with};
 use crate::protocol::quorum::vote_count::Failure;
-use crate::protocol::wait::standing::Standing;
+use crate::protocol::wait::standing::ListView;
 use crate::protocol::want::Want;
 use crate::protocol::want::Want::{Read, UpgradableRead, Whole};
 
@@ -280,10 +280,10 @@ fn with_rank(want: Want, rank: u32, rows: &[Row]) {
     let first = [
         (0, Join(1, want), "task"),
         (0, Tick, "line up Since(1), sleep 200"),
-        (1, Call(0, rank, 0), "task"),
-        (1, Call(1, rank, 0), "task"),
+        (1, Called(0, rank, 0), "task"),
+        (1, Called(1, rank, 0), "task"),
     ];
-    check_with(Standing::new(3, 0.0), &[&first, rows].concat());
+    check_with(ListView::new(3, 0.0), &[&first, rows].concat());
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn a_process_behind_others_makes_only_the_last_attempt_of_its_plan() {
     let rows = [
         (300, Tick, "sleep 500"),
         (500, Tick, "renew, sleep 750"),
-        (501, Call(0, 1, 0), "task"),
+        (501, Called(0, 1, 0), "task"),
         (1_000, Tick, "renew, try 1, sleep 1250"),
         (1_001, Fail(1, HELD), "wake 1"),
         (1_001, Tick, "task, wake 1, sleep 1251"),
@@ -308,7 +308,7 @@ fn the_second_process_asks_for_a_roll_call_and_tries_when_it_is_first() {
         (10, Publish(1, 7), "task"),
         (10, Tick, "sleep 35"),
         (35, Tick, "roll call, sleep 60"),
-        (40, Call(0, 0, 1), "task"),
+        (40, Called(0, 0, 1), "task"),
         (40, Tick, "try 1, sleep 290"),
     ];
     with_rank(Whole, 1, &rows);
@@ -316,13 +316,13 @@ fn the_second_process_asks_for_a_roll_call_and_tries_when_it_is_first() {
 
 #[test]
 fn a_key_that_one_node_lacks_causes_no_roll_call() {
-    with_rank(Whole, 1, &[(2, Call(2, 1, 1), "task"), (100, Tick, "sleep 350")]);
+    with_rank(Whole, 1, &[(2, Called(2, 1, 1), "task"), (100, Tick, "sleep 350")]);
 }
 
 #[test]
 fn a_process_tries_if_permits_are_free_for_it_and_all_ahead() {
-    with_rank(permits(1), 4, &[(5, Call(0, 3, 3), "task"), (5, Tick, "sleep 255")]);
-    with_rank(permits(1), 4, &[(5, Call(0, 3, 4), "task"), (5, Tick, "try 1, sleep 255")]);
+    with_rank(permits(1), 4, &[(5, Called(0, 3, 3), "task"), (5, Tick, "sleep 255")]);
+    with_rank(permits(1), 4, &[(5, Called(0, 3, 4), "task"), (5, Tick, "try 1, sleep 255")]);
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn a_process_that_gets_no_call_ignores_the_list() {
         (500, Tick, "renew, sleep 600"),
         (600, Tick, "try 1, sleep 850"),
     ];
-    check_with(Standing::new(3, 0.0), &rows);
+    check_with(ListView::new(3, 0.0), &rows);
 }
 
 #[test]
@@ -353,7 +353,7 @@ fn a_process_that_asks_again_keeps_its_order_unless_it_has_left_a_free_lock() {
         [(0, "line up Since(2) after 150, sleep 400"), (1, "line up Since(2), sleep 400")]
     {
         let rows = [
-            (99, Call(0, 0, room), "task"),
+            (99, Called(0, 0, room), "task"),
             (100, Leave(1), "task"),
             (100, Tick, "leave list, sleep 350"),
             (150, Join(2, Whole), "task"),

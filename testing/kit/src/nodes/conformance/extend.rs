@@ -1,4 +1,4 @@
-//! Rules for extending a lease, and for repairing a node that lost the lock.
+//! Rules for extending a lease, and for copying the lock to a node that has lost it.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn extended(vote: &Vote) -> (Duration, Option<u64>) {
 }
 
 impl Bench {
-    async fn repair(&self, by: &str, step: u64, since: u64) -> Vote {
+    async fn copy(&self, by: &str, step: u64, since: u64) -> Vote {
         self.ask(Op::Copy {
             lock: self.resource.clone(),
             owner: owner(by),
@@ -84,48 +84,48 @@ pub async fn an_undo_keeps_an_extended_lock(make: Make<'_>) {
     assert_eq!(bench.holder().await.as_deref(), Some("a"));
 }
 
-pub async fn a_repair_restores_a_lost_lock(make: Make<'_>) {
+pub async fn a_copy_restores_a_lost_lock(make: Make<'_>) {
     let bench = Bench::open(make).await;
-    assert_eq!(bench.repair("a", 5, 1).await, Vote::Granted);
+    assert_eq!(bench.copy("a", 5, 1).await, Vote::Granted);
     let (remaining, since) = held(&bench.acquire("b", 2, 9).await);
     assert_about(remaining, SHORT_MAX_LEASE);
     assert_eq!(since, Some(bench.number(1)));
     assert!(!bench.undo("a", 1, 1).await);
     let number = bench.number(5);
     assert_eq!(bench.release("a", 4).await, Vote::Newer { number });
-    assert_eq!(bench.repair("b", 9, 9).await, Vote::Exists, "a holds it");
+    assert_eq!(bench.copy("b", 9, 9).await, Vote::Exists, "a holds it");
     assert_eq!(bench.holder().await.as_deref(), Some("a"));
 }
 
-pub async fn a_repair_ignores_the_token_of_a_failed_rival(make: Make<'_>) {
+pub async fn a_copy_ignores_the_token_of_a_failed_rival(make: Make<'_>) {
     let bench = Bench::open(make).await;
     bench.set("b", 9, 9).await;
     assert!(bench.undo("b", 9, 9).await);
-    assert_eq!(bench.repair("a", 5, 1).await, Vote::Granted);
+    assert_eq!(bench.copy("a", 5, 1).await, Vote::Granted);
 }
 
-pub async fn a_repair_keeps_the_owners_lock_from_its_undo(make: Make<'_>) {
+pub async fn a_copy_keeps_the_owners_lock_from_its_undo(make: Make<'_>) {
     let bench = Bench::open(make).await;
     bench.set("a", 1, 1).await;
-    assert_eq!(bench.repair("a", 5, 3).await, Vote::Granted);
+    assert_eq!(bench.copy("a", 5, 3).await, Vote::Granted);
     assert!(!bench.undo("a", 1, 1).await);
     let (remaining, since) = held(&bench.acquire("b", 2, 9).await);
     assert_about(remaining, LEASE);
     assert_eq!(since, Some(bench.number(1)));
 }
 
-pub async fn a_repair_does_not_restore_a_released_lock(make: Make<'_>) {
+pub async fn a_copy_does_not_restore_a_released_lock(make: Make<'_>) {
     let bench = Bench::open(make).await;
     bench.set("a", 1, 1).await;
     bench.release("a", 4).await;
     bench.release("a", 6).await;
-    assert_eq!(bench.repair("a", 5, 1).await, Vote::Absent, "released later");
-    assert_eq!(bench.repair("a", 6, 1).await, Vote::Absent, "released then");
-    assert_eq!(bench.repair("a", 7, 1).await, Vote::Granted);
+    assert_eq!(bench.copy("a", 5, 1).await, Vote::Absent, "released later");
+    assert_eq!(bench.copy("a", 6, 1).await, Vote::Absent, "released then");
+    assert_eq!(bench.copy("a", 7, 1).await, Vote::Granted);
     bench.subject.forget();
-    assert_eq!(bench.repair("a", 8, 1).await, Vote::Absent, "no marker");
+    assert_eq!(bench.copy("a", 8, 1).await, Vote::Absent, "no marker");
     bench.guard(MAX_LEASE, false).await;
     assert_eq!(bench.holder().await, None);
     // A node that has recorded its loss takes copies, and its rebuild deletes those of released locks.
-    assert_eq!(bench.repair("a", 8, 1).await, Vote::Granted);
+    assert_eq!(bench.copy("a", 8, 1).await, Vote::Granted);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use everlock::FencingToken;
 use everlock::protocol::Vote;
-use everlock::testing::{AcquireMode, Call, HEADROOM, MAX_QUEUE, Op, TICKET_LIFE, Turn};
+use everlock::testing::{AcquireMode, HEADROOM, MAX_QUEUE, Op, RoundId, TICKET_LIFE, Turn};
 
 use super::{Bench, LEASE, MAX_LEASE, Make, Releases, SLACK, owner};
 
@@ -47,7 +47,7 @@ impl Bench {
             lock: self.resource.clone(),
             owner: owner(by),
             lease: LEASE,
-            round_id: Call::new(self.number(step), turn.request),
+            round_id: RoundId::new(self.number(step), turn.request),
             token: self.token(step),
             mode: AcquireMode::Adopt,
             turn: Some(turn),

@@ -2,7 +2,7 @@
 
 use everlock::internal::NewLease;
 use everlock::protocol::Vote;
-use everlock::testing::{Call, Op};
+use everlock::testing::{Op, RoundId};
 
 use super::{Bench, LEASE, Make, PATIENCE, Releases, assert_about, held, owner};
 
@@ -55,7 +55,7 @@ pub async fn releases_are_published_on_request(make: Make<'_>) {
         bench.ask(release).await
     };
     let undo = async |request, step, publish| {
-        let round_id = Call::new(bench.number(step), request);
+        let round_id = RoundId::new(bench.number(step), request);
         let resource = bench.resource.clone();
         let undo = Op::Undo { lock: resource, owner: owner("a"), round_id, publish };
         bench.ask(undo).await

@@ -13,8 +13,8 @@ use crate::protocol::op::{ANY_TIME, AcquireMode, NewLease, Op, OpDiscriminants, 
 use crate::protocol::rebuild::tombstone::HolderId;
 use crate::protocol::run;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::entry::{Call, Entry};
-use crate::protocol::stored::heir::Heir;
+use crate::protocol::stored::entry::{Entry, RoundId};
+use crate::protocol::stored::heir::NextOwner;
 use crate::protocol::stored::revocation;
 use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::protocol::stored::unconverted;
@@ -29,9 +29,9 @@ pub(super) struct Subject {
     permits: Option<PermitNumbers>,
 }
 
-/// The owner id in a stored value. That may be the heir of a placeholder, or a job that has finished.
+/// The owner id in a stored value. That may be the next owner of a placeholder, or a job that has finished.
 pub(super) fn owner_in(held: &StoredValue) -> Option<(OwnerId, Entry)> {
-    let entry = Heir::of(&held.owner).map_or(held.entry, |heir| heir.entry);
+    let entry = NextOwner::of(&held.owner).map_or(held.entry, |next_owner| next_owner.entry);
     let is_its =
         |owner: &&str| *held.owner == **owner || held.owner.ends_with(&format!(" {owner}"));
     Some((OwnerId::new(OWNERS.into_iter().find(is_its)?).unwrap(), entry))
@@ -140,16 +140,16 @@ impl Steps {
     }
 
     /// Mostly another round of the request that has this entry.
-    fn round_id(&self, data: &Contents, entry: Option<Entry>) -> Call {
-        let own = Call::of_client(0, 1);
+    fn round_id(&self, data: &Contents, entry: Option<Entry>) -> RoundId {
+        let own = RoundId::of_client(0, 1);
         let request = match entry {
-            Some(Entry::Call(round_id)) if round_id.is_copy() && !self.dice.one_in(3) => {
+            Some(Entry::Unpinned(round_id)) if round_id.is_copy() && !self.dice.one_in(3) => {
                 own.request()
             }
-            Some(Entry::Call(round_id)) if !self.dice.one_in(3) => round_id.request(),
+            Some(Entry::Unpinned(round_id)) if !self.dice.one_in(3) => round_id.request(),
             _ => self.pick(&[0, 1, u64::MAX, own.request(), own.copied().request()]),
         };
-        Call::new(self.number(data, entry), request)
+        RoundId::new(self.number(data, entry), request)
     }
 
     /// Mostly that of a present ticket or reservation, with the limit of the reservation.
@@ -325,7 +325,7 @@ impl Steps {
     }
 
     /// Rounds for taken permits have odd tokens, which the node records. At a multiple of 61, it forgets old ones.
-    fn token_of_share(&self, data: &Contents, round_id: Call, is_odd: bool) -> FencingToken {
+    fn token_of_share(&self, data: &Contents, round_id: RoundId, is_odd: bool) -> FencingToken {
         let token = self.token(data, round_id.number());
         let is_kept =
             |(_, record, _): &&(_, Record, _)| matches!(record, Record::Base | Record::Recent);
@@ -363,7 +363,7 @@ impl Steps {
         let (publish, tombstone) = (!self.dice.one_in(4), self.dice.one_in(2));
         let min_hold = if self.dice.one_in(4) { self.lease(data) } else { Duration::ZERO };
         let exact_round_id = || match entry {
-            Some(Entry::Call(round_id)) if !self.dice.one_in(3) => round_id,
+            Some(Entry::Unpinned(round_id)) if !self.dice.one_in(3) => round_id,
             _ => self.round_id(data, entry),
         };
         let began_by = || if self.dice.one_in(3) { self.near(acquired_at) } else { ANY_TIME };

@@ -18,7 +18,7 @@ use crate::protocol::rebuild::shares::{EndedShare, StoredShare};
 use crate::protocol::rebuild::{StoredLock, shared_value};
 use crate::protocol::stored::codes::StoredOwner;
 use crate::protocol::stored::entry::Entry;
-use crate::protocol::stored::heir::Heir;
+use crate::protocol::stored::heir::NextOwner;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::blocker::Blocker;
 use crate::time::WallTime;
@@ -85,10 +85,10 @@ impl Steps {
 
     fn pinned_entry(&self, data: &Contents) -> Entry {
         let number = self.number(data, None);
-        Entry::Held { number, since: number - self.pick(&[0, 300]) }
+        Entry::Pinned { number, since: number - self.pick(&[0, 300]) }
     }
 
-    /// An exclusive lock, a shared one, a placeholder with or without an heir, or nothing.
+    /// An exclusive lock, a shared one, a placeholder with or without a next owner, or nothing.
     fn stored_lock(&self, data: &Contents) -> Option<StoredLock> {
         let (entry, owner, lease) = (self.pinned_entry(data), self.owner(), self.lease(data));
         let share = |_| StoredShare {
@@ -105,7 +105,7 @@ impl Steps {
             data.records.iter().any(|(_, it, _)| matches!(it, Record::Base | Record::Recent));
         let shares = (has_recent || !self.dice.one_in(3)).then_some(shares);
         let head =
-            Entry::Held { number: entry.number(), since: Blocker::Placeholder.acquired_at() }
+            Entry::Pinned { number: entry.number(), since: Blocker::Placeholder.acquired_at() }
                 .head();
         let time = self.pick(&[lease / 2, lease, lease + Duration::from_millis(1)]);
         let of_readers = shared_value();
@@ -115,12 +115,13 @@ impl Steps {
             1 => (entry.value(&owner), None),
             2 | 3 => (shared_value(), shares),
             4 => (head + StoredOwner::PLACEHOLDER, shares),
-            5 | 6 => {
-                (head + &Heir { entry: its_entry, owner: its_owner, time }.placeholder(), shares)
-            }
+            5 | 6 => (
+                head + &NextOwner { entry: its_entry, owner: its_owner, time }.placeholder(),
+                shares,
+            ),
             _ => {
-                let heir = Heir { entry, owner: owner.as_str(), time };
-                (head + &heir.placeholder(), shares.filter(|_| self.dice.one_in(3)))
+                let next_owner = NextOwner { entry, owner: owner.as_str(), time };
+                (head + &next_owner.placeholder(), shares.filter(|_| self.dice.one_in(3)))
             }
         };
         Some(StoredLock { value: value.into_bytes(), lease, shares })

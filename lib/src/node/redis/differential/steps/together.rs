@@ -7,7 +7,7 @@ use super::{MAX_LEASE, Steps, TestStep};
 use crate::names::Resource;
 use crate::protocol::node_state::contents::Contents;
 use crate::protocol::op::{AcquireMode, NewLease, Op};
-use crate::protocol::stored::entry::{Call, Entry};
+use crate::protocol::stored::entry::{Entry, RoundId};
 use crate::protocol::token::FencingToken;
 
 impl Steps {
@@ -32,7 +32,7 @@ impl Steps {
 
     fn usual_acquire(&self, lock: Resource) -> Op {
         let (owner, lease, number) = (self.owner(), self.usual_lease(), self.fresh());
-        let (round_id, token) = (Call::of_client(number, 1), FencingToken::new(number));
+        let (round_id, token) = (RoundId::of_client(number, 1), FencingToken::new(number));
         let (min_hold, mode) = (Duration::ZERO, AcquireMode::Plain);
         Op::Acquire { lock, owner, lease, min_hold, round_id, token, mode, turn: None }
     }
