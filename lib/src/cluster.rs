@@ -3,55 +3,52 @@
 //! The methods of [`Cluster`] find its groups of nodes. The modules do the work, on one group at a time.
 
 mod admissions;
-mod gaps;
-mod hidden;
 mod initialising;
-mod joining;
 mod maintenance;
 mod moving;
-mod opening;
 mod operations;
-mod options;
-mod overview;
-pub(crate) mod placement;
-mod slot_groups;
-pub(crate) mod status;
+pub(crate) mod overview;
+pub(crate) mod slot_groups;
 pub(crate) mod upgrade;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 pub(crate) use admissions::Admissions;
+use futures_util::future::join_all;
 pub use initialising::Initialised;
 pub(crate) use initialising::{agree_on_lease, init_group};
-pub(crate) use joining::rejoin;
 pub(crate) use maintenance::Maintenance;
 pub(crate) use maintenance::rebuild::rebuild_nodes;
-pub(crate) use maintenance::rebuild::witness::Peers;
 pub use moving::{Move, MovePlan, MoveStep, Moved};
-pub(crate) use opening::{OpenedNodes, Opener};
-pub use options::{InitOptions, Limits};
 pub use overview::{LastWait, NodeOverview, Overview, PauseEvidence, Recovery};
-pub(crate) use placement::Placement;
 pub(crate) use slot_groups::SlotGroups;
-pub(crate) use status::NodeStatus;
 pub use upgrade::{NodeUpgrade, Upgrade};
 
-use self::gaps::repair_with_gaps;
-use self::operations::{restored_group, resume_group, set_group};
-use self::overview::overview_group;
+pub(crate) use self::initialising::rejoin;
+pub(crate) use self::maintenance::rebuild::Peers;
+use self::operations::{repair_with_gaps, restored_group, resume_group, set_group};
+pub(crate) use self::overview::NodeStatus;
+use self::overview::{
+    extension_problem, overview_group, status_group, status_within_group, unknown_nodes,
+};
+pub(crate) use self::slot_groups::{OpenedNodes, Opener, Placement};
 use self::upgrade::{FORMAT, NEWEST_FORMAT, preview_upgrade, upgrade_group};
 use crate::clock::Clock;
+use crate::config::mistakes::evicted;
 use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::ConfigError;
-use crate::node::Node;
-use crate::node::within;
+use crate::node::redis::DataNode;
+use crate::node::redis::server::{Connected, Server};
+use crate::node::{Node, within};
 use crate::observer::Observer;
 use crate::protocol::members::init::{Init, PrefixMistake};
-use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::layout::Shape;
+use crate::protocol::members::marker::change::Change;
+use crate::protocol::members::marker::{DEFAULT_MAX_LEASE, MIN_MAX_LEASE, Marked};
+use crate::protocol::members::settings::LONGEST_MAX_LEASE;
 
 /// The time for each answer of a node.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -281,5 +278,291 @@ impl Cluster {
     /// Reads the markers of all nodes that can be used.
     async fn sample(&self, seen: &Admissions) -> Vec<Option<Marked>> {
         self.maintenance.sample(&[&seen.members[..], &seen.new].concat()).await.markers
+    }
+}
+
+//~ The methods of a cluster for the proxy and its commands. The modules `internal` and `testing` export them.
+
+impl Cluster {
+    /// The present status of each node. Like each client, this guards nodes that may have lost data.
+    pub(crate) async fn status(&self) -> Vec<NodeStatus> {
+        match self.own_groups().await {
+            Ok(groups) => join_all(groups.iter().map(status_group)).await.concat(),
+            Err(error) => unknown_nodes(self, &error),
+        }
+    }
+
+    /// Like [`Cluster::status`], with this timeout for each response, but it does not compare the nodes'
+    /// generations. Without a quorum, it also waits a few seconds for connections.
+    pub(crate) async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
+        match self.own_groups().await {
+            Ok(groups) => {
+                join_all(groups.iter().map(|group| status_within_group(group, time))).await.concat()
+            }
+            Err(error) => unknown_nodes(self, &error),
+        }
+    }
+
+    /// Where the nodes are in a Redis Cluster; `None` for other deployments. It changes nothing, and also works
+    /// before the nodes are initialised.
+    pub(crate) async fn placement(&self) -> Result<Option<Placement>, ConfigError> {
+        let Some(groups) = &self.slot_groups else { return Ok(None) };
+        Placement::read(groups).await.map(Some)
+    }
+
+    /// The nodes that the proxy keeps its own data on.
+    pub(crate) async fn data_nodes(&self) -> Result<Vec<DataNode>, ConfigError> {
+        Ok(self.own_groups().await?[0].nodes().iter().filter_map(|node| node.data()).collect())
+    }
+
+    /// Why a new client would refuse the server, by the `init` in its URL.
+    pub(crate) async fn url_problem(&self) -> Option<String> {
+        let init = self.url_init?;
+        let stored = self.maintenance.client(0).mark(Change::READ).await.ok()?.stored;
+        init.mismatch(&stored.filter(|it| it.marker.nonce.is_none())?)
+    }
+
+    /// The servers whose failover may go unnoticed, each with its name and the warning. It relies on an earlier request
+    /// to the nodes.
+    pub(crate) async fn failover_warnings(&self) -> Vec<(String, &'static str)> {
+        if let Some(groups) = &self.slot_groups {
+            let map = groups.slots.map();
+            let facts = tokio::time::timeout(STEP_TIMEOUT, groups.slots.facts(&map)).await;
+            let primaries = map.primaries().iter().zip(facts.unwrap_or_default());
+            return primaries
+                .filter_map(|(address, it)| Some((address.to_string(), it.failover_warning?)))
+                .collect();
+        }
+        let checked = self.nodes().iter().filter(|node| node.admission().is_some());
+        let all = checked.map(async |node| {
+            let server = within(STEP_TIMEOUT, node.server()).await.ok()??;
+            Some((node.id().to_string(), server.failover_warning()?))
+        });
+        join_all(all).await.into_iter().flatten().collect()
+    }
+
+    /// The connections of all servers that show them. It relies on an earlier request to the nodes.
+    pub(crate) async fn clients(&self) -> Vec<Connected> {
+        let groups = self.own_groups().await.unwrap_or_default();
+        let nodes = groups.iter().flat_map(Self::nodes).filter(|node| node.serves());
+        let servers = join_all(nodes.map(|node| within(STEP_TIMEOUT, node.server()))).await;
+        // The nodes of a Redis Cluster share their servers.
+        let by_run = |server: Server| (Arc::clone(&server.0.run_id), server);
+        let mut servers: HashMap<_, _> =
+            servers.into_iter().flatten().flatten().map(by_run).collect();
+        let lists = servers.values_mut().map(|it| tokio::time::timeout(STEP_TIMEOUT, it.clients()));
+        join_all(lists).await.into_iter().flatten().flatten().flatten().collect()
+    }
+
+    /// The error for nodes that are not initialised, if an eviction is the likely cause.
+    pub(crate) async fn eviction_problem(&self) -> Option<String> {
+        let all = self.own_groups().await.ok()?.iter().flat_map(Self::nodes);
+        let policies = all.map(async |node| {
+            let asked = async { node.server().await.ok()??.evicting_policy().await };
+            tokio::time::timeout(STEP_TIMEOUT, asked).await.ok()?
+        });
+        join_all(policies).await.into_iter().flatten().next().map(|policy| evicted(&policy))
+    }
+
+    /// Fails if a node that answers would refuse extensions.
+    pub(crate) async fn try_extensions(&self) -> Result<(), ConfigError> {
+        let all = self.own_groups().await?.iter().flat_map(Self::nodes);
+        let used = all.filter(|node| node.admission().is_some_and(|it| it.cluster().is_some()));
+        let tried =
+            used.map(async |node| Some((node.id().clone(), extension_problem(&**node).await?)));
+        let nodes: Vec<_> = join_all(tried).await.into_iter().flatten().collect();
+        let need = "the nodes are initialised, but locks could not be extended";
+        if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
+    }
+}
+
+//~ The options of an operator who initialises a cluster or changes its limits.
+
+/// The limits of a cluster. Those that are not set keep their values, or get their defaults in a new cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct Limits {
+    max_lease: Option<Duration>,
+    recovery_wait: Option<Duration>,
+}
+
+impl Limits {
+    /// No limit is set.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The longest lease that clients may ask for: up to seven days, by default five minutes.
+    pub fn max_lease(mut self, value: Duration) -> Self {
+        self.max_lease = Some(value);
+        self
+    }
+
+    /// How long a node waits after a loss of data if it can't be rebuilt from the others. By default it is the
+    /// maximum lease. A shorter one protects only leases up to its length from such a loss.
+    pub fn recovery_wait(mut self, value: Duration) -> Self {
+        self.recovery_wait = Some(value);
+        self
+    }
+
+    /// The maximum lease and the recovery wait after a change from the `present` ones. A wait that was the
+    /// maximum lease follows it.
+    fn resolve(
+        self,
+        (max_lease, wait): (Duration, Duration),
+    ) -> Result<(Duration, Duration), ConfigError> {
+        let new_lease = self.max_lease.unwrap_or(max_lease);
+        ConfigError::check("maximum lease", new_lease, MIN_MAX_LEASE..=LONGEST_MAX_LEASE)?;
+        let kept = if wait >= max_lease { new_lease } else { wait.min(new_lease) };
+        let wait = self.recovery_wait.unwrap_or(kept);
+        ConfigError::check("recovery wait", wait, Duration::ZERO..=new_lease)?;
+        Ok((new_lease, wait))
+    }
+}
+
+/// The options of [`Cluster::init_with`](Cluster::init_with). They only affect a new cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct InitOptions {
+    pub(crate) limits: Limits,
+    format: Option<u32>,
+    pub(crate) new_servers: bool,
+    keep_limits: bool,
+    groups: Option<usize>,
+    group_size: Option<usize>,
+}
+
+impl InitOptions {
+    /// The defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The limits of the cluster.
+    pub fn limits(mut self, value: Limits) -> Self {
+        self.limits = value;
+        self
+    }
+
+    /// The format of the nodes. A single server gets 5, or 4 while a client of 0.10.0 is connected. With both, its holders
+    /// keep their locks if it loses its data. All other clusters have 3.
+    pub fn format(mut self, value: u32) -> Self {
+        self.format = Some(value);
+        self
+    }
+
+    /// States that no lock has ever been held on these servers, so that the cluster begins without the pause.
+    ///
+    /// **Servers that have lost their data look like new ones**, and would grant locks that are still held. So a program
+    /// that initialises them at each start must not set this, except in tests.
+    pub fn new_servers(mut self, value: bool) -> Self {
+        self.new_servers = value;
+        self
+    }
+
+    /// Whether an existing cluster may have another maximum lease, which it keeps. Otherwise that is an error.
+    pub fn keep_limits(mut self, value: bool) -> Self {
+        self.keep_limits = value;
+        self
+    }
+
+    /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most
+    /// as many primaries as all groups have nodes. The default is 2 for three primaries; otherwise two thirds of the primaries, and at least 4.
+    pub fn groups(mut self, value: usize) -> Self {
+        self.groups = Some(value);
+        self
+    }
+
+    /// The number of nodes in each group of a Redis Cluster: 1, 3 or 5. The default is 3, or 1 if there are fewer than
+    /// three primaries.
+    pub fn group_size(mut self, value: usize) -> Self {
+        self.group_size = Some(value);
+        self
+    }
+
+    /// The defaults, with this maximum lease if there is one.
+    pub(crate) const fn with_max_lease(max_lease: Option<Duration>) -> Self {
+        Self {
+            limits: Limits { max_lease, recovery_wait: None },
+            format: None,
+            new_servers: false,
+            keep_limits: false,
+            groups: None,
+            group_size: None,
+        }
+    }
+
+    /// The options with the limits of a URL's `init`. Fails if they have others, or a format without reclaims.
+    pub(crate) fn with_url(self, init: Option<Init>) -> Result<Self, ConfigError> {
+        let Some(init) = init else { return Ok(self) };
+        let (max_lease, wait) = init.limits();
+        for (option, differs) in [
+            ("maximum lease", self.limits.max_lease.is_some_and(|own| own != max_lease)),
+            ("recovery wait", self.limits.recovery_wait.is_some_and(|own| own != wait)),
+            ("format", self.format.is_some_and(|own| own < 4)),
+        ] {
+            if differs {
+                let problem =
+                    format!("the URL's {init} sets another {option}: remove one of the two");
+                return Err(ConfigError::BadUrl { index: 1, problem });
+            }
+        }
+        let options = self.new_servers(self.new_servers || init == Init::Test);
+        Ok(options.limits(Limits::new().max_lease(max_lease).recovery_wait(wait)))
+    }
+
+    /// Whether they ask for a recovery wait of zero.
+    pub(crate) fn has_no_wait(&self) -> bool {
+        self.limits.recovery_wait.is_some_and(|wait| wait.is_zero())
+    }
+
+    const fn shape(&self) -> Shape {
+        Shape { groups: self.groups, size: self.group_size }
+    }
+
+    /// The options for one group.
+    pub(crate) const fn without_shape(self) -> Self {
+        Self { groups: None, group_size: None, ..self }
+    }
+
+    /// Fails unless a new cluster can have these limits.
+    fn check_limits(&self) -> Result<(), ConfigError> {
+        self.limits.resolve((DEFAULT_MAX_LEASE, DEFAULT_MAX_LEASE)).map(drop)
+    }
+
+    /// The maximum lease that an existing cluster must have.
+    pub(crate) const fn max_lease(&self) -> Option<Duration> {
+        if self.keep_limits { None } else { self.limits.max_lease }
+    }
+
+    /// Fails if the options are for a Redis Cluster.
+    fn check_shape(&self) -> Result<(), ConfigError> {
+        let shape = [("groups", self.groups), ("group size", self.group_size)];
+        if let Some((field, Some(value))) = shape.into_iter().find(|(_, value)| value.is_some()) {
+            return Err(ConfigError::out_of_bounds(
+                field,
+                &value,
+                "a value only with redis+cluster://",
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_follows_the_maximum_lease_unless_it_was_shortened() {
+        let seconds = Duration::from_secs;
+        let to = |lease, (old_lease, old_wait)| {
+            let limits = Limits::new().max_lease(seconds(lease));
+            limits.resolve((seconds(old_lease), seconds(old_wait))).unwrap().1.as_secs()
+        };
+        assert_eq!([to(900, (300, 300)), to(900, (300, 30)), to(10, (300, 30))], [900, 30, 10]);
+        let too_long =
+            Limits::new().recovery_wait(seconds(301)).resolve((seconds(300), seconds(300)));
+        assert!(too_long.unwrap_err().to_string().contains("0 to 300000 ms"));
     }
 }

@@ -4,11 +4,8 @@
 
 mod credentials;
 pub mod duration;
-mod kinds;
 pub mod mistakes;
 mod namespace;
-mod place;
-pub(crate) mod process_note;
 pub mod scope;
 pub mod text;
 mod tls;
@@ -17,21 +14,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 pub use self::credentials::Credentials;
 pub(crate) use self::credentials::Provider;
-pub use self::kinds::KindOptions;
-pub(crate) use self::kinds::check_want;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub(crate) use self::namespace::{Namespace, identity};
-pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
-use crate::names::OwnerId;
-pub use crate::protocol::hold::default_lease::DEFAULT_LEASE;
+use crate::error::ConfigError;
+use crate::names::{MAX_OWNER_BYTES, OwnerId};
 use crate::protocol::members::init::{Init, PrefixMistake};
+use crate::protocol::op::Turn;
 use crate::protocol::shared::MOST_PERMITS;
-pub use crate::protocol::stored::minimum::MAX_MIN_HOLD;
+pub use crate::protocol::stored::MAX_MIN_HOLD;
+use crate::protocol::token::FencingToken;
+pub use crate::protocol::validity::DEFAULT_LEASE;
 use crate::protocol::validity::Drift;
-use crate::protocol::wait::outage_retry::Outlasts;
+use crate::protocol::waiting::retry::Outlasts;
+use crate::protocol::want::Want;
 
 /// The shortest lease. Clock drift and a round trip would use up a shorter one.
 pub const MIN_LEASE: Duration = Duration::from_millis(10);
@@ -326,4 +326,258 @@ pub(crate) struct Settings {
     pub(crate) ignored: Option<&'static str>,
     /// Whether a proxy keeps deleted API keys and usage on the nodes.
     pub(crate) stores_identities: bool,
+}
+
+//~ The options for readers, writers, permits and conversions, and their valid combinations.
+
+/// The kind of lock as a caller names it, in [`AcquireOptions`] or in the fields of an HTTP request.
+#[derive(Clone, Copy, Debug)]
+#[allow(
+    missing_docs,
+    clippy::struct_excessive_bools,
+    reason = "they are the options of the same names"
+)]
+pub struct KindOptions {
+    pub permits: Option<u32>,
+    pub take: u32,
+    pub shared: bool,
+    pub exclusive: bool,
+    pub upgradable: bool,
+    pub upgrade: bool,
+    pub downgrade: bool,
+}
+
+impl KindOptions {
+    /// What a request with these options asks for. Fails if they contradict each other, its owner id or `fifo`.
+    pub(crate) fn want(self, has_owner: bool, fifo: bool) -> Result<Want, ConfigError> {
+        let Self { permits, take, shared, exclusive, upgradable, upgrade, downgrade } = self;
+        let (is_conversion, is_reader) = (upgrade || downgrade, shared || upgradable || downgrade);
+        let total = permits.or(is_reader.then_some(MAX_PERMITS));
+        check_total(total.unwrap_or(1))?;
+        let conflict = if is_conversion && !has_owner {
+            Some("false without the owner id of the lock that is held")
+        } else if is_conversion && (fifo || upgradable) {
+            Some("false with fifo or upgradable")
+        } else if upgrade && downgrade {
+            Some("false with downgrade")
+        } else if (exclusive || upgrade) && total.is_some() {
+            Some("false with permits or shared")
+        } else if (upgradable || downgrade) && (permits.is_some() || take != 1) {
+            Some("false with permits or take")
+        } else {
+            (shared && permits.is_some()).then_some("false with permits")
+        };
+        if let Some(bounds) = conflict {
+            // The error names the conversion, if there is one.
+            let options = [
+                (upgrade, "upgrade"),
+                (downgrade, "downgrade"),
+                (exclusive, "exclusive"),
+                (upgradable, "upgradable"),
+            ];
+            let option = options.iter().find(|(is_set, _)| *is_set).map_or("shared", |it| it.1);
+            return Err(ConfigError::out_of_bounds(option, &true, bounds));
+        }
+        check_count(take, total.unwrap_or(1))?;
+        Ok(match total {
+            _ if upgrade => Want::Upgrade { follows: None, replaces_reader: true },
+            _ if downgrade => Want::Downgrade { follows: None },
+            _ if upgradable => Want::UpgradableRead,
+            Some(total) => Want::permits(take, total),
+            None => Want::Whole,
+        })
+    }
+}
+
+/// Checks the numbers of a request for permits.
+pub(crate) fn check_want(want: Want) -> Result<(), ConfigError> {
+    let Want::Permits { count, total } = want else { return Ok(()) };
+    check_total(total).and_then(|()| check_count(count, total))
+}
+
+fn check_total(total: u32) -> Result<(), ConfigError> {
+    ConfigError::check_number("permits", total, 1..=MAX_PERMITS)
+}
+
+fn check_count(count: u32, total: u32) -> Result<(), ConfigError> {
+    if (1..=total).contains(&count) {
+        return Ok(());
+    }
+    let bounds = format!("1 to {total}, the number of permits");
+    Err(ConfigError::out_of_bounds("take", &count, bounds))
+}
+
+impl AcquireOptions {
+    /// For readers: up to 10,000 owners with this option hold the lock at the same time. It is the same as
+    /// that number of [`permits`](Self::permits).
+    #[must_use]
+    pub fn shared(self) -> Self {
+        self.permits(MAX_PERMITS)
+    }
+
+    /// For a reader that may [upgrade](crate::Guard::upgrade). It shares the lock with other readers, but not with
+    /// another one that has this option.
+    #[must_use]
+    pub fn upgradable(self) -> Self {
+        Self { upgradable: true, ..self.shared() }
+    }
+
+    /// Makes the [owner](Self::owner), an [upgradable](Self::upgradable) reader, the writer. The caller must renew the
+    /// read lock while this waits. The error is [`NotHeld`](crate::Error::NotHeld) if the owner does not have it.
+    /// Guards have [`Guard::upgrade`](crate::Guard::upgrade).
+    #[must_use]
+    pub fn upgrade(self) -> Self {
+        Self { upgrade: true, ..self.exclusive() }
+    }
+
+    /// Makes the [owner](Self::owner), who holds the lock alone, a reader. It must stop writing first, and repeat a
+    /// request that finds no quorum. The error is [`NotHeld`](crate::Error::NotHeld) if the owner does not have the lock.
+    /// No other writer gets in between if it succeeds within the write lock's validity.
+    /// Guards have [`Guard::downgrade`](crate::Guard::downgrade).
+    #[must_use]
+    pub fn downgrade(self) -> Self {
+        Self { downgrade: true, ..self.shared() }
+    }
+
+    /// Its options for the kind of lock. A reader is stored as the highest number of permits, so that the later setter wins.
+    pub(crate) fn kind(&self) -> KindOptions {
+        let &Self { permits, take, exclusive, upgradable, upgrade, downgrade, .. } = self;
+        let shared = permits == Some(MAX_PERMITS);
+        KindOptions {
+            permits: permits.filter(|_| !shared),
+            take,
+            shared,
+            exclusive,
+            upgradable,
+            upgrade,
+            downgrade,
+        }
+    }
+}
+
+//~ A place in a lock's queue that outlasts one request. The proxy gives it to its clients as text.
+
+/// The ticket or the priority of a waiter, from one request to the next. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct QueuePlace(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// A ticket that a quorum has accepted. Without FIFO, the priority and the id of the first request.
+    turn: Option<Turn>,
+    /// Whether another request will follow if the wait ends.
+    continues: bool,
+    has_timed_out: bool,
+}
+
+impl QueuePlace {
+    /// The place with this [text](Self::text), or a new one. If the waiter `continues`, its ticket stays on the nodes
+    /// after its wait has ended, until it expires. `None` if the text is not that of a place.
+    pub fn new(text: Option<&str>, continues: bool) -> Option<Self> {
+        let turn = match text {
+            Some(text) => Some(parse(text)?),
+            None => None,
+        };
+        Some(Self(Arc::new(Mutex::new(State { turn, continues, has_timed_out: false }))))
+    }
+
+    /// The place for the next request, if there will be one and the waiter has a ticket.
+    pub fn text(&self) -> Option<String> {
+        let state = self.0.lock();
+        let turn = state.turn.filter(|_| state.continues)?;
+        Some(format!("{:016x}{:016x}", turn.ticket.as_u64(), turn.request))
+    }
+
+    pub(crate) fn turn(&self) -> Option<Turn> {
+        self.0.lock().turn
+    }
+
+    pub(crate) fn continues(&self) -> bool {
+        self.0.lock().continues
+    }
+
+    /// The priority of a waiter without a ticket. Its first request decides.
+    pub(crate) fn priority_or(&self, priority: u64, request: u64) -> u64 {
+        let first = Turn { request, ticket: FencingToken::new(priority.max(1)), accepted: true };
+        self.0.lock().turn.get_or_insert(first).ticket.as_u64()
+    }
+
+    pub(crate) fn accept(&self, turn: Turn) {
+        self.0.lock().turn = Some(turn);
+    }
+
+    /// Notes that another owner held the lock until the wait was over.
+    pub(crate) fn time_out(&self) {
+        self.0.lock().has_timed_out = true;
+    }
+
+    /// Whether this ticket must stay in the queue after its request.
+    pub(crate) fn keeps(&self, turn: Turn) -> bool {
+        let state = self.0.lock();
+        state.continues && state.has_timed_out && state.turn == Some(turn)
+    }
+}
+
+fn parse(text: &str) -> Option<Turn> {
+    if text.len() != 32 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    let (ticket, request) = text.split_at(16);
+    let ticket = u64::from_str_radix(ticket, 16).ok()?;
+    let ticket = (1..=FencingToken::MAX.as_u64()).contains(&ticket).then_some(ticket)?;
+    let request = u64::from_str_radix(request, 16).ok()?;
+    Some(Turn { request, ticket: FencingToken::new(ticket), accepted: true })
+}
+
+//~ The note that lets an operator find the holder of a lock: its host and its process id.
+
+/// The rest of an owner id after a UUID and the separator.
+pub(crate) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
+
+#[derive(Clone)]
+pub(crate) struct ProcessNote {
+    text: Arc<str>,
+    /// Otherwise only handles get it.
+    is_for_all_guards: bool,
+}
+
+impl ProcessNote {
+    /// By the builder's `setting`. A simulation gets none by default, since its seeds must replay in another process.
+    pub(crate) fn new(setting: Option<bool>, is_simulated: bool) -> Option<Self> {
+        setting.unwrap_or(!is_simulated).then(|| Self {
+            text: text(&host(), std::process::id()).into(),
+            is_for_all_guards: setting.is_some(),
+        })
+    }
+
+    /// The note for a guard of this caller, if that has chosen neither a note nor an owner.
+    pub(crate) fn for_guard_of(&self, caller: Caller) -> Option<Arc<str>> {
+        (self.is_for_all_guards || caller == Caller::Handle).then(|| Arc::clone(&self.text))
+    }
+}
+
+fn text(host: &str, process: u32) -> String {
+    let (host, end) = (host.replace(char::is_control, "_"), format!(" pid {process}"));
+    format!("{}{end}", &host[..host.floor_char_boundary(MAX_NOTE_BYTES - end.len())])
+}
+
+#[cfg(unix)]
+fn host() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+#[cfg(not(unix))]
+fn host() -> String {
+    std::env::var("COMPUTERNAME").unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_host_is_shortened_and_the_process_id_stays() {
+        let note = text(&"ä".repeat(100), 42_424);
+        assert!(note.len() == MAX_NOTE_BYTES - 1 && note.ends_with("ä pid 42424"), "{note}");
+    }
 }

@@ -9,18 +9,15 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
-use crate::config::Settings;
-use crate::config::process_note::ProcessNote;
 use crate::config::scope::Sign;
+use crate::config::{ProcessNote, Settings};
 use crate::entropy::Entropy;
 use crate::names::OwnerId;
 use crate::observe::lock_events::OnEvent;
 use crate::observer::{Event, Observer, Trace};
-use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::members::short_pause::short_wait;
+use crate::protocol::members::settings::{ClusterSettings, short_wait};
 use crate::protocol::validity::LossReason;
-use crate::protocol::wait::backlog::Backlog;
-use crate::protocol::wait::outage_retry::Freezes;
+use crate::protocol::waiting::retry::{Backlog, Freezes};
 use crate::runtime::Background;
 use crate::time::micros;
 

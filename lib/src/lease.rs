@@ -29,29 +29,25 @@
 //! ```
 
 mod backend;
-mod earlier_term;
-mod error;
 #[cfg(feature = "kubernetes-unversioned")]
 pub mod kubernetes;
 mod managed;
 pub mod memory;
 pub(crate) mod options;
 pub mod redlock;
-mod token;
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use backend::{AcquireResult, Backend, Defaults, Won};
-pub use error::LeaseError;
 pub use managed::ManagedLease;
 pub use options::{LeaseOptions, LeaseOptionsBuilder};
-pub use token::LeaseToken;
 
-pub use crate::subscription::Subscription;
-
+use crate::error::ConfigError;
 use crate::protocol::validity::LossReason;
+pub use crate::subscription::Subscription;
 
 /// The future of an operation; it may be sent between threads.
 pub type LeaseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LeaseError>> + Send + 'a>>;
@@ -168,3 +164,124 @@ where
 #[cfg(all(doctest, feature = "kubernetes"))]
 #[doc = include_str!("../../docs/guides/recipes.md")]
 struct Manual;
+
+//~ Errors of leases. They distinguish an unknown outcome from a refused request.
+
+type BackendError = Arc<dyn std::error::Error + Send + Sync>;
+
+/// Why an operation on a lease failed. If another owner holds the lease, that is a result and not an
+/// error.
+///
+/// Its `Debug` output is the message.
+#[derive(Clone, derive_more::Display)]
+#[non_exhaustive]
+pub enum LeaseError {
+    /// The backend did not respond. The request may have taken effect.
+    #[display("the lease's backend is unavailable: {cause}")]
+    Unavailable {
+        /// The failure.
+        cause: BackendError,
+    },
+    /// The backend refuses the request, for example because a permission is missing. Do not repeat
+    /// it.
+    #[display("the lease's backend refuses the request: {cause}")]
+    Refused {
+        /// The backend's response.
+        cause: BackendError,
+    },
+    /// The lease was released while it was being acquired.
+    #[display("the lease was released while it was being acquired")]
+    Superseded,
+    /// The backend has no tokens: [`supports_tokens`](Lease::supports_tokens) is false.
+    #[display("the lease's backend has no fencing tokens")]
+    NoTokens,
+    /// An option is out of its bounds, or the backend does not support it.
+    #[display("{_0}")]
+    Config(ConfigError),
+}
+
+impl std::error::Error for LeaseError {}
+
+impl From<ConfigError> for LeaseError {
+    fn from(error: ConfigError) -> Self {
+        Self::Config(error)
+    }
+}
+
+impl fmt::Debug for LeaseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl LeaseError {
+    /// The backend did not respond.
+    pub fn unavailable(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        let cause = cause.into().into();
+        Self::Unavailable { cause }
+    }
+
+    /// The backend refuses the request.
+    pub fn refused(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        let cause = cause.into().into();
+        Self::Refused { cause }
+    }
+}
+
+//~ Fencing tokens of leases: strings in the order of the terms.
+
+/// A fencing token. Of two terms of one lease, the later one has the greater token, compared byte
+/// by byte. Tokens of different leases or backends can't be compared.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
+#[debug("LeaseToken({_0})")]
+pub struct LeaseToken(Arc<str>);
+
+/// The digits of the largest number of 64 bits.
+const DIGITS: usize = 20;
+
+impl LeaseToken {
+    /// The token with this text; for other backends.
+    pub fn new(text: impl Into<Arc<str>>) -> Self {
+        Self(text.into())
+    }
+
+    /// The token with these numbers, the most significant one first. They are padded with zeros, so
+    /// that the texts have the order of the numbers.
+    pub fn of_numbers(numbers: &[u64]) -> Self {
+        let padded = numbers.iter().map(|number| format!("{number:0DIGITS$}"));
+        Self(padded.collect::<Vec<_>>().join("-").into())
+    }
+
+    /// The text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl AsRef<str> for LeaseToken {
+    fn as_ref(&self) -> &str {
+        &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_order_of_tokens_is_that_of_their_numbers(one: [u64; 2], other: [u64; 2]) {
+            let tokens = [one, other].map(|numbers| LeaseToken::of_numbers(&numbers));
+            prop_assert_eq!(tokens[0].cmp(&tokens[1]), one.cmp(&other));
+            prop_assert_eq!(tokens[0].as_str().cmp(tokens[1].as_str()), one.cmp(&other));
+        }
+    }
+
+    #[test]
+    fn a_tenth_term_is_later_than_a_ninth() {
+        assert!(LeaseToken::of_numbers(&[10]) > LeaseToken::of_numbers(&[9]));
+        assert!(LeaseToken::of_numbers(&[u64::MAX]) > LeaseToken::of_numbers(&[1 << 53]));
+    }
+}

@@ -43,8 +43,7 @@ pub use redis;
 #[doc(inline)]
 pub use crate::api::sync::{Job, Mutex, RwLock, Semaphore};
 pub use crate::api::{Redlock, RedlockBuilder, blocking, sync};
-pub use crate::client::grant::Grant;
-pub use crate::client::grant::lock_ref::LockRef;
+pub use crate::client::grant::{Grant, LockRef};
 pub use crate::client::guard::{Guard, Held, Outcome, UpgradeError};
 pub use crate::client::hold::{Extension, Released};
 pub use crate::config::{AcquireOptions, Credentials, NodeTls};
@@ -56,8 +55,8 @@ pub use crate::observe::metrics;
 pub use crate::observe::observer;
 #[cfg(feature = "tracing")]
 pub use crate::observe::tracing;
-pub use crate::protocol::hold::receipt::Receipt;
-pub use crate::protocol::job::{RunOutcome, StopReason};
+pub use crate::protocol::locks::hold::receipt::Receipt;
+pub use crate::protocol::locks::job::{RunOutcome, StopReason};
 pub use crate::protocol::token::FencingToken;
 pub use crate::protocol::validity::LossReason;
 
@@ -71,10 +70,10 @@ pub mod operator {
     pub use crate::client::inspect::list::{ListedLock, LockPage};
     pub use crate::client::inspect::revoke::Revocation;
     pub use crate::client::inspect::status::{Holder, LockStatus};
-    pub use crate::client::inspect::survey::{Leftover, ListedHolder};
-    pub use crate::protocol::inspect::survey::{Acquisition, ListedKind};
+    pub use crate::client::inspect::status::{Leftover, ListedHolder};
+    pub use crate::protocol::locks::inspect::{Acquisition, ListedKind};
+    pub use crate::protocol::locks::job::LastRun;
     pub use crate::protocol::members::marker::Cause;
-    pub use crate::protocol::run::LastRun;
 }
 
 /// Compiles the example of the repository's README.

@@ -1,6 +1,5 @@
 //! What the library reports: events, and the observers that turn them into metrics and traces.
 
-pub(crate) mod contained;
 pub(crate) mod lock_events;
 #[cfg(feature = "metrics")]
 pub mod metrics;

@@ -5,7 +5,7 @@
 use std::str::FromStr;
 
 use crate::error::ConfigError;
-use crate::protocol::hold::receipt::Receipt;
+use crate::protocol::locks::hold::receipt::Receipt;
 use crate::protocol::token::FencingToken;
 
 impl FromStr for Receipt {

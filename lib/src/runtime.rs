@@ -8,34 +8,34 @@
 //! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the library's
 //! thread. So tasks must tolerate being dropped at any await point and started again.
 
-pub(crate) mod alarms;
 pub(crate) mod application;
-pub(crate) mod callbacks;
-pub(crate) mod executor;
-mod helpers;
-pub(crate) mod misuse;
 pub(crate) mod movable;
 pub(crate) mod renewal;
-pub(crate) mod runner;
-pub(crate) mod scope;
 pub(crate) mod thread;
-pub(crate) mod watchdog;
 
+#[cfg(feature = "tracing")]
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
+#[cfg(feature = "tracing")]
+use tracing::subscriber::NoSubscriber;
+#[cfg(feature = "tracing")]
+use tracing::{Dispatch, Span, dispatcher};
 
 use self::application::{Application, refuses_tasks};
-use self::misuse::{Origin, advice_for_paused_time};
 use self::movable::MovableTasks;
-use self::runner::Runner;
+#[cfg(feature = "tracing")]
+use self::thread::is_own_thread;
 use self::thread::{is_library_thread, shared_runtime};
-use crate::clock::Moment;
+use crate::clock::{Moment, is_runtime_paused};
 
 /// The longest time for which the shutdown of a runtime waits; [`Guard`](crate::Guard) documents it.
 /// A new connection needs about seven round trips, also with TLS over long distances. Only if a
@@ -154,7 +154,7 @@ impl Background {
     /// Gives a check to the [`watchdog`], if the client is watched.
     pub(crate) fn watch(&self, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
         if self.runner.is_watched() {
-            watchdog::watch(self.runtime.clone(), check);
+            thread::watch(self.runtime.clone(), check);
         }
     }
 
@@ -257,5 +257,178 @@ impl Drop for LocalTask {
         }
         self.background.tasks.fetch_sub(1, Ordering::SeqCst);
         self.background.wait_at_end();
+    }
+}
+
+//~ The ways in which a client or a lease runs, and what the watchdog does for each.
+
+/// Where the connections and the renewals run.
+pub(crate) enum Runner {
+    /// On the library's thread, for the runtime of an application. Renewals stop while that hangs, and its shutdown
+    /// waits for releases.
+    LibraryThread(Arc<Application>),
+    /// On the library's thread, for a program without a runtime.
+    Blocking,
+    /// In the runtime of an application. The watchdog moves these tasks away from a blocked worker.
+    ApplicationRuntime(Arc<MovableTasks>),
+    /// In a runtime that the watchdog leaves alone: it has no work of the application, or the client has a test's clock.
+    OwnRuntime,
+}
+
+impl Runner {
+    /// The runtime of the application, if the tasks run outside of it.
+    pub(crate) const fn application(&self) -> Option<&Arc<Application>> {
+        if let Self::LibraryThread(application) = self { Some(application) } else { None }
+    }
+
+    /// The tasks, if the watchdog moves them.
+    pub(crate) const fn movable(&self) -> Option<&Arc<MovableTasks>> {
+        if let Self::ApplicationRuntime(tasks) = self { Some(tasks) } else { None }
+    }
+
+    /// Whether the watchdog signals the losses.
+    const fn is_watched(&self) -> bool {
+        !matches!(self, Self::OwnRuntime)
+    }
+
+    /// Whether it needs the library's thread, which the child of a fork lacks.
+    const fn is_on_thread(&self) -> bool {
+        matches!(self, Self::LibraryThread(_) | Self::Blocking)
+    }
+}
+
+//~ Recognises programs that can't use the library's thread, so that their errors name the cause.
+
+/// The process whose thread runs the client that was built last; zero if that client has stayed in its runtime.
+static LAST_CLIENT: AtomicU32 = AtomicU32::new(0);
+
+const FORKED: &str = "this process has forked after `connect`, and the library's thread has stayed in the parent. \
+                      Connect after the fork, or use `in_current_runtime` with a current-thread runtime";
+const PAUSED: &str = "tokio's time is paused, so it jumps to the timeout before a reply arrives. Test with \
+                      `memory_nodes`, or without paused time: with `in_current_runtime`, only some replies are in time";
+
+/// The process whose thread runs a client or a lease, unless that has stayed in its runtime.
+#[derive(Clone)]
+pub(crate) struct Origin(Option<forkguard::Guard>);
+
+impl Origin {
+    fn of_new_client(is_on_thread: bool) -> Self {
+        let process = if is_on_thread { std::process::id() } else { 0 };
+        LAST_CLIENT.store(process, Ordering::Relaxed);
+        Self(is_on_thread.then(forkguard::new))
+    }
+
+    /// The cause and the remedy, if this is another process. It makes no system call, so each request can ask.
+    pub(crate) fn advice(&self) -> Option<&'static str> {
+        self.0.clone()?.detected_fork().then_some(FORKED)
+    }
+}
+
+/// The cause and the remedy of a timeout on a real server, if the caller's time is paused.
+fn advice_for_paused_time() -> Option<&'static str> {
+    is_runtime_paused().then_some(PAUSED)
+}
+
+/// The cause and the remedy of a loss, if this process has inherited its last client without the thread.
+pub(crate) fn advice_for_loss() -> Option<&'static str> {
+    let process = LAST_CLIENT.load(Ordering::Relaxed);
+    (process != 0 && process != std::process::id()).then_some(FORKED)
+}
+
+//~ The subscriber and the span of `tracing` in which the application has begun something, for the library's threads.
+//~
+//~ Tests often have a subscriber for only their own thread. Without the feature `tracing`, a scope is empty.
+//~
+//~ Invariant: the library's threads enter and drop a span only under its own subscriber. The registry of
+//~ tracing-subscriber closes a span's parent in that of the present thread, and panics if it is not there.
+
+#[cfg(feature = "tracing")]
+thread_local! {
+    /// Whether a scope has set this thread's subscriber.
+    static IS_SUBSCRIBED: Cell<bool> = const { Cell::new(false) };
+}
+
+#[derive(Clone)]
+pub(crate) struct Scope {
+    #[cfg(feature = "tracing")]
+    subscriber: Option<Dispatch>,
+    #[cfg(feature = "tracing")]
+    span: Option<Span>,
+}
+
+impl Scope {
+    /// The subscriber of this thread.
+    pub(crate) fn current() -> Self {
+        Self::with_span_if(false)
+    }
+
+    /// The subscriber of this thread, and the present span if `has_span` is set. The scope then keeps that span open.
+    #[cfg_attr(not(feature = "tracing"), allow(unused_variables, reason = "there are no spans"))]
+    pub(crate) fn with_span_if(has_span: bool) -> Self {
+        Self {
+            #[cfg(feature = "tracing")]
+            subscriber: dispatcher::get_default(|it| {
+                (!it.is::<NoSubscriber>()).then(|| it.clone())
+            }),
+            #[cfg(feature = "tracing")]
+            span: has_span.then(Span::current),
+        }
+    }
+
+    /// Calls a function in this scope. A thread of the application keeps its subscriber.
+    #[cfg_attr(not(feature = "tracing"), allow(clippy::unused_self, reason = "it is empty"))]
+    pub(crate) fn run<T>(&self, call: impl FnOnce() -> T) -> T {
+        #[cfg(feature = "tracing")]
+        let _subscribed = self.subscribe();
+        #[cfg(feature = "tracing")]
+        let _entered = self.span.as_ref().map(Span::enter);
+        call()
+    }
+
+    /// Calls a function in this scope, unless the caller is in one already. The scope of a guard comes before that of its
+    /// client.
+    pub(crate) fn run_by_default<T>(&self, call: impl FnOnce() -> T) -> T {
+        #[cfg(feature = "tracing")]
+        if IS_SUBSCRIBED.get() {
+            return call();
+        }
+        self.run(call)
+    }
+
+    /// Polls a future in this scope.
+    pub(crate) async fn poll<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = pin!(future);
+        poll_fn(|context| self.run(|| future.as_mut().poll(context))).await
+    }
+
+    #[cfg(feature = "tracing")]
+    fn subscribe(&self) -> Option<Subscribed> {
+        let subscriber = self.subscriber.as_ref().filter(|_| is_own_thread())?;
+        let default = dispatcher::set_default(subscriber);
+        Some(Subscribed { _default: default, was_subscribed: IS_SUBSCRIBED.replace(true) })
+    }
+}
+
+#[cfg(feature = "tracing")]
+impl Drop for Scope {
+    fn drop(&mut self) {
+        if let Some(span) = self.span.take() {
+            let _subscribed = self.subscribe();
+            drop(span);
+        }
+    }
+}
+
+/// Gives the thread its earlier subscriber back when it is dropped.
+#[cfg(feature = "tracing")]
+struct Subscribed {
+    _default: dispatcher::DefaultGuard,
+    was_subscribed: bool,
+}
+
+#[cfg(feature = "tracing")]
+impl Drop for Subscribed {
+    fn drop(&mut self) {
+        IS_SUBSCRIBED.set(self.was_subscribed);
     }
 }

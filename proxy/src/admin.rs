@@ -33,7 +33,7 @@ use self::locks::Locks;
 use crate::app::App;
 use crate::http::body;
 use crate::http::connections::{ConnectionPermit, Service};
-use crate::http::middleware::{catch_panics, headers};
+use crate::http::middleware::{self, catch_panics};
 use crate::http::server::Server;
 use crate::problem::{Answer, Handled, Problem};
 use crate::routes::health;
@@ -227,14 +227,14 @@ impl Service for AdminState {
         permit: &ConnectionPermit,
     ) -> Response<Self::Body> {
         let (parts, mut body) = request.into_parts();
-        let id = headers::request_id(&parts.headers);
+        let id = middleware::request_id(&parts.headers);
         let mut stream = None;
         let responding = self.respond(&parts, &mut body, permit, &mut stream);
         let answer = catch_panics(&id, responding).await;
         let answer = answer.unwrap_or_else(|problem| problem.answer(None));
         let mut response = answer.into_response();
         let added = response.headers_mut();
-        added.insert(headers::REQUEST_ID, id);
+        added.insert(middleware::REQUEST_ID_HEADER, id);
         for (name, value) in HEADERS {
             added.insert(name, HeaderValue::from_static(value));
         }

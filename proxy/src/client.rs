@@ -7,35 +7,36 @@
 #![allow(clippy::doc_markdown, reason = "the help is made from the comments of arguments")]
 
 mod args;
-mod listing;
-mod messages;
-pub(crate) mod nesting;
 mod nodes;
 mod owner;
-mod place;
 mod policy;
 mod proxy;
-mod releasing;
-mod response;
 pub(crate) mod waiting;
 
 use std::time::Duration;
 
 use clap::Args;
+use data_encoding::HEXLOWER;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE, Schedule};
-use everlock::{Redlock, StopReason};
-use everlock_http_api::{AcquireResponse, RunEnd, StatusResponse, millis, millis_up};
+use everlock::operator::Acquisition;
+use everlock::{Error, Redlock, StopReason};
+use everlock_http_api::{
+    AcquireResponse, HAS_ENDED, ListResponse, NOT_HELD, RevokeResponse, RunEnd, StatusResponse,
+    millis, millis_up,
+};
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 pub(crate) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
-pub(crate) use self::listing::ListClient;
 pub(crate) use self::owner::{Owner, explain_step, step};
-use self::place::Place;
-use self::policy::{Failed, Next, Policy};
-use self::proxy::Proxy;
-use self::response::Granted;
+use self::policy::{Failed, Next, Place, Policy};
+use self::proxy::{Granted, Proxy};
+use crate::remote::warn_about_plain;
+use crate::routes::Operation;
+use crate::routes::common::pause::of_failed_list;
+use crate::routes::force_release::{ForceReleaseResponse, HAS_CHANGED, IS_FREE};
 use crate::settings::{duration, number};
 use crate::terminal::output::{Failure, Result, print_stderr};
 
@@ -243,8 +244,8 @@ impl LockClient {
         if policy.may_hold() {
             self.abandon().await;
         }
-        let failure = messages::of_conversion(failure, options.retry.conversion);
-        let failure = messages::with_key(messages::with_flags(failure), &lock.key);
+        let failure = proxy::of_conversion(failure, options.retry.conversion);
+        let failure = proxy::with_key(proxy::with_flags(failure), &lock.key);
         Err(failure.with(ATTEMPTS, policy.attempts()))
     }
 
@@ -301,9 +302,9 @@ impl LockClient {
         if may_lack_note
             && let Ok(Ok(status)) = tokio::time::timeout(EXPLAIN_WITHIN, self.status()).await
         {
-            return messages::with_note(failure, &status);
+            return proxy::with_note(failure, &status);
         }
-        messages::with_flags(explain_step(failure))
+        proxy::with_flags(explain_step(failure))
     }
 
     pub(crate) async fn release(&self) -> Result<()> {
@@ -417,4 +418,153 @@ impl Lock {
             *tokens = own.collect();
         }
     }
+}
+
+//~ Lists locks, revokes them and releases them by force, on the nodes or through a proxy.
+
+/// The client for all locks whose keys have a prefix.
+pub(crate) struct ListClient {
+    backend: Backend,
+    /// The beginning of the keys in the HTTP API, with the client's prefix.
+    start: String,
+    /// The length of the client's prefix in each key.
+    prefix: usize,
+    pub(crate) with_leftovers: bool,
+}
+
+impl ListClient {
+    /// One page, with the keys as other commands take them.
+    pub(crate) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
+        match &self.backend {
+            Backend::Nodes(redlock) => {
+                let page = if self.with_leftovers {
+                    redlock.list_with_leftovers(&self.start, cursor).await
+                } else {
+                    redlock.list(&self.start, cursor).await
+                };
+                match page {
+                    Ok(page) => Ok(ListResponse::of(page, self.prefix)),
+                    Err(error) => Err(match of_failed_list(redlock, &error).await {
+                        Some(message) => Failure::from(error).with("message", message),
+                        None => error.into(),
+                    }),
+                }
+            }
+            Backend::Proxy(proxy) => {
+                let body = json!({"prefix": self.start, "cursor": cursor, "leftovers": self.with_leftovers});
+                let mut page: ListResponse = proxy.ask(Operation::List, &body).await?;
+                for lock in &mut page.locks {
+                    lock.key = lock.key.get(self.prefix..).unwrap_or_default().to_owned();
+                }
+                Ok(page)
+            }
+        }
+    }
+}
+
+impl LockClient {
+    /// Sends one request, since a second one could revoke a later holder.
+    pub(crate) async fn revoke(&self, acquisition: Option<Acquisition>) -> Result<RevokeResponse> {
+        let key = self.lock.key.as_str();
+        match &self.backend {
+            Backend::Nodes(redlock) => {
+                let revoked = redlock.revoke(key, acquisition).await;
+                nodes::finish(redlock).await;
+                revoked.map(Into::into).map_err(|error| match error {
+                    Error::NotHeld { .. } => Failure::new(error.code(), NOT_HELD),
+                    Error::HeldByAnother { .. } => Failure::new(error.code(), HAS_ENDED),
+                    error => Failure::new(error.code(), error),
+                })
+            }
+            Backend::Proxy(proxy) => {
+                let acquisition = acquisition.map(|acquisition| acquisition.to_string());
+                proxy
+                    .ask_once(Operation::Revoke, &json!({"key": key, "acquisition": acquisition}))
+                    .await
+            }
+        }
+    }
+
+    /// Warns if a release by force would send the admin token without TLS.
+    pub(crate) fn prepare_force(&self, has_admin_token: bool) {
+        if let (Backend::Proxy(proxy), true) = (&self.backend, has_admin_token) {
+            warn_about_plain(proxy.0.all(), "the admin token");
+        }
+    }
+
+    /// Releases the lock by force, unless an owner has acquired it after `latest`. Without that, it changes nothing.
+    pub(crate) async fn force(
+        &self,
+        latest: Option<&str>,
+        admin_token: Option<&str>,
+    ) -> Result<ForceReleaseResponse> {
+        let key = self.lock.key.as_str();
+        match &self.backend {
+            Backend::Nodes(redlock) => {
+                let occupants = match latest {
+                    Some(latest) => redlock.force_release(key, Some(latest.parse()?)).await,
+                    None => redlock.occupants(key).await,
+                };
+                nodes::finish(redlock).await;
+                let occupants = occupants.map_err(|error| match error {
+                    Error::NotHeld { .. } => Failure::new(error.code(), IS_FREE),
+                    Error::HeldByAnother { .. } => Failure::new(error.code(), HAS_CHANGED),
+                    error => Failure::new(error.code(), error),
+                })?;
+                Ok(ForceReleaseResponse::of(occupants, latest.is_some()))
+            }
+            Backend::Proxy(proxy) => {
+                let body = json!({
+                    "key": key, "dryRun": latest.is_none(), "latest": latest, "adminToken": admin_token,
+                });
+                proxy.ask(Operation::ForceRelease, &body).await
+            }
+        }
+    }
+}
+
+//~ Repeats a release while its response has a later step, on the nodes or through a proxy.
+
+/// How often a release is repeated with the step of its response.
+const MAX_LATER_STEPS: usize = 4;
+
+/// `release` gets the step of its last response, and returns its outcome and the step to follow. The first success
+/// stands, since the repetitions after it only end what a minority of nodes has kept.
+async fn follow_steps<S>(
+    mut release: impl AsyncFnMut(Option<S>) -> (Result<()>, Option<S>),
+) -> Result<()> {
+    let (mut outcome, mut step) = release(None).await;
+    for _ in 0..MAX_LATER_STEPS {
+        let Some(later) = step else { break };
+        let (again, next) = release(Some(later)).await;
+        (outcome, step) = (outcome.or(again), next);
+    }
+    outcome
+}
+
+//~ Notices that a command under `everlock lock` waits for a lock that is held for it.
+
+/// Lists the locks of all `everlock lock` around a process. It has hashes, since a variable has a size limit.
+pub(crate) const VARIABLE: &str = "EVERLOCK_ENCLOSING";
+
+/// The value of [`VARIABLE`] for a command under this lock.
+pub(crate) fn with(lock: &Lock) -> String {
+    let own = lock.keys().map(|key| entry(key, lock.is_shared()));
+    enclosing().into_iter().chain(own).collect::<Vec<_>>().join(" ")
+}
+
+/// The key of this lock that an `everlock lock` around this process holds, unless both can hold it.
+pub(crate) fn conflict(lock: &Lock) -> Option<&str> {
+    let enclosing = enclosing();
+    let is_held = |key, is_shared| enclosing.contains(&entry(key, is_shared));
+    lock.keys().find(|key| is_held(key, false) || (!lock.is_shared() && is_held(key, true)))
+}
+
+fn enclosing() -> Vec<String> {
+    std::env::var(VARIABLE).unwrap_or_default().split_whitespace().map(str::to_owned).collect()
+}
+
+fn entry(key: &str, is_shared: bool) -> String {
+    let hash = HEXLOWER.encode(&digest(&SHA256, key.as_bytes()).as_ref()[..8]);
+    if is_shared { hash + "+" } else { hash }
 }

@@ -6,38 +6,30 @@
 //! Invariant: memory is bounded, whatever clients send. Each request locks one mutex, for a few
 //! microseconds on average.
 
-mod activity;
 pub(crate) mod advisor;
 mod busiest;
-mod group_name;
 mod groups;
-mod long_waits;
-mod occupancy;
 mod samples;
-mod troubles;
 
-pub use self::samples::{Highest, KeySamples};
-pub(crate) use self::troubles::TroubleKind;
-
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::NodeId;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::AttemptCounter;
+use everlock::observer::Event;
+use everlock::protocol::Vote;
 use everlock_http_api::{Code, millis};
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::activity::{AcquireCounts, Activity};
-use self::advisor::{Group, Setting};
+use self::advisor::{Group, Histogram, Setting};
 use self::busiest::Busiest;
-use self::groups::{Groups, group_of};
-use self::long_waits::LongWaits;
-use self::occupancy::Occupancy;
+use self::groups::{Groups, Occupancy, group_of};
 use self::samples::Window;
-use self::troubles::Troubles;
+pub use self::samples::{Highest, KeySamples};
 use crate::problem;
 
 /// The load is that of the last one or two of these periods.
@@ -441,8 +433,369 @@ impl Recording {
     }
 }
 
+//~ Counts the acquires of the last minute by second, and those of the busiest identities, for `/events`.
+
+const SECONDS: u64 = 60;
+
+/// Acquires by their outcome, and their attempts.
+#[derive(Clone, Copy, Debug, Default, derive_more::AddAssign, Serialize)]
+struct AcquireCounts {
+    acquired: u64,
+    contended: u64,
+    unavailable: u64,
+    cancelled: u64,
+    overloaded: u64,
+    rejected: u64,
+    attempts: u64,
+}
+
+impl AcquireCounts {
+    fn count(&mut self, end: &EndedAcquire) {
+        self.attempts += u64::from(end.attempts);
+        self.count_outcome(end.outcome);
+    }
+
+    const fn count_outcome(&mut self, outcome: Outcome) {
+        *match outcome {
+            Outcome::Acquired => &mut self.acquired,
+            Outcome::Contended => &mut self.contended,
+            Outcome::Unavailable => &mut self.unavailable,
+            Outcome::Cancelled => &mut self.cancelled,
+            Outcome::Overloaded => &mut self.overloaded,
+            Outcome::Rejected => &mut self.rejected,
+        } += 1;
+    }
+}
+
+#[derive(Debug)]
+struct Activity {
+    /// The seconds in which an acquire ended, the oldest first.
+    seconds: VecDeque<Second>,
+    identities: Busiest<Arc<str>, AcquireCounts>,
+}
+
+#[derive(Debug, Default)]
+struct Second {
+    number: u64,
+    acquires: u64,
+    counts: AcquireCounts,
+    /// The durations of the acquires that got their lock, in microseconds.
+    took: Histogram,
+}
+
+/// The last 60 whole seconds.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Minute {
+    counts: AcquireCounts,
+    /// For each second, the oldest first.
+    acquires: Vec<u64>,
+    /// The details of each second, the oldest first, for the charts of the console.
+    seconds: Vec<ChartPoint>,
+    p50_micros: Option<u64>,
+    p99_micros: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ChartPoint {
+    #[serde(flatten)]
+    counts: AcquireCounts,
+    p50_micros: Option<u64>,
+    p99_micros: Option<u64>,
+}
+
+impl Activity {
+    fn new() -> Self {
+        Self { seconds: VecDeque::new(), identities: Busiest::new(MAX_GROUPS) }
+    }
+
+    fn acquire_ended(&mut self, identity: &Arc<str>, end: &EndedAcquire, now: Moment) {
+        self.identities.count(identity, 1, AcquireCounts::default).count(end);
+        let second = self.count_in_second(now);
+        second.counts.count(end);
+        let micros = u64::try_from(end.took.as_micros()).unwrap_or(u64::MAX);
+        second.took.record(micros, (end.outcome == Outcome::Acquired).into());
+    }
+
+    fn refused(&mut self, outcome: Outcome, now: Moment) {
+        self.count_in_second(now).counts.count_outcome(outcome);
+    }
+
+    /// Counts an acquire in the present second, and returns that.
+    fn count_in_second(&mut self, now: Moment) -> &mut Second {
+        let number = second_of(now);
+        if self.seconds.back().is_none_or(|last| last.number < number) {
+            self.seconds.retain(|second| second.number + SECONDS >= number);
+            self.seconds.push_back(Second { number, ..Second::default() });
+        }
+        let second = self.seconds.back_mut().expect("the present second was added");
+        second.acquires += 1;
+        second
+    }
+
+    fn minute(&self, now: Moment) -> Minute {
+        let (mut minute, mut took) = (Minute::default(), Histogram::default());
+        for ago in (1..=SECONDS).rev() {
+            let second = self.seconds.iter().find(|second| second.number + ago == second_of(now));
+            minute.acquires.push(second.map_or(0, |second| second.acquires));
+            minute.seconds.push(second.map_or_else(ChartPoint::default, |second| ChartPoint {
+                counts: second.counts,
+                p50_micros: second.took.quantile(0.5),
+                p99_micros: second.took.quantile(0.99),
+            }));
+            if let Some(second) = second {
+                minute.counts += second.counts;
+                took += &second.took;
+            }
+        }
+        Minute { p50_micros: took.quantile(0.5), p99_micros: took.quantile(0.99), ..minute }
+    }
+}
+
+fn second_of(moment: Moment) -> u64 {
+    moment.saturating_since(Moment::default()).as_secs()
+}
+
+/// The recent requests of this proxy.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Recent {
+    minute: Minute,
+    /// Acquires that have not ended.
+    waiters: usize,
+    oldest_waiter_ms: Option<u64>,
+    hot_keys: Vec<HotKey>,
+    /// How often a key had to make room for another one.
+    keys_replaced: u64,
+    usage: Vec<Usage>,
+    /// The newest first.
+    troubles: Vec<Trouble>,
+}
+
+#[derive(Debug, Serialize)]
+struct HotKey {
+    identity: String,
+    key: String,
+    /// Its requests. Older ones count less.
+    weight: u64,
+    waiting: usize,
+    #[serde(flatten)]
+    counts: AcquireCounts,
+}
+
+#[derive(Debug, Serialize)]
+struct Usage {
+    identity: String,
+    #[serde(flatten)]
+    counts: AcquireCounts,
+}
+
+impl Insights {
+    /// The recent requests; `None` if nothing is recorded.
+    pub(crate) fn recent(&self) -> Option<Recent> {
+        let state = &mut *self.0.as_ref()?.lock();
+        let now = SystemClock.now();
+        state.end_long_waits(now);
+        let keys = state.keys.highest(REPORTED_KEYS, |weight, _| weight).into_iter();
+        let keys = keys.map(|(name, weight, key)| HotKey {
+            identity: name.0.to_string(),
+            key: name.1.to_string(),
+            weight,
+            waiting: state.waiters.get(name).map_or(0, BTreeMap::len),
+            counts: key.counts,
+        });
+        let identities = state.activity.identities.sorted().into_iter().take(REPORTED_KEYS);
+        let usage = identities
+            .map(|(name, _, counts)| Usage { identity: name.to_string(), counts: *counts });
+        let oldest = state.waiting.values().next();
+        Some(Recent {
+            hot_keys: keys.collect(),
+            usage: usage.collect(),
+            minute: state.activity.minute(now),
+            waiters: state.waiting.len(),
+            oldest_waiter_ms: oldest.map(|since| millis(now.saturating_since(*since))),
+            keys_replaced: state.keys.replaced,
+            troubles: state.troubles.newest(),
+        })
+    }
+}
+
+//~ Keeps the last events that operators may want to know, and the latency of each node, for `/events`.
+
+const MAX_TROUBLES: usize = 100;
+/// An event that is repeated within this time is listed once, with a count.
+const REPEATED_WITHIN_MS: u64 = 30_000;
+
+#[derive(Clone, Debug, Serialize)]
+struct Trouble {
+    /// Its last occurrence, in milliseconds since 1970.
+    at: u64,
+    kind: TroubleKind,
+    /// A node, an identity, or an identity and a key or a group.
+    about: String,
+    /// For people.
+    what: String,
+    times: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum TroubleKind {
+    NodeUp,
+    NodeDown,
+    NodeGuarded,
+    RebuildFailed,
+    Unavailable,
+    /// A lease had ended before its release or extension.
+    Lapsed,
+    /// An operator released a lock.
+    Forced,
+    Revoked,
+}
+
+#[derive(Debug, Default)]
+struct Troubles {
+    /// The newest first.
+    list: VecDeque<Trouble>,
+    /// The last state of each node. Only changes are listed.
+    nodes: HashMap<NodeId, TroubleKind>,
+    /// The time that each node needed for the last health check.
+    latencies: HashMap<NodeId, Duration>,
+}
+
+impl Troubles {
+    fn add(&mut self, kind: TroubleKind, about: String, what: String) {
+        let at = SystemClock.wall().as_micros() / 1_000;
+        self.push(Trouble { at, kind, about, what, times: 1 });
+    }
+
+    fn push(&mut self, mut new: Trouble) {
+        let recent = |old: &&Trouble| new.at.saturating_sub(old.at) < REPEATED_WITHIN_MS;
+        let same =
+            |old: &Trouble| (old.kind, &old.about, &old.what) == (new.kind, &new.about, &new.what);
+        let repeated = self.list.iter().take_while(recent).position(same);
+        new.times += repeated.and_then(|index| self.list.remove(index)).map_or(0, |old| old.times);
+        self.list.push_front(new);
+        self.list.truncate(MAX_TROUBLES);
+    }
+
+    fn newest(&self) -> Vec<Trouble> {
+        self.list.iter().cloned().collect()
+    }
+}
+
+impl Insights {
+    pub(crate) fn trouble(&self, kind: TroubleKind, about: &str, what: &str) {
+        if let Some(state) = &self.0 {
+            state.lock().troubles.add(kind, about.to_owned(), what.to_owned());
+        }
+    }
+
+    pub(crate) fn latency(&self, node: &str) -> Option<Duration> {
+        self.0.as_ref()?.lock().troubles.latencies.get(&NodeId::new(node)).copied()
+    }
+
+    /// Records the change of a node's state, or its response to a health check. Other events are ignored.
+    pub(crate) fn node_event(&self, event: &Event<'_>) {
+        let Some(state) = &self.0 else { return };
+        let (node, kind, what) = match event {
+            Event::NodeUp { node, .. } => (node, TroubleKind::NodeUp, "is up again".to_owned()),
+            Event::NodeDown { node, fault, .. } => (node, TroubleKind::NodeDown, fault.to_string()),
+            Event::NodeGuarded { node, cause, .. } => {
+                let why = cause.map_or_default(|cause| format!(": {cause}"));
+                (node, TroubleKind::NodeGuarded, format!("waits before it votes{why}"))
+            }
+            Event::Rebuilt { node, locks, .. } => (
+                node,
+                TroubleKind::NodeUp,
+                format!("was rebuilt with {locks} locks, and votes again"),
+            ),
+            Event::RebuildFailed { node, fault, .. } => {
+                let what = format!("could not be rebuilt: {fault}");
+                return self.trouble(TroubleKind::RebuildFailed, node.as_str(), &what);
+            }
+            Event::Answered { node, vote: Vote::Pong | Vote::Guarded { .. }, took, .. } => {
+                state.lock().troubles.latencies.insert((*node).clone(), *took);
+                return;
+            }
+            _ => return,
+        };
+        let troubles = &mut state.lock().troubles;
+        let before = troubles.nodes.insert((*node).clone(), kind);
+        if before.unwrap_or(TroubleKind::NodeUp) != kind {
+            troubles.add(kind, node.to_string(), what);
+        }
+    }
+}
+
+//~ Joins the requests of one long wait. The commands and the SDK split a wait into requests with one uuid, and all but
+//~ the last of these end as contended.
+//~
+//~ Invariant: each request is recorded once, alone or as a part of a later one.
+
+/// A shorter request is no part of a long wait.
+const SHORTEST_PART: Duration = Duration::from_millis(500);
+/// A waiter that has sent no further request within this time has given up.
+const CONTINUED_WITHIN: Duration = Duration::from_secs(3);
+const MAX_PAUSED: usize = 10_000;
+
+/// The requests that have ended as contended, and that their waiters may continue.
+#[derive(Debug, Default)]
+struct LongWaits {
+    /// By their end, and the hash of name and owner.
+    paused: BTreeMap<(Moment, u64), (Name, EndedAcquire)>,
+    ends: HashMap<u64, Moment>,
+}
+
+impl LongWaits {
+    /// Keeps a request that may be continued. Returns any other.
+    fn pause(&mut self, name: &Name, end: EndedAcquire, now: Moment) -> Option<EndedAcquire> {
+        let may_continue = end.outcome == Outcome::Contended && end.took >= SHORTEST_PART;
+        if !may_continue || self.ends.len() >= MAX_PAUSED || self.ends.contains_key(&end.grant_id) {
+            return Some(end);
+        }
+        self.ends.insert(end.grant_id, now);
+        self.paused.insert((now, end.grant_id), (name.clone(), end));
+        None
+    }
+
+    /// The earlier requests of the wait that this owner continues.
+    fn resume(&mut self, grant_id: u64) -> Option<EndedAcquire> {
+        let ended = self.ends.remove(&grant_id)?;
+        self.paused.remove(&(ended, grant_id)).map(|(_, end)| end)
+    }
+
+    /// Removes a wait that was not continued in time.
+    fn next_given_up(&mut self, now: Moment) -> Option<(Name, EndedAcquire)> {
+        let first = self.paused.first_entry();
+        let (name, end) = first.filter(|first| first.key().0 + CONTINUED_WITHIN <= now)?.remove();
+        self.ends.remove(&end.grant_id);
+        Some((name, end))
+    }
+}
+
+impl EndedAcquire {
+    /// This request and the earlier ones of its wait, as one acquire.
+    fn after(self, earlier: Option<&Self>) -> Self {
+        let Some(earlier) = earlier else { return self };
+        Self {
+            attempts: earlier.attempts.saturating_add(self.attempts),
+            took: earlier.took + self.took,
+            free_after: earlier.free_after.or_else(|| Some(earlier.took + self.free_after?)),
+            waiters: earlier.waiters.max(self.waiters),
+            ..self
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use everlock_http_api::Code;
+
+    use super::advisor::Setting;
     use super::*;
 
     const SETTING: Setting =
@@ -497,5 +850,54 @@ mod tests {
         assert!(groups[1].samples.cancelled > 190 && groups.len() <= MAX_GROUPS);
         let kept = insights.0.as_ref().unwrap().lock().keys.highest(usize::MAX, |_, _| 0).len();
         assert!(kept <= MAX_KEYS + 1, "{kept}");
+    }
+
+    #[test]
+    fn the_minute_has_the_last_sixty_whole_seconds() {
+        let end = EndedAcquire {
+            outcome: Outcome::Acquired,
+            setting: Setting::default(),
+            attempts: 2,
+            took: Duration::from_micros(40),
+            free_after: None,
+            waiters: 1,
+            grant_id: 0,
+        };
+        let at = |second| Moment::default() + Duration::from_secs(second);
+        let mut activity = Activity::new();
+        for second in [39, 40, 99, 99, 100] {
+            activity.acquire_ended(&"a".into(), &end, at(second));
+        }
+        let Minute { counts, acquires, seconds, p99_micros, .. } = activity.minute(at(100));
+        assert_eq!((seconds[58].p50_micros, seconds[59].p50_micros), (None, Some(40)));
+        assert_eq!((acquires.len(), acquires[0], acquires[59]), (60, 1, 2));
+        assert_eq!((counts.acquired, counts.attempts, p99_micros), (3, 6, Some(40)));
+        assert_eq!(activity.seconds.len(), 3);
+    }
+
+    #[test]
+    fn refusals_count_as_acquires_without_attempts() {
+        let insights = Insights::on();
+        for code in [Code::TooManyRequests, Code::AllowanceUsed, Code::Draining] {
+            insights.refused(code);
+        }
+        let report = insights.report().unwrap();
+        assert_eq!((report.load.acquires, report.load.refused, report.keys.len()), (3, 3, 0));
+        let later = SystemClock.now() + Duration::from_secs(1);
+        let Minute { counts, .. } = insights.0.as_ref().unwrap().lock().activity.minute(later);
+        assert_eq!((counts.overloaded, counts.rejected, counts.attempts), (2, 1, 0));
+    }
+
+    #[test]
+    fn the_list_is_bounded_and_counts_repeated_events() {
+        let mut troubles = Troubles::default();
+        let mut add = |at, about: u64| {
+            let (about, what) = (about.to_string(), String::new());
+            troubles.push(Trouble { at, kind: TroubleKind::Lapsed, about, what, times: 1 });
+        };
+        (0..2_000).for_each(|at| add(at, at / 10));
+        add(1_999 + REPEATED_WITHIN_MS, 199);
+        let newest = troubles.newest();
+        assert_eq!((newest.len(), newest[0].times, newest[1].times), (MAX_TROUBLES, 1, 10));
     }
 }

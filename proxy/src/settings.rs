@@ -16,12 +16,18 @@ mod listen;
 mod lists;
 mod nodes;
 mod parse;
-pub(crate) mod quotes;
 mod redacted;
 pub(crate) mod secrets;
-mod sources;
+pub(crate) mod sources;
 pub(crate) mod text;
-mod time;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use clap::{Arg, Args, Command, ValueEnum};
+use everlock::internal::prelude::*;
 
 pub(crate) use self::auth::Period;
 pub use self::auth::{Auth, AuthMode};
@@ -33,23 +39,14 @@ pub use self::listen::Listen;
 pub(crate) use self::nodes::CertificateWarnings;
 pub use self::nodes::{ClientSettings, NodeAccess};
 pub(crate) use self::parse::{
-    is_blank, is_word, number, prefix as global_prefix, toml_problem, with_switch_value,
+    any_duration, duration, is_blank, is_word, number, prefix as global_prefix, shown,
+    toml_problem, with_switch_value,
 };
+use self::sources::Reader;
 pub(crate) use self::sources::{
     ADMIN_TOKEN_ENV, GLOBAL_PREFIX_ENV, SECRETS_ENV, command_secret, read_file,
 };
 pub use self::sources::{ReadFile, ShownSetting, Sources};
-pub(crate) use self::time::{any_duration, duration, shown};
-use everlock::internal::prelude::*;
-
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::LazyLock;
-use std::time::Duration;
-
-use clap::{Arg, Args, Command, ValueEnum};
-
-use self::sources::Reader;
 
 /// More than any machine has cores.
 const MAX_THREADS: usize = 1_024;

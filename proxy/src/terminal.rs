@@ -3,4 +3,3 @@
 pub(crate) mod locks;
 pub(crate) mod output;
 pub(crate) mod signals;
-pub(crate) mod table;

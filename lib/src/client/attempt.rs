@@ -1,33 +1,42 @@
-//! One attempt to acquire a key. `protocol/acquire.rs` has the algorithm, and this runs it on the nodes.
+//! One attempt to acquire a key. `protocol/locks/acquire.rs` has the algorithm, and this runs it on the nodes.
 //!
 //! Invariant: an attempt that is dropped is undone, and then gives up its slot and its ticket.
 
-mod acquired;
-mod first_quorum;
-pub(crate) mod freed_permits;
-mod host;
-pub(crate) mod pace;
 pub(crate) mod request;
-pub(crate) mod ticket;
 
-use std::sync::Arc;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
-pub(crate) use self::acquired::Acquired;
-use self::first_quorum::FirstQuorum;
-use self::freed_permits::FreedPermits;
-use self::host::AttemptHost;
-pub(crate) use self::host::next_event_index;
-use self::pace::PermitThrottle;
-use self::request::Request;
-use self::ticket::Ticket;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use self::request::{PermitThrottle, Request};
 use super::group::Group;
 use super::group::concurrency::Slot;
 use super::group::driver::Driver;
 use super::heal::Healer;
+use crate::client::grant::{Grant, LockRef, Validity};
+use crate::client::group::concurrency::DetachedSlot;
+use crate::client::group::driver::{Host, Operation};
+use crate::client::heal::cleanup::RETRY_FOR;
+use crate::client::heal::copies::{Gap, HeldLock};
 use crate::clock::Moment;
-use crate::protocol::acquire::{Acquire, Outcome, Start};
-use crate::protocol::quorum::stragglers::Keep;
-use crate::protocol::token::FencingToken;
+use crate::config::QueuePlace;
+use crate::names::Resource;
+use crate::observer::{AttemptOutcome, Event, Trace};
+use crate::protocol::healing::{SuspectedLeftover, Suspicion};
+use crate::protocol::locks::acquire::{
+    Acquire, AttemptView, Effect, Goal, Granted, Input, LastRound, Needs, Outcome, Start, Summary,
+    TicketState,
+};
+use crate::protocol::op::{Hold, Op, Turn};
+use crate::protocol::quorum::{Failure, Keep, VoteCount};
+use crate::protocol::stored::RoundId;
+use crate::protocol::token::{FencingToken, TokenClock};
+use crate::protocol::validity::Drift;
+use crate::protocol::waiting::fairness::TokenRange;
 
 /// What all attempts on one group of nodes share, including what one attempt learns for the next.
 pub(crate) struct AttemptContext {
@@ -151,5 +160,429 @@ impl Drop for Attempt {
         // Late replies may keep the host alive for long, and the slot must not wait for them.
         let slot = self.driver.operation.host.slot.lock().take();
         drop(slot);
+    }
+}
+
+//~ The lock that an attempt has acquired, until the caller takes it.
+
+/// An acquired lock that the caller has not taken yet. If it is dropped, it is undone, or released if a section passed it
+/// on.
+pub(crate) struct Acquired {
+    grant: Grant,
+    min_validity: Duration,
+    source: Untaken,
+}
+
+/// Gives the lock back when it is dropped. It has `None` once the lock was taken.
+struct Untaken(Option<WonFrom>);
+
+/// Where an acquired lock came from.
+enum WonFrom {
+    /// The round with this id, which its attempt can still undo. Nodes may lack its lock unless it `is_everywhere`.
+    Round { attempt: Arc<Operation<AttemptHost, Acquire>>, id: RoundId, is_everywhere: bool },
+    /// Another section of this client. The function releases the lock.
+    Section(Box<dyn FnOnce() + Send + Sync>),
+    /// Nowhere yet: the request has [deferred](crate::protocol::quorum::Adoption::Deferred) its adoption.
+    Adoptable,
+}
+
+impl Acquired {
+    #[inline]
+    fn won(attempt: &Arc<Operation<AttemptHost, Acquire>>, granted: Granted) -> Self {
+        let Granted { round_id: id, is_everywhere, .. } = granted;
+        let source = WonFrom::Round { attempt: Arc::clone(attempt), id, is_everywhere };
+        Self::new(&attempt.host.request, granted, source)
+    }
+
+    /// The result of a request that could adopt its owner's lock. It holds nothing.
+    fn adoptable(request: &Request, granted: Granted) -> Self {
+        Self::new(request, granted, WonFrom::Adoptable)
+    }
+
+    fn new(request: &Request, granted: Granted, source: WonFrom) -> Self {
+        let Granted { round_id, token, valid_until, permits, proposed, .. } = granted;
+        let grant = Grant {
+            resource: request.name.clone(),
+            key: request.goal.key.clone(),
+            permit: permits
+                .as_ref()
+                .and_then(|permits| permits.numbers.first().copied().map(u32::from)),
+            share: permits,
+            min_hold: request.goal.min_hold,
+            owner: request.goal.owner.clone(),
+            token,
+            number: round_id.number(),
+            validity: Validity::new(valid_until, round_id.number()),
+            attempts: request.attempts(),
+            clock: Arc::clone(&request.group().env.clock),
+            parts: Arc::default(),
+            tokens: Arc::default(),
+            next_tokens: request
+                .is_section()
+                .then_some(TokenRange { proposed, lease: request.spec.lease }),
+        };
+        Self { grant, min_validity: request.goal.min_validity, source: Untaken(Some(source)) }
+    }
+
+    /// A lock that another section has passed on. If it is not taken, `release` gets it.
+    pub(crate) fn passed_on(
+        request: &Request,
+        grant: Grant,
+        release: impl FnOnce(&LockRef) + Send + Sync + 'static,
+    ) -> Self {
+        let held = LockRef::from(&grant);
+        let source = Untaken(Some(WonFrom::Section(Box::new(move || release(&held)))));
+        Self { grant, min_validity: request.spec.min_validity, source }
+    }
+
+    /// The grant that [`Self::take`] returns.
+    pub(crate) const fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
+    /// The id of the request that acquired the lock on the nodes.
+    pub(crate) fn request(&self) -> Option<u64> {
+        let Some(WonFrom::Round { id, .. }) = &self.source.0 else { return None };
+        Some(id.request())
+    }
+
+    /// Whether another request must adopt the lock before it can be taken.
+    pub(crate) const fn is_adoptable(&self) -> bool {
+        matches!(self.source.0, Some(WonFrom::Adoptable))
+    }
+
+    /// Takes the lock, which the caller must release.
+    pub(crate) fn take(mut self) -> Grant {
+        if let Some(WonFrom::Round { attempt, is_everywhere: false, .. }) = self.source.0.take() {
+            attempt.host.validity.get_or_init(|| self.grant.validity.clone());
+            attempt.step(|machine, _| machine.take());
+        }
+        self.grant
+    }
+
+    /// Whether the lock still has the validity that the request needs.
+    pub(crate) fn is_valid(&self) -> bool {
+        self.grant.remaining() > self.min_validity
+    }
+}
+
+impl Drop for Untaken {
+    fn drop(&mut self) {
+        match self.0.take() {
+            Some(WonFrom::Round { attempt, .. }) => {
+                attempt.step(|machine, host| machine.give_back(host, host.request.group().now()));
+            }
+            Some(WonFrom::Section(release)) => release(),
+            Some(WonFrom::Adoptable) | None => {}
+        }
+    }
+}
+
+//~ Chooses the nodes that a client asks first: those that formed the last quorum.
+//~
+//~ The requests to the other nodes are deferred, and not sent if the lock is released soon. This saves requests
+//~ for clients that acquire locks often. A client that rarely does asks all nodes at once.
+
+/// All nodes are asked again after this time, since others may be faster now.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// The nodes that formed the last quorum, a bit each.
+#[derive(Default)]
+pub(crate) struct FirstQuorum(Mutex<Option<(u64, Moment)>>);
+
+impl FirstQuorum {
+    /// The nodes to ask first; `None` if all nodes must be asked at once.
+    pub(crate) fn get(&self, now: Moment) -> Option<u64> {
+        let last = *self.0.lock();
+        last.filter(|(_, since)| now < *since + MAX_AGE).map(|(nodes, _)| nodes)
+    }
+
+    /// Records the nodes that granted a lock, after all or the `first` ones were asked. `None` if it was not
+    /// acquired.
+    pub(crate) fn record(&self, first: Option<u64>, granted: Option<u64>, now: Moment) {
+        if first.is_none() && granted.is_some() {
+            *self.0.lock() = granted.map(|nodes| (nodes, now));
+        } else if first != granted {
+            // One of them was slow or did not grant the lock.
+            *self.0.lock() = None;
+        }
+    }
+}
+
+//~ The permit that this client has released last, for each of some semaphores.
+//~
+//~ Its next request proposes that one. This spares the nodes a search, and clients seldom propose the same permit. A
+//~ wrong permit does no harm, so several locks may share an element of the table.
+
+#[derive(Default)]
+pub(crate) struct FreedPermits([AtomicU16; 32]);
+
+impl FreedPermits {
+    fn place(&self, key: &Resource) -> &AtomicU16 {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+        &self.0[usize::from(hash.to_le_bytes()[0]) % self.0.len()]
+    }
+
+    /// Records the release of this lock, if it is an entry whose permits are known.
+    pub(crate) fn record(&self, hold: Hold<'_>) {
+        if let Some(permit) = hold.share.and_then(|permits| permits.numbers.first()) {
+            self.place(hold.lock).store(*permit, Ordering::Relaxed);
+        }
+    }
+
+    /// Only one request gets each permit.
+    pub(crate) fn take(&self, key: &Resource) -> Option<u16> {
+        Some(self.place(key).swap(0, Ordering::Relaxed)).filter(|permit| *permit > 0)
+    }
+}
+
+//~ Connects the machine of an attempt to the client. The host answers its questions, draws the inputs of its rounds, and
+//~ performs its effects.
+
+/// A number that rises in the whole process. Joins of a lock's queue, rounds and releases each take one, so that the queue
+/// can tell which came first.
+pub(crate) fn next_event_index() -> u64 {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    LAST.fetch_add(1, Ordering::SeqCst) + 1
+}
+
+struct AttemptHost {
+    request: Arc<Request>,
+    ticket: Weak<Ticket>,
+    is_wanted: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// The attempt's slot. If the attempt ends without a quorum's replies, the undo takes the slot over.
+    slot: Mutex<Option<Slot>>,
+    /// The validity of the grant, once the caller has taken that.
+    validity: OnceLock<Validity>,
+}
+
+impl AttemptHost {
+    fn new(
+        request: &Arc<Request>,
+        ticket: Option<&Arc<Ticket>>,
+        is_wanted: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    ) -> Self {
+        let (request, ticket) = (Arc::clone(request), ticket.map_or_default(Arc::downgrade));
+        Self { request, ticket, is_wanted, slot: Mutex::default(), validity: OnceLock::new() }
+    }
+
+    /// Tells the concurrency limit, the next attempts and the observer how a round has ended.
+    fn note_round(&self, round: &Summary, now: Moment) {
+        let AttemptContext { group, first_quorum, throttle, .. } = &*self.request.context;
+        if let Some(result) = round.result {
+            if let Some(slot) = &mut *self.slot.lock() {
+                slot.took = round.took.or(slot.took);
+            }
+            first_quorum.record(round.first, result.is_ok().then_some(round.granted), now);
+            throttle.cool_down_if_slow(group, self.request.goal.want.access(), round.started, now);
+        }
+        let outcome = match round.result {
+            None => AttemptOutcome::Cancelled,
+            Some(Ok(_)) => AttemptOutcome::Won,
+            Some(Err(Failure::Contended { .. })) => AttemptOutcome::Contended,
+            Some(Err(Failure::NotALock)) => AttemptOutcome::NotALock,
+            Some(Err(Failure::Unavailable)) => AttemptOutcome::Unavailable,
+            Some(Err(Failure::Late)) => AttemptOutcome::Late,
+            Some(Err(Failure::AskAgain { .. })) => AttemptOutcome::AskedAgain,
+        };
+        if group.env.observer.is_some() {
+            group
+                .env
+                .event(&Event::Attempted { outcome, took: now.saturating_since(round.started) });
+        }
+    }
+
+    /// Gives up the slot of an attempt that has failed, unless its last round may still be in the nodes' queues.
+    fn end_slot(&self, reason: Failure, took: Option<Duration>) {
+        let (request, settings) = (&self.request, &self.request.group().env.settings);
+        let Some(mut slot) = self.slot.lock().take() else { return };
+        if reason == Failure::Unavailable && !request.goal.want.is_conversion() {
+            let failure = request.history.last_failure();
+            slot.record_outage(failure, settings.patience);
+            if took >= Some(settings.node_timeout) {
+                *self.slot.lock() = Some(slot);
+            }
+        }
+    }
+
+    /// Keeps the slot until a quorum of nodes has nothing left to do for the last round.
+    fn detach_slot(&self, last: LastRound) -> Option<Arc<DetachedSlot>> {
+        let mut slot = self.slot.lock().take()?;
+        slot.cancel(last.waited, last.is_cancelled);
+        let slot = slot.detach(last.started, self.request.group().quorum());
+        slot.count_answers(last.settled);
+        Some(Arc::new(slot))
+    }
+}
+
+impl Host<Acquire> for AttemptHost {
+    fn group(&self) -> &Group {
+        self.request.group()
+    }
+
+    fn trace(&self) -> Option<&Arc<dyn Trace>> {
+        self.request.trace.as_ref()
+    }
+
+    #[inline]
+    fn draw(&self, needs: Needs, now: Moment) -> Input {
+        let (request, group) = (&*self.request, self.request.group());
+        let ticket_number = needs.ticket_number.then(|| group.tokens.lock().number(now));
+        let event_index = next_event_index();
+        let take_permit = || request.context.freed_permits.take(&request.goal.key);
+        let freed_permit = needs.freed_permit.then(take_permit).flatten();
+        let priority = needs.priority.then(|| request.priority(None));
+        let (number, token) = request.numbers.draw(needs.token, &mut group.tokens.lock(), now);
+        Input { ticket_number, event_index, freed_permit, priority, number, token }
+    }
+
+    fn read<'a>(&'a self, votes: &'a mut VoteCount) -> BoxFuture<'a, ()> {
+        Box::pin(
+            self.request.healer().missed.pass_on_own(self.request.goal.hold(), votes.replies()),
+        )
+    }
+
+    fn perform(operation: &Arc<Operation<Self, Acquire>>, effect: Effect) {
+        let (host, request) = (&operation.host, &operation.host.request);
+        let (group, healer, goal) = (request.group(), request.healer(), &request.goal);
+        match effect {
+            Effect::Undo { op, nodes, last } => {
+                let slot = last.and_then(|last| host.detach_slot(last));
+                let retry_for = RETRY_FOR + request.spec.lease.max(goal.min_hold);
+                for node in nodes {
+                    healer.cleanup.undo(
+                        node,
+                        op.clone(),
+                        retry_for,
+                        request.trace.as_ref(),
+                        slot.clone(),
+                    );
+                }
+            }
+            Effect::CopyLater { lock, node, vote } => {
+                let lock = HeldLock::new(goal.hold(), host.validity.get().cloned(), lock);
+                healer.copies.copy_later(lock, Gap::after(node, &vote));
+            }
+            Effect::NoteGuard(vote) => group.maintenance.note(&vote),
+            Effect::CheckNodes => group.env.maintenance_due.notify_one(),
+            Effect::FindLeftover => {
+                healer.leftovers.delete(SuspectedLeftover::of(goal.hold()), Suspicion::Unexplained);
+            }
+            Effect::RoundEnded(round) => host.note_round(&round, group.now()),
+            Effect::Fail { reason, votes, proposed, took } => {
+                request.record_failure(reason, Some(votes), proposed);
+                host.end_slot(reason, took);
+            }
+            Effect::NoteTicket(turn) => {
+                host.ticket.upgrade().iter().for_each(|ticket| ticket.note(turn));
+            }
+            Effect::Reserve(limit) => request.reservation.require(limit),
+            Effect::MayConvert => request.history.record_conversion(),
+            Effect::NotConverted => request.history.record_refused_conversion(),
+        }
+    }
+}
+
+impl AttemptView for AttemptHost {
+    fn goal(&self) -> &Goal {
+        &self.request.goal
+    }
+
+    fn nodes(&self) -> usize {
+        self.request.group().nodes.len()
+    }
+
+    fn node_timeout(&self) -> Duration {
+        self.request.group().env.settings.node_timeout
+    }
+
+    fn drift(&self) -> Drift {
+        self.request.group().env.settings.drift
+    }
+
+    fn lease_at(&self, now: Moment) -> Duration {
+        self.request.state.lease_at(self.request.spec.lease, now, self.drift())
+    }
+
+    fn token_clock(&self) -> TokenClock {
+        *self.request.group().tokens.lock()
+    }
+
+    fn random(&self) -> u64 {
+        self.request.group().env.entropy.bits()
+    }
+
+    fn first_nodes(&self, now: Moment) -> Option<u64> {
+        self.request.context.first_quorum.get(now)
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.is_wanted.as_ref().is_none_or(|is_wanted| is_wanted())
+    }
+}
+
+//~ FIFO: keeps a request's [ticket](crate::protocol::locks::acquire) in the lock's queue on the nodes.
+//~
+//~ Invariant: when the request ends, each ticket that it proposed is removed from the queue on every node. Only
+//~ the ticket of a [`QueuePlace`] may stay until it expires, for the waiter's next request.
+
+/// The ticket of one request. When the last reference is dropped, the request leaves the queue on all nodes.
+pub(crate) struct Ticket {
+    request: Arc<Request>,
+    asked: Moment,
+    turn: Mutex<Turn>,
+}
+
+impl Ticket {
+    pub(crate) fn new(request: &Arc<Request>) -> Arc<Self> {
+        let group = request.group();
+        let ticket = FencingToken::new(group.number());
+        let earlier = request.state.place.as_ref().and_then(QueuePlace::turn);
+        let new = || Turn { request: group.env.entropy.bits(), ticket, accepted: false };
+        Arc::new(Self {
+            request: Arc::clone(request),
+            asked: group.now(),
+            turn: Mutex::new(earlier.unwrap_or_else(new)),
+        })
+    }
+
+    /// The ticket, if a quorum has accepted it.
+    pub(crate) fn accepted(&self) -> Option<Turn> {
+        Some(*self.turn.lock()).filter(|turn| turn.accepted)
+    }
+
+    fn state(&self) -> TicketState {
+        TicketState { asked: self.asked, turn: *self.turn.lock() }
+    }
+
+    /// Notes the ticket that an attempt has proposed, or that a quorum has accepted.
+    fn note(&self, turn: Turn) {
+        let last = std::mem::replace(&mut *self.turn.lock(), turn);
+        if turn.accepted && !last.accepted {
+            if let Some(place) = &self.request.state.place {
+                place.accept(turn);
+            }
+            let group = self.request.group();
+            group.env.event(&Event::Queued { took: group.now().saturating_since(self.asked) });
+        }
+    }
+
+    /// Renews the ticket on all nodes.
+    pub(crate) fn renew(&self, slot: Slot) {
+        let (Some(turn), request) = (self.accepted(), &self.request) else { return };
+        request.send_renewal(&Op::RenewTicket { lock: request.goal.key.clone(), turn }, slot);
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let (request, turn) = (&self.request, *self.turn.get_mut());
+        if request.state.place.as_ref().is_some_and(|place| place.keeps(turn)) {
+            return;
+        }
+        for node in 0..request.group().nodes.len() {
+            let op = Op::LeaveQueue { lock: request.goal.key.clone(), turn };
+            request.healer().cleanup.send(node, op, RETRY_FOR, None);
+        }
     }
 }

@@ -3,10 +3,8 @@
 pub(crate) mod force;
 pub(crate) mod list;
 pub(crate) mod pause;
-pub(crate) mod presence;
 pub(crate) mod revoke;
 pub(crate) mod status;
-pub(crate) mod survey;
 
 use super::group::{Group, PerGroup};
 use crate::names::{InvalidName, Resource};

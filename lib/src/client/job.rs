@@ -1,11 +1,11 @@
-//! Begins and ends the runs of scheduled jobs. `protocol/job.rs` has the rules.
+//! Begins and ends the runs of scheduled jobs. `protocol/locks/job.rs` has the rules.
 //!
 //! Invariant: a record that can't be read or written changes nothing about a lock.
 //!
 //! If the future of a start is dropped, its lock is undone. A try that it has taken stays used.
 
-pub(crate) mod records;
-
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::acquire::{Acquirer, Tentative};
@@ -15,11 +15,13 @@ use super::spec::{AcquireState, Locks, Minimum, Spec, Wait};
 use crate::config::{Caller, DEFAULT_LEASE, MIN_LEASE};
 use crate::error::{ConfigError, Error};
 use crate::names::{OwnerId, Resource};
-use crate::protocol::inspect::survey::{ListedKind, Owner, Seen, owners};
-use crate::protocol::job::{AskAgain, Occupancy, RunOutcome, Schedule, try_key};
-use crate::protocol::run::{self, Record, Start};
-use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::vote::Report;
+use crate::protocol::locks::inspect::{ListedKind, Owner, Seen, owners};
+use crate::protocol::locks::job::{
+    self, AskAgain, LastRun, Occupancy, Record, RunOutcome, Schedule, Start, try_key,
+};
+use crate::protocol::quorum::Replies;
+use crate::protocol::stored::StoredOwner;
+use crate::protocol::vote::{Report, Vote};
 use crate::protocol::want::Want;
 
 /// The time between two attempts in an outage.
@@ -106,8 +108,8 @@ impl Jobs {
         lease: Duration,
     ) -> Result<(), Error> {
         let (lock, owner) = (&grant.key, &grant.owner);
-        let (group, key) = (self.groups.of(lock), run::key(lock)?);
-        let found = records::read_patiently(group, [key.clone(), lock.clone()]).await.ok();
+        let (group, key) = (self.groups.of(lock), job::key(lock)?);
+        let found = read_patiently(group, [key.clone(), lock.clone()]).await.ok();
         // The request may be the repetition of one that was granted.
         let since = found.as_ref().and_then(|[_, seen]| held_since(group, seen, owner));
         let mut start =
@@ -119,7 +121,7 @@ impl Jobs {
         let Some([last, _]) = found else { return Ok(()) };
         let last = Record::latest(&Vec::from_iter(&last));
         if !last.as_ref().is_some_and(|last| last.has(start)) {
-            records::write(group, key, &Record::begin(start, last.as_ref()), job).await;
+            write(group, key, &Record::begin(start, last.as_ref()), job).await;
         }
         Ok(())
     }
@@ -132,7 +134,7 @@ impl Jobs {
         if !is_standby && self.hold(first.clone(), owner, whole).await?.is_some() {
             return Ok(0);
         }
-        let [first] = records::read(group, [first]).await?;
+        let [first] = read(group, [first]).await?;
         let rest = owner_of(group, &first).and_then(|owner| owner.remaining());
         if let Some(rest) = rest.filter(|rest| !is_standby || job.admits_standby(*rest)) {
             for retry in 1..=job.retries {
@@ -179,7 +181,7 @@ impl Jobs {
         let key = self.groups.first().namespace.key(name)?;
         let group = self.groups.of(&key);
         let keys = [try_key(&key, 0)?, try_key(&key, job.retries)?, key];
-        let [first, last, lock] = records::read(group, keys).await?;
+        let [first, last, lock] = read(group, keys).await?;
         let occupancy = match owner_of(group, &lock) {
             Some(owner) if owner.copies[0].kind == ListedKind::Exclusive => owner
                 .acquired_at()
@@ -216,8 +218,8 @@ impl Jobs {
     /// Records an end, unless the owner has neither the last run nor the lock. Returns what the nodes have of that lock.
     pub(crate) async fn record_end(&self, end: End<'_>) -> Result<Vec<Seen>, Error> {
         let End { lock, owner, job, outcome, .. } = end;
-        let (group, key) = (self.groups.of(lock), run::key(lock)?);
-        let [last, seen] = records::read_patiently(group, [key.clone(), lock.clone()]).await?;
+        let (group, key) = (self.groups.of(lock), job::key(lock)?);
+        let [last, seen] = read_patiently(group, [key.clone(), lock.clone()]).await?;
         let own = match Record::latest(&Vec::from_iter(&last)) {
             Some(last) if last.is_of(lock, owner.as_str()) => Some(last),
             // The nodes have missed its start, or have lost it.
@@ -227,7 +229,7 @@ impl Jobs {
             }),
         };
         if let Some(record) = own {
-            records::write(group, key, &record.end(outcome, group.number()), job).await;
+            write(group, key, &record.end(outcome, group.number()), job).await;
         }
         Ok(seen)
     }
@@ -269,4 +271,70 @@ fn owner_of<'a>(group: &Group, seen: &'a [Seen]) -> Option<Owner<'a>> {
 fn held_since(group: &Group, seen: &[Seen], owner: &OwnerId) -> Option<u64> {
     let all = owners(&Vec::from_iter(seen), group.nodes.len());
     all.iter().find(|it| it.id == owner.as_str())?.acquired_at()
+}
+
+//~ Reads and writes the records of last runs. `protocol/locks/job.rs` has their form.
+
+/// What each node that answers has under these keys. It reads them in one step. Fails unless these nodes are a quorum.
+async fn read<const N: usize>(group: &Group, keys: [Resource; N]) -> Result<[Vec<Seen>; N], Error> {
+    let nodes: Vec<_> = (0..group.nodes.len()).collect();
+    let (answers, failures) =
+        group.survey(&nodes, &Arc::from(keys), group.env.settings.node_timeout).await;
+    if answers.len() < group.quorum() {
+        return Err(group.too_few(failures));
+    }
+    Ok(std::array::from_fn(|index| answers.iter().map(|node| node[index].clone()).collect()))
+}
+
+/// Like [`read`], with a second attempt. The first one on a connection also loads a script, and may be too slow.
+async fn read_patiently<const N: usize>(
+    group: &Group,
+    keys: [Resource; N],
+) -> Result<[Vec<Seen>; N], Error> {
+    match read(group, keys.clone()).await {
+        Err(_) => read(group, keys).await,
+        found => found,
+    }
+}
+
+/// Sends a record to all nodes, and waits for a quorum. A failure is ignored.
+async fn write(group: &Group, key: Resource, record: &Record, job: Schedule) {
+    let is_stored = |replies: &Replies| {
+        let stored = replies.votes().filter(|it| matches!(it, Some(Vote::Granted | Vote::Exists)));
+        stored.count() >= group.quorum()
+    };
+    group.ask_for(&record.store(key, job.record_life()), is_stored).await;
+}
+
+/// The last run of a lock, if it has a record. Fails if too few nodes answer.
+pub(crate) async fn last_run(group: &Group, lock: &Resource) -> Result<Option<LastRun>, Error> {
+    let Ok(key) = job::key(lock) else { return Ok(None) };
+    let [record, seen] = read(group, [key, lock.clone()]).await?;
+    let record = Record::latest(&Vec::from_iter(&record));
+    Ok(record.map(|record| record.shown(lock, &Vec::from_iter(&seen), group.number())))
+}
+
+/// The last runs of those of these locks that have one on these nodes.
+pub(crate) async fn last_runs(
+    group: &Group,
+    nodes: &[usize],
+    locks: &[Resource],
+    timeout: Duration,
+) -> HashMap<Resource, LastRun> {
+    let read = async |keys: Arc<[Resource]>| {
+        if keys.is_empty() { Vec::new() } else { group.survey(nodes, &keys, timeout).await.0 }
+    };
+    let all: Vec<_> =
+        locks.iter().filter_map(|lock| Some([job::key(lock).ok()?, lock.clone()])).collect();
+    // Few locks are jobs, so only these are read again together with their records.
+    let found = read(all.iter().map(|[key, _]| key.clone()).collect()).await;
+    let is_job = |index: &usize| found.iter().any(|node| !node[*index].holders.is_empty());
+    let jobs: Vec<_> = (0..all.len()).filter(is_job).map(|index| &all[index]).collect();
+    let answers = read(jobs.iter().copied().flatten().cloned().collect()).await;
+    let (now, at) = (group.number(), |index| Vec::from_iter(answers.iter().map(|it| &it[index])));
+    let shown = |(index, [_, lock]): (usize, &[Resource; 2])| {
+        let record = Record::latest(&at(2 * index))?;
+        Some((lock.clone(), record.shown(lock, &at(2 * index + 1), now)))
+    };
+    jobs.into_iter().enumerate().filter_map(shown).collect()
 }

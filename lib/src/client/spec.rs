@@ -1,28 +1,30 @@
 //! The typed description of an acquire request, which is all that the client knows of its caller.
 //!
 //! Handles, leases, the proxy and the packages for Python and Node.js build a [`Spec`] directly. For the low-level
-//! methods, `spec/options.rs` makes one from their options. A `Spec` is plain data, and an [`AcquireState`] has what
+//! methods, `THIS.rs` makes one from their options. A `Spec` is plain data, and an [`AcquireState`] has what
 //! changes while the acquire runs.
 //!
 //! Invariant: a `Spec` that reaches the client has passed [`Spec::checked`].
 
-mod call_state;
-mod options;
-mod wait;
-
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub use self::call_state::AcquireState;
-pub(crate) use self::call_state::LeaseCut;
-pub use self::wait::Wait;
-use crate::config::process_note::MAX_NOTE_BYTES;
-use crate::config::{Caller, DEFAULT_LEASE, MAX_MIN_HOLD, MIN_LEASE, check_want};
+use parking_lot::Mutex;
+
+use crate::clock::Moment;
+use crate::config::{
+    AcquireOptions, AttemptCounter, Caller, DEFAULT_DELAY, DEFAULT_JITTER, DEFAULT_LEASE,
+    DEFAULT_RETRIES, KindOptions, MAX_DELAY, MAX_MIN_HOLD, MAX_NOTE_BYTES, MAX_RETRIES, MIN_LEASE,
+    QueuePlace, check_want,
+};
 use crate::environment::Environment;
 use crate::error::{ConfigError, Error};
 use crate::names::{InvalidName, OwnerId, Resource, bounded};
-use crate::protocol::job::{MAX_JOB_RETRIES, MAX_PERIOD, MIN_PERIOD, Schedule};
-use crate::protocol::quorum::adoption::Adoption;
+use crate::protocol::locks::job::{MAX_JOB_RETRIES, MAX_PERIOD, MIN_PERIOD, Schedule};
+use crate::protocol::quorum::Adoption;
+use crate::protocol::validity::{Drift, Leases, Limit};
+use crate::protocol::waiting::retry::{Plan, SHORTEST_DELAY};
 use crate::protocol::want::Want;
 
 /// What a request asks for, and how it waits.
@@ -269,6 +271,186 @@ impl Minimum {
         match self {
             Self::None => Duration::ZERO,
             Self::OnNodes(time) | Self::ByLease(time) => time,
+        }
+    }
+}
+
+//~ What the requests of one acquire share with each other and with their caller while they run.
+
+/// The state of one acquire, which may need several requests. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct AcquireState {
+    /// Counts the attempts for the caller and the observer.
+    pub(crate) counter: Option<AttemptCounter>,
+    /// The waiter's place from an earlier call, or for a later one. Without `fifo`, it keeps the waiter's precedence over
+    /// later readers and permits.
+    pub(crate) place: Option<QueuePlace>,
+    /// Whether the caller has waited for any of its locks, if its other requests or the observer must know that.
+    pub(crate) has_waited: Option<Arc<AtomicBool>>,
+    pub(crate) cut: Option<Arc<LeaseCut>>,
+}
+
+/// Keeps the lease of a conversion within the lock's limit. A conversion may wait, so each of its rounds asks for a
+/// shorter lease than the one before.
+#[derive(Debug)]
+pub(crate) struct LeaseCut {
+    pub(crate) limit: Arc<Mutex<Limit>>,
+    /// The validity that the holder had when it asked.
+    pub(crate) valid_until: Moment,
+}
+
+impl AcquireState {
+    /// Creates the state for a caller that reads the `counter` itself, because it may drop the future before a result.
+    /// `place` keeps the waiter's place in the queue from one acquire to the next.
+    pub fn new(counter: AttemptCounter, place: Option<QueuePlace>) -> Self {
+        Self { counter: Some(counter), place, ..Self::default() }
+    }
+
+    /// The lease of a round that begins `now`, if the request asks for the `full` one.
+    pub(crate) fn lease_at(&self, full: Duration, now: Moment, drift: Drift) -> Duration {
+        let Some(cut) = &self.cut else { return full };
+        let leases = Leases { full, shortest: MIN_LEASE, drift };
+        cut.limit.lock().lease(leases, cut.valid_until, now)
+    }
+}
+
+//~ Turns the options of a low-level method into a [`Spec`].
+//~
+//~ Invariant: no other code below the public methods reads [`AcquireOptions`].
+
+impl Spec {
+    /// The request that these options describe. Fails if they contradict each other.
+    pub fn of(options: AcquireOptions) -> Result<Self, ConfigError> {
+        let kind = options.kind();
+        Ok(Self {
+            min_validity: options.min_validity,
+            minimum: Minimum::of(options.min_hold),
+            max_hold: options.max_hold,
+            wait: Wait::new(options.wait, options.retries, options.delay, options.jitter),
+            ..Self::of_kind(kind, options.owner, options.fifo)?.with_lease(options.lease)
+        })
+    }
+
+    /// A request for the kind of lock that these options describe. Fails if they contradict each other.
+    pub fn of_kind(
+        kind: KindOptions,
+        owner: Option<OwnerId>,
+        fifo: bool,
+    ) -> Result<Self, ConfigError> {
+        let want = kind.want(owner.is_some(), fifo)?;
+        Ok(Self {
+            is_writer: kind.exclusive && want == Want::Whole,
+            owner,
+            fifo,
+            ..Self::new(want)
+        })
+    }
+}
+
+//~ How long a request waits, and how often it tries. `protocol/waiting/retry.rs` turns that into the times of attempts.
+
+/// A request ends at the earlier of its two limits. If it has neither, it has `DEFAULT_RETRIES`.
+#[derive(Clone, Copy, Debug)]
+pub struct Wait {
+    time: Option<Duration>,
+    retries: Option<u32>,
+    pub(crate) delay: Duration,
+    pub(crate) jitter: Duration,
+    /// Whether the caller has asked for one attempt. The parts of its request may have other limits.
+    is_single_try: bool,
+    /// The number of retries that the caller has asked for, if the request really waits without that limit. It bounds
+    /// the attempts that are reported.
+    reported_retries: Option<u32>,
+}
+
+impl Wait {
+    pub(crate) const DEFAULT: Self = Self {
+        time: None,
+        retries: None,
+        delay: DEFAULT_DELAY,
+        jitter: DEFAULT_JITTER,
+        is_single_try: false,
+        reported_retries: None,
+    };
+
+    /// For a caller that waits for this time, with any number of retries. With zero, it makes one attempt.
+    pub const fn up_to(time: Duration) -> Self {
+        Self { time: Some(time), is_single_try: time.is_zero(), ..Self::DEFAULT }
+    }
+
+    /// With the limits and the pauses that a caller has chosen.
+    pub fn new(
+        time: Option<Duration>,
+        retries: Option<u32>,
+        delay: Duration,
+        jitter: Duration,
+    ) -> Self {
+        let wait =
+            Self { time, retries, delay: delay.max(SHORTEST_DELAY), jitter, ..Self::DEFAULT };
+        Self { is_single_try: wait.most_retries() == 0, ..wait }
+    }
+
+    /// Replaces the limit of its time.
+    #[must_use]
+    pub fn with_time(self, time: Duration) -> Self {
+        Self::new(Some(time), self.retries, self.delay, self.jitter)
+    }
+
+    fn check(&self) -> Result<(), ConfigError> {
+        ConfigError::check("delay", self.delay, Duration::ZERO..=MAX_DELAY)?;
+        ConfigError::check("jitter", self.jitter, Duration::ZERO..=MAX_DELAY)?;
+        ConfigError::check_number("retries", self.retries.unwrap_or(0), 0..=MAX_RETRIES)
+    }
+
+    /// For a part of the request that makes one attempt.
+    const fn without_retries(self) -> Self {
+        Self { retries: Some(0), ..self }
+    }
+
+    /// For a part of the request that waits for this time, with any number of retries.
+    pub(crate) fn only_within(self, time: Duration) -> Self {
+        let reported_retries = self.reported_retries.or(Some(self.most_retries()));
+        Self { time: Some(time), retries: None, reported_retries, ..self }
+    }
+
+    /// The highest number of retries after the first attempt.
+    pub(crate) const fn most_retries(&self) -> u32 {
+        match (self.retries, self.time) {
+            (_, Some(Duration::ZERO)) => 0,
+            (Some(retries), _) => retries,
+            (None, Some(_)) => u32::MAX,
+            (None, None) => DEFAULT_RETRIES,
+        }
+    }
+
+    /// The highest number of attempts that the caller may be told of.
+    pub(crate) fn most_reported_attempts(&self) -> u32 {
+        self.reported_retries.map_or(u32::MAX, |retries| retries.saturating_add(1))
+    }
+
+    /// The longest time for all attempts.
+    pub(crate) fn longest(&self) -> Duration {
+        match (self.retries, self.time) {
+            (None, Some(time)) => time,
+            (_, time) => {
+                let retries = (self.delay + self.jitter).saturating_mul(self.most_retries());
+                time.map_or(retries, |time| time.min(retries))
+            }
+        }
+    }
+
+    /// Whether the caller has asked for one attempt.
+    pub(crate) const fn is_single_try(&self) -> bool {
+        self.is_single_try
+    }
+
+    /// The plan of a request that begins `now`.
+    pub(crate) fn plan(&self, now: Moment) -> Plan {
+        Plan {
+            retries: self.most_retries(),
+            delay: self.delay,
+            jitter: self.jitter,
+            deadline: self.time.map(|time| now + time),
         }
     }
 }

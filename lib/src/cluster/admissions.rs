@@ -13,16 +13,14 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::clock::Clock;
 use crate::config::scope::Sign;
-use crate::error::ConfigError;
-use crate::error::messages::FOR_LOCKS;
+use crate::error::{ConfigError, FOR_LOCKS};
 use crate::names::NodeId;
 use crate::node::redis::LONGEST_DNS_DELAY;
 use crate::node::{Admission, Node};
 use crate::protocol::members::admission::{IS_REPLICA, mismatch};
 use crate::protocol::members::marker::ClusterInfo;
 use crate::protocol::members::moving::AWAITS_MOVE;
-use crate::protocol::vote::look_up_faults::is_slow_dns;
-use crate::protocol::vote::{Fault, FaultKind, majority};
+use crate::protocol::vote::{Fault, FaultKind, is_slow_dns, majority};
 
 /// A node whose first connection still waits for DNS is checked again after this time.
 const DNS_INTERVAL: Duration = Duration::from_millis(50);

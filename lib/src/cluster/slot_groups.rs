@@ -8,19 +8,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
+use super::admissions::connect_time;
 use super::initialising::init_group;
-use super::opening::{OpenedNodes, Opener};
 use super::upgrade::with_present_limit;
 use super::{Admissions, Cluster, InitOptions, Initialised, NodeUpgrade, Upgrade};
 use crate::clock::Clock;
+use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::names::NodeId;
-use crate::node::redis::{Endpoint, HashSlots, RedisNode};
-use crate::protocol::members::admission::unfit;
-use crate::protocol::members::layout::{Layout, MOST_GROUPS, Shape};
-use crate::protocol::vote::{Fault, FaultKind};
+use crate::node::redis::{ClientContext, Endpoint, HashSlots, RedisNode};
+use crate::node::{ClientNode, Node};
+use crate::observer::{Event, Observer};
+use crate::protocol::members::admission::{ServerFacts, unfit};
+use crate::protocol::members::layout::{Layout, MOST_GROUPS, PlannedMove, Shape, Tag};
+use crate::protocol::token::TokenClock;
+use crate::protocol::vote::{Fault, FaultKind, majority};
 
 /// How long a Redis Cluster may refuse commands at the start, and another client may take to initialise it.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -203,5 +208,147 @@ impl SlotGroups {
         let nodes = groups.iter().flat_map(Cluster::nodes);
         let nodes = nodes.map(|node| (node.id().clone(), NodeUpgrade::Current)).collect();
         Ok(Upgrade { cluster, nodes, format: 3 })
+    }
+}
+
+//~ Where the nodes are in a Redis Cluster, and which slots should move.
+
+/// The primaries of a Redis Cluster, and the slots that are everlock's nodes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Placement {
+    /// Whether `cluster init` has chosen the slots. Otherwise these are the ones that it would choose by default.
+    pub is_initialised: bool,
+    /// The primaries that have slots, in the order of their lowest slots.
+    pub primaries: Vec<Primary>,
+    /// The nodes of each group. A lock needs a quorum of one group.
+    pub groups: Vec<Vec<SlotNode>>,
+    /// After these moves, no primary has two nodes of a group, as far as there are enough primaries.
+    pub moves: Vec<SlotMove>,
+}
+
+/// A primary of a Redis Cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Primary {
+    /// Its host and port.
+    pub address: String,
+    /// The number of replicas that follow it; zero if it does not answer.
+    pub replicas: usize,
+    /// The number of everlock's nodes that it has.
+    pub nodes: usize,
+    /// Its description of itself, or why it does not answer.
+    pub facts: Result<ServerFacts, Fault>,
+    /// Whether it refuses all commands while any slot has no primary; `None` if that can't be read.
+    pub requires_full_coverage: Option<bool>,
+}
+
+/// A node in a Redis Cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SlotNode {
+    /// Its hash slot.
+    pub slot: u16,
+    /// The address of the slot's primary; `None` if it has none.
+    pub primary: Option<String>,
+}
+
+/// A slot that shares its primary with another node of its group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SlotMove {
+    /// The index of the group.
+    pub group: usize,
+    /// The hash slot.
+    pub slot: u16,
+    /// The address of its present primary.
+    pub from: String,
+    /// The address of a primary without a node of this group.
+    pub to: String,
+}
+
+impl Placement {
+    /// Reads the layout and the primaries of a Redis Cluster.
+    pub(super) async fn read(groups: &SlotGroups) -> Result<Self, ConfigError> {
+        let stored = groups.find_layout().await?;
+        let is_initialised = stored.is_some();
+        let layout = stored.map_or_else(|| groups.choose(Shape::default()), Ok)?;
+        let map = groups.slots.map();
+        let address = |primary: usize| map.primaries()[primary].to_string();
+        let owners = layout.groups().iter().flatten().filter_map(|tag| map.owner(tag.slot()));
+        let facts = groups.slots.facts(&map).await.into_iter().enumerate();
+        let primaries = facts.map(|(index, primary)| Primary {
+            address: address(index),
+            replicas: primary.facts.as_ref().map_or(0, |it| it.replicas.try_into().unwrap_or(0)),
+            nodes: owners.clone().filter(|owner| *owner == index).count(),
+            facts: primary.facts,
+            requires_full_coverage: primary.requires_full_coverage,
+        });
+        let node =
+            |tag: &Tag| SlotNode { slot: tag.slot(), primary: map.owner(tag.slot()).map(address) };
+        let moves = layout.moves(map.primaries().len(), |slot| map.owner(slot)).into_iter();
+        let moves = moves.map(|PlannedMove { group, slot, from, to }| SlotMove {
+            group,
+            slot,
+            from: address(from),
+            to: address(to),
+        });
+        Ok(Self {
+            is_initialised,
+            primaries: primaries.collect(),
+            groups: layout.groups().iter().map(|tags| tags.iter().map(node).collect()).collect(),
+            moves: moves.collect(),
+        })
+    }
+}
+
+//~ Creates the nodes of one group, with the state that they share.
+
+/// The nodes of one quorum.
+pub(crate) struct OpenedNodes {
+    pub(crate) environment: Arc<Environment>,
+    /// The nodes guard empty servers only while this exists. An operator's commands drop it.
+    pub(crate) tokens: Arc<Mutex<TokenClock>>,
+    pub(crate) cluster: Cluster,
+}
+
+/// The settings that all groups of a client have.
+#[derive(Clone)]
+pub(crate) struct Opener {
+    pub(crate) environment: Environment,
+    /// The application's observer.
+    pub(crate) observer: Option<Arc<dyn Observer>>,
+}
+
+impl Opener {
+    /// Opens a group of `count` nodes. `node` creates the one with an index.
+    pub(crate) fn open(
+        &self,
+        count: usize,
+        mut node: impl FnMut(usize, &Arc<ClientContext>) -> Result<Arc<dyn Node>, ConfigError>,
+    ) -> Result<OpenedNodes, ConfigError> {
+        let environment =
+            Environment { maintenance_due: Arc::default(), ..self.environment.clone() };
+        let environment = Arc::new(environment);
+        let (clock, entropy) = (Arc::clone(&environment.clock), Arc::clone(&environment.entropy));
+        let tokens = Arc::new(Mutex::new(TokenClock::new(clock.now(), clock.wall())));
+        let context = ClientContext::new(count, &environment, &tokens);
+        let nodes =
+            (0..count).map(|index| Ok(ClientNode::wrap(node(index, &context)?, &environment)));
+        let nodes = nodes.collect::<Result<_, ConfigError>>()?;
+        let mut cluster = Cluster::new(nodes, clock, entropy, self.observer.clone());
+        cluster.refuses_eviction = !environment.settings.allow_eviction;
+        cluster.url_init = environment.settings.init;
+        cluster.prefix_mistake = environment.settings.prefix_mistake;
+        cluster.connect_time = connect_time(environment.settings.node_timeout);
+        Ok(OpenedNodes { environment, tokens, cluster })
+    }
+
+    /// Tells the observer the nodes of all groups, which have this size.
+    pub(crate) fn report(&self, nodes: &[&NodeId], size: usize) {
+        self.environment.event(&Event::Opened { nodes, quorum: majority(size) });
+        if nodes.len() > size {
+            self.environment.event(&Event::Grouped { size });
+        }
     }
 }

@@ -4,17 +4,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::methods::methods;
 use crate::api::{Redlock, RedlockBuilder};
 use crate::client::acquire::Tentative;
-use crate::client::grant::Grant;
-use crate::client::grant::lock_ref::LockRef;
+use crate::client::grant::{Grant, LockRef};
 use crate::client::group::Readiness;
 use crate::client::guard::{Guard, Held, LossCause};
 use crate::client::hold::{Extension, Released};
 use crate::client::inspect::pause::Pause;
-use crate::client::inspect::presence::Presence;
 use crate::client::inspect::revoke::Revocation;
+use crate::client::inspect::status::Presence;
 use crate::client::spec::{AcquireState, Locks, Spec};
 use crate::clock::{Moment, WallTime};
 use crate::cluster::{Cluster, NodeStatus, Placement};
@@ -24,10 +22,10 @@ use crate::error::{ConfigError, Error};
 use crate::names::{NodeId, OwnerId, Resource};
 use crate::node::Node;
 use crate::node::redis::DataNode;
-use crate::node::redis::server::clients::Connected;
-use crate::protocol::hold::receipt::Receipt;
-use crate::protocol::inspect::survey::Acquisition;
-use crate::protocol::job::{AskAgain, RunOutcome, Schedule};
+use crate::node::redis::server::Connected;
+use crate::protocol::locks::hold::receipt::Receipt;
+use crate::protocol::locks::inspect::Acquisition;
+use crate::protocol::locks::job::{AskAgain, RunOutcome, Schedule};
 use crate::protocol::step::Step;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
@@ -195,3 +193,30 @@ methods! {
     fn join(halves: [&Self; 2], count: usize) -> Self;
     fn split(self: &Self, count: usize) -> [Self; 2];
 }
+
+//~ Lets other crates call private methods, without showing these in the documentation of their types.
+
+/// Declares a trait whose methods call the type's own methods of the same names. Generic parameters are in square
+/// brackets.
+macro_rules! methods {
+    (
+        $name:ident for $type:ty;
+        $(fn $method:ident $([$($generics:tt)+])? ($($argument:ident: $of:ty),* $(,)?) $(-> $result:ty)?;)+
+    ) => {
+        #[allow(missing_docs, reason = "the type's own methods are documented")]
+        #[allow(clippy::return_self_not_must_use, reason = "the macro can't tell which these are")]
+        pub trait $name: Sized {
+            $(fn $method $(<$($generics)+>)? ($($argument: $of),*) $(-> $result)?;)+
+        }
+
+        // A method that the type does not have would call itself.
+        #[deny(unconditional_recursion)]
+        impl $name for $type {
+            $(fn $method $(<$($generics)+>)? ($($argument: $of),*) $(-> $result)? {
+                Self::$method($($argument),*)
+            })+
+        }
+    };
+}
+
+pub(crate) use methods;

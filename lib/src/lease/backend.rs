@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::LeaseError;
-use super::token::LeaseToken;
+use super::{LeaseError, LeaseToken};
 use crate::clock::{Clock, Moment};
 use crate::protocol::validity::LossReason;
 

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::LeaseError;
 use super::backend::{AcquireResult, Backend, Won};
-use super::earlier_term::EarlierTerm;
 use super::managed::ManagedLease;
 use super::options::LeaseOptions;
-use super::token::LeaseToken;
+use super::redlock::EarlierTerm;
+use super::{LeaseError, LeaseToken};
 use crate::clock::{Clock, Moment, SystemClock};
 
 /// A lease of a [`MemoryLeases`].
@@ -160,9 +159,10 @@ impl Backend for MemoryBackend {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use super::*;
     use crate::clock::WallTime;
-    use std::sync::atomic::{AtomicU64, Ordering};
 
     /// Milliseconds since its origin.
     #[derive(Debug, Default)]

@@ -18,10 +18,9 @@ use foldhash::fast::RandomState;
 use parking_lot::ReentrantMutex;
 
 use super::recovery::{RecoveryOp, Response};
-use super::unanswered::{Reporter, Unanswered};
 use super::{
     Checked, Node, NodeFuture, OnRelease, Purpose, RecoveryReply, RecoveryRequest, ReplySender,
-    Subscription,
+    Reporter, Subscription, Unanswered,
 };
 use crate::clock::Moment;
 use crate::environment::Environment;

@@ -7,8 +7,7 @@
 //! delivered, and subscribers have been called for a published release. So callers must not hold a mutex that
 //! a late reply or a subscriber needs.
 
-#[cfg(feature = "test-util")]
-mod simulation;
+pub(crate) mod state;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -16,21 +15,24 @@ use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 
+use self::state::NodeState;
 use super::recovery::{RecoveryOp, Response};
-use super::subscribers::Subscribers;
 use super::{
-    Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
+    Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscribers,
+    Subscription,
 };
 use crate::clock::{Clock, Moment, WallTime};
 use crate::names::{NodeId, Resource};
-use crate::protocol::inspect::survey::Seen;
+use crate::protocol::locks::inspect::Seen;
 use crate::protocol::members::admission::{Admission, ServerFacts, admit_marked};
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::members::marker::stored::{Marked, ServerRun};
-use crate::protocol::members::marker::{MarkerCommand, MarkerState};
-use crate::protocol::node_state::NodeState;
+#[cfg(feature = "test-util")]
+use crate::protocol::members::marker::{DataLoss, StoredMarker};
+use crate::protocol::members::marker::{Marked, MarkerCommand, MarkerState, ServerRun};
+#[cfg(feature = "test-util")]
+use crate::protocol::members::recovery::Markers;
 use crate::protocol::op::Op;
-use crate::protocol::quorum::replies::Details;
+use crate::protocol::quorum::Details;
 use crate::protocol::vote::{Reply, Vote};
 
 /// What each in-memory node says of itself, apart from its run id.
@@ -244,5 +246,39 @@ impl Node for MemoryNode {
 
     fn check(&self) -> Pin<Box<dyn Future<Output = Admission> + Send + '_>> {
         Box::pin(async move { self.check_now() })
+    }
+}
+
+//~ The parts of a node that the simulation needs, to act as a server or as a client's connection.
+//~
+//~ They are no part of the public API.
+
+#[cfg(feature = "test-util")]
+impl MemoryNode {
+    /// Replaces the data of the running server. With a `promotion`, the server was a replica until now.
+    pub fn load(&self, data: NodeState, promotion: Option<&str>) {
+        let mut state = self.state.lock();
+        state.node = data;
+        state.run.promotion = promotion.map(Arc::from).or(state.run.promotion.take());
+    }
+
+    /// Exchanges the servers of two different nodes. The subscribers stay.
+    pub fn swap(&self, other: &Self) {
+        std::mem::swap(&mut *self.state.lock(), &mut *other.state.lock());
+    }
+
+    /// Guards the node, like a client that knows the settings in the data of a `peer`.
+    pub fn guard(&self, loss: DataLoss, peer: &NodeState) {
+        self.mark_now(match peer.stored_marker().and_then(StoredMarker::settings) {
+            Some(settings) => Change::Guard(loss, settings.clone()),
+            None => Change::Command(MarkerCommand::Guard(loss)),
+        });
+    }
+
+    /// Whether the votes of each node of a cluster count.
+    pub fn voting<'a>(nodes: impl IntoIterator<Item = &'a Self>) -> Vec<bool> {
+        let read = |node: &Self| Some(node.mark_now(Change::READ));
+        let markers: Vec<_> = nodes.into_iter().map(read).collect();
+        (0..markers.len()).map(|node| Markers(&markers).votes(node)).collect()
     }
 }

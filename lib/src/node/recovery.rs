@@ -3,20 +3,16 @@
 //!
 //! Their content is private, so that the format can change. A node that wraps another one passes them on.
 
-#[cfg(feature = "test-util")]
-mod simulation;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Node, within};
 use crate::clock::Moment;
 use crate::names::Resource;
-use crate::protocol::inspect::survey::Seen;
+use crate::protocol::healing::rebuild::{EndedShare, StoredLock};
+use crate::protocol::locks::inspect::Seen;
+use crate::protocol::members::marker::Marked;
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::rebuild::StoredLock;
-use crate::protocol::rebuild::shares::EndedShare;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind};
 
@@ -239,4 +235,38 @@ fn unsupported() -> Fault {
         FaultKind::Unsuitable,
         "this implementation of `Node` does not answer such a request",
     )
+}
+
+//~ Lets the simulation look into a request, and change it. This is no part of the public API.
+
+#[cfg(feature = "test-util")]
+impl RecoveryRequest {
+    /// Whether it only reads the marker, or confirms the server.
+    pub fn is_routine(&self) -> bool {
+        matches!(&self.request, RecoveryOp::Confirm(_))
+            || matches!(&self.request, RecoveryOp::Mark(change) if *change == Change::READ)
+    }
+
+    /// Whether it asks if the node's address leads to this server.
+    pub const fn is_look_up(&self) -> bool {
+        matches!(self.request, RecoveryOp::LookUp)
+    }
+
+    /// Whether it is the last step of a rebuild.
+    pub const fn ends_rebuild(&self) -> bool {
+        matches!(self.request, RecoveryOp::Mark(Change::Finish { .. }))
+    }
+
+    /// The locks that it copies to a node.
+    pub fn copies(&self) -> Vec<Resource> {
+        let RecoveryOp::Store { locks, .. } = &self.request else { return Vec::new() };
+        locks.iter().filter(|(_, lock)| lock.is_some()).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Removes the locks that it copies to a node.
+    pub fn drop_copies(&mut self) {
+        if let RecoveryOp::Store { locks, .. } = &mut self.request {
+            locks.retain(|(_, lock)| lock.is_none());
+        }
+    }
 }

@@ -14,6 +14,8 @@ mod client_context;
 pub(crate) mod codec;
 mod connect;
 mod data;
+#[cfg(test)]
+mod differential;
 mod dns;
 mod evidence;
 pub(crate) mod format;
@@ -29,9 +31,6 @@ mod session;
 mod tls;
 mod url;
 
-#[cfg(feature = "test-util")]
-pub use self::ops::replies::read_answer;
-
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -43,19 +42,22 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Mutex, mpsc, watch};
 
 pub(crate) use self::client_context::ClientContext;
-use self::codec::keys::Keys;
+use self::codec::Keys;
 use self::connect::Connector;
-use self::connect::connection::Connection;
-pub(crate) use self::connect::{Connect, from_function};
 #[cfg(feature = "test-util")]
-pub(crate) use self::connect::{Link, pub_sub::Listener};
+pub(crate) use self::connect::Link;
+use self::connect::connection::Connection;
+#[cfg(feature = "test-util")]
+pub(crate) use self::connect::pub_sub::Listener;
+pub(crate) use self::connect::{Connect, from_function};
 pub use self::data::DataNode;
-pub(crate) use self::dns::delay::{LONGEST_DNS_DELAY, timeout_beside_dns};
-use self::look_up::LookUp;
+pub(crate) use self::dns::{LONGEST_DNS_DELAY, timeout_beside_dns};
 pub(crate) use self::look_up::endpoint::Endpoint;
 pub(crate) use self::look_up::sentinel::Asker;
 pub(crate) use self::look_up::slots::HashSlots;
-use self::look_up::waking::Waking;
+use self::look_up::{LookUp, Waking};
+#[cfg(feature = "test-util")]
+pub use self::ops::read_answer;
 use self::ops::{listing, rebuilding};
 use self::server_history::ServerHistory;
 use self::session::shared::{
@@ -66,20 +68,19 @@ use self::session::task::{
 };
 use self::session::writes::{Queue, QueuedOp};
 pub(crate) use self::tls::{ClientCertificates, check_certificates};
+pub(crate) use self::url::Located;
 pub use self::url::Target;
 #[cfg(feature = "internal")]
-pub use self::url::advice::not_initialised;
-pub(crate) use self::url::locate::Located;
+pub use self::url::not_initialised;
 use super::recovery::{RecoveryOp, Response};
-use super::subscribers::Subscribers;
 use super::{
     Admission, Checked, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender,
-    Subscription,
+    Subscribers, Subscription,
 };
 use crate::clock::Moment;
 use crate::names::{NodeId, Resource};
 use crate::protocol::members::admission::ServerFacts;
-use crate::protocol::members::clock_watch::ClockWatch;
+use crate::protocol::members::clock_monitor::ClockWatch;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::{MarkerCommand, MarkerState};
 use crate::protocol::op::Op;
@@ -366,6 +367,3 @@ impl Node for RedisNode {
         })
     }
 }
-
-#[cfg(test)]
-mod differential;

@@ -21,19 +21,19 @@
 //! Invariant: labels are names of nodes, numbers of their groups, or constants of this crate; never names of locks or owners.
 //! Metrics are registered in advance, so that an event only updates them.
 
-pub(crate) mod names;
-mod nodes;
-
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use ::metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder, SharedString};
+use parking_lot::Mutex;
 use strum::VariantArray;
 
-pub(crate) use self::names::{Kind, NAMES};
-use self::nodes::MetricsByNode;
 use super::observer::{AcquireOutcome, AttemptOutcome, Event, Observer};
-use crate::protocol::quorum::hold_outcome::HoldOutcome;
-use crate::protocol::vote::Vote;
+use crate::names::NodeId;
+use crate::observer::health::{ClusterMonitor, NodeHealth};
+use crate::protocol::quorum::HoldOutcome;
+use crate::protocol::vote::{FaultKind, Vote, is_warning};
 
 static METADATA: Metadata<'static> =
     Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
@@ -50,10 +50,10 @@ const REQUEST_BUCKETS: &[f64] =
 
 /// The histograms, each with the upper bounds of its buckets.
 pub const HISTOGRAMS: &[(&str, &[f64])] = &[
-    (names::ACQUIRE_DURATION, WAIT_BUCKETS),
-    (names::ATTEMPTS_PER_ACQUIRE, ATTEMPT_BUCKETS),
-    (names::HOLD_DURATION, WAIT_BUCKETS),
-    (names::NODE_REQUEST_DURATION, REQUEST_BUCKETS),
+    (ACQUIRE_DURATION, WAIT_BUCKETS),
+    (ATTEMPTS_PER_ACQUIRE, ATTEMPT_BUCKETS),
+    (HOLD_DURATION, WAIT_BUCKETS),
+    (NODE_REQUEST_DURATION, REQUEST_BUCKETS),
 ];
 
 /// Exports the metrics of one client. If there are several clients, each needs an observer with a
@@ -96,19 +96,19 @@ impl MetricsObserver {
     fn of(source: Registrar) -> Self {
         source.describe();
         Self {
-            attempts: source.counters(names::ATTEMPTS, "outcome"),
-            acquires: source.counters(names::ACQUIRES, "outcome"),
-            acquire_duration: source.histogram(names::ACQUIRE_DURATION),
-            attempts_per_acquire: source.histogram(names::ATTEMPTS_PER_ACQUIRE),
-            waiters: source.gauge(names::WAITERS),
-            overloaded: source.counter(names::OVERLOADED),
-            hold_duration: source.histogram(names::HOLD_DURATION),
-            expired: source.counter(names::EXPIRED),
-            releases: source.counters(names::RELEASES, "outcome"),
-            dropped: source.label("outcome", "dropped").counter(names::RELEASES),
-            extends: source.counters(names::EXTENDS, "outcome"),
-            undone: source.label("result", "done").counter(names::UNDOS),
-            undos_given_up: source.label("result", "given_up").counter(names::UNDOS),
+            attempts: source.counters(ATTEMPTS, "outcome"),
+            acquires: source.counters(ACQUIRES, "outcome"),
+            acquire_duration: source.histogram(ACQUIRE_DURATION),
+            attempts_per_acquire: source.histogram(ATTEMPTS_PER_ACQUIRE),
+            waiters: source.gauge(WAITERS),
+            overloaded: source.counter(OVERLOADED),
+            hold_duration: source.histogram(HOLD_DURATION),
+            expired: source.counter(EXPIRED),
+            releases: source.counters(RELEASES, "outcome"),
+            dropped: source.label("outcome", "dropped").counter(RELEASES),
+            extends: source.counters(EXTENDS, "outcome"),
+            undone: source.label("result", "done").counter(UNDOS),
+            undos_given_up: source.label("result", "given_up").counter(UNDOS),
             nodes: MetricsByNode::new(source),
         }
     }
@@ -239,5 +239,239 @@ impl Registrar {
 
     fn histogram(&self, name: &'static str) -> Histogram {
         self.with_recorder(|recorder| recorder.register_histogram(&self.key(name), &METADATA))
+    }
+}
+
+//~ The name, the kind and the description of each metric.
+
+/// The kind of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// It only rises.
+    Counter,
+    /// It rises and falls.
+    Gauge,
+    /// It counts values in buckets.
+    Histogram,
+}
+
+/// Defines a constant for each name, and the table of all of them.
+macro_rules! metrics {
+    ($($constant:ident = $kind:ident $name:literal $help:literal;)*) => {
+        $(pub(super) const $constant: &str = $name;)*
+
+        /// All metrics, each with its kind and its description.
+        pub const NAMES: &[(&str, Kind, &str)] = &[$(($name, Kind::$kind, $help)),*];
+    };
+}
+
+metrics! {
+    ATTEMPTS = Counter "everlock_lock_attempts_total" "Rounds of requests to acquire, by outcome.";
+    ACQUIRES = Counter "everlock_lock_acquires_total" "Finished acquires, by outcome.";
+    ACQUIRE_DURATION = Histogram "everlock_lock_acquire_duration_seconds"
+        "Duration of acquires, with waiting.";
+    ATTEMPTS_PER_ACQUIRE = Histogram "everlock_lock_attempts_per_acquire"
+        "Attempts of each acquire.";
+    WAITERS = Gauge "everlock_lock_waiters" "Acquires that wait for a lock.";
+    OVERLOADED = Counter "everlock_lock_overloaded_total" "Acquires that were refused for overload.";
+    HOLD_DURATION = Histogram "everlock_lock_hold_duration_seconds"
+        "Time from acquire to release or loss.";
+    EXPIRED = Counter "everlock_lock_expired_before_release_total"
+        "Releases of locks that were not held any more, and guards that lost their lock.";
+    RELEASES = Counter "everlock_lock_releases_total" "Releases, by outcome.";
+    EXTENDS = Counter "everlock_lock_extends_total" "Extensions, by outcome.";
+    UNDOS = Counter "everlock_undo_total" "Undos and repeated releases, by result.";
+    NODE_UP = Gauge "everlock_node_up" "Whether the node responds and accepts writes.";
+    NODE_GUARDED = Gauge "everlock_node_guarded" "Whether the node waits before it votes.";
+    NODE_LOOK_UPS_FAIL = Gauge "everlock_node_lookups_failing"
+        "Whether look-ups of the node's address fail, although its connection works.";
+    NODE_REBUILDS = Counter "everlock_node_rebuilds_total"
+        "Rebuilds of the node by this client, by outcome.";
+    NODE_REBUILDING = Gauge "everlock_node_rebuilding" "Whether this client rebuilds the node.";
+    NODE_REBUILD_LOCKS = Gauge "everlock_node_rebuild_locks"
+        "Locks that this client has copied to the node in its present or last rebuild.";
+    NODE_CLOCK_OFFSET = Gauge "everlock_node_clock_offset_seconds"
+        "Clock of the node relative to the median of all nodes.";
+    NODE_REQUEST_DURATION = Histogram "everlock_node_request_duration_seconds"
+        "Response time of the node, including the time until the request is sent.";
+    NODE_ERRORS = Counter "everlock_node_errors_total" "Failed commands of the node, by kind.";
+    CLOCKS_DISAGREE = Gauge "everlock_clocks_disagree"
+        "Whether too many clocks jumped, so that no lock can be acquired.";
+    QUORUM_AVAILABLE = Gauge "everlock_quorum_available"
+        "Whether a quorum of nodes can grant locks.";
+}
+
+//~ The metrics of each node, and whether a quorum of them is available.
+
+struct MetricsByNode {
+    source: Registrar,
+    monitor: ClusterMonitor,
+    /// Set by [`Event::Opened`].
+    known: OnceLock<Vec<NodeMetrics>>,
+    clocks_disagree: Gauge,
+    quorum_available: Gauge,
+    /// Held while gauges are set, so that they show the last change.
+    setting: Mutex<()>,
+}
+
+struct NodeMetrics {
+    id: NodeId,
+    /// It has the label of the node.
+    source: Registrar,
+    up: Gauge,
+    guarded: Gauge,
+    look_ups_fail: Gauge,
+    rebuilding: Gauge,
+    rebuild_locks: Gauge,
+    rebuilds_done: Counter,
+    rebuilds_failed: Counter,
+    clock_offset: Gauge,
+    errors: CountersByLabel<FaultKind>,
+    /// By operation.
+    durations: Mutex<HashMap<&'static str, Histogram>>,
+}
+
+impl MetricsByNode {
+    fn new(source: Registrar) -> Self {
+        Self {
+            monitor: ClusterMonitor::default(),
+            known: OnceLock::new(),
+            clocks_disagree: source.gauge(CLOCKS_DISAGREE),
+            quorum_available: source.gauge(QUORUM_AVAILABLE),
+            setting: Mutex::new(()),
+            source,
+        }
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        match event {
+            Event::Opened { nodes, quorum } => {
+                // If there are several groups, each has an odd number of nodes.
+                let groups = nodes.chunks((2 * quorum).max(2) - 1);
+                let has_several = groups.len() > 1;
+                let nodes = groups.zip(1_usize..).flat_map(|(nodes, number)| {
+                    let labelled =
+                        has_several.then(|| self.source.label("group", number.to_string()));
+                    let source = labelled.unwrap_or_else(|| self.source.clone());
+                    nodes.iter().map(move |id| NodeMetrics::new(&source, id))
+                });
+                let _ = self.known.set(nodes.collect());
+            }
+            Event::ClocksSeen { offsets, .. } => {
+                for (id, offset) in *offsets {
+                    if let (Some(node), Some(micros)) = (self.node(id), offset) {
+                        let size = Duration::from_micros(micros.unsigned_abs()).as_secs_f64();
+                        let offset = if *micros < 0 { -size } else { size };
+                        node.clock_offset.set(offset);
+                    }
+                }
+            }
+            Event::Answered { node, operation, vote, took } => {
+                if let Some(node) = self.node(node) {
+                    node.answered(operation, vote, *took);
+                }
+            }
+            Event::NodeUp { node, warnings, .. } => {
+                if let Some(node) = self.node(node) {
+                    set(&node.look_ups_fail, warnings.iter().any(|it| is_warning(it)));
+                }
+            }
+            Event::NodeDown { node, .. } => {
+                if let Some(node) = self.node(node) {
+                    set(&node.look_ups_fail, false);
+                }
+            }
+            Event::Rebuilding { node, .. }
+            | Event::Rebuilt { node, .. }
+            | Event::RebuildFailed { node, .. } => {
+                if let Some(node) = self.node(node) {
+                    node.rebuild(event);
+                }
+            }
+            _ => {}
+        }
+        if self.monitor.event(event) {
+            self.set_gauges();
+        }
+    }
+
+    fn node(&self, id: &NodeId) -> Option<&NodeMetrics> {
+        self.known.get()?.iter().find(|node| node.id == *id)
+    }
+
+    fn quorum_available(&self) -> bool {
+        self.monitor.has_quorum() == Some(true)
+    }
+
+    fn set_gauges(&self) {
+        let setting = self.setting.lock();
+        for node in self.known.get().into_iter().flatten() {
+            let health = self.monitor.health(&node.id);
+            let is_up = matches!(health, NodeHealth::Up | NodeHealth::Guarded);
+            set(&node.up, is_up);
+            set(&node.guarded, health == NodeHealth::Guarded);
+            // A rebuild that another client takes over ends without an event.
+            if health == NodeHealth::Up {
+                set(&node.rebuilding, false);
+            }
+        }
+        set(&self.clocks_disagree, self.monitor.clocks_disagree());
+        set(&self.quorum_available, self.quorum_available());
+        drop(setting);
+    }
+}
+
+fn set(gauge: &Gauge, value: bool) {
+    gauge.set(f64::from(u8::from(value)));
+}
+
+impl NodeMetrics {
+    fn new(source: &Registrar, id: &NodeId) -> Self {
+        let source = source.label("node", id.to_string());
+        Self {
+            id: id.clone(),
+            up: source.gauge(NODE_UP),
+            guarded: source.gauge(NODE_GUARDED),
+            look_ups_fail: source.gauge(NODE_LOOK_UPS_FAIL),
+            rebuilding: source.gauge(NODE_REBUILDING),
+            rebuild_locks: source.gauge(NODE_REBUILD_LOCKS),
+            rebuilds_done: source.label("outcome", "done").counter(NODE_REBUILDS),
+            rebuilds_failed: source.label("outcome", "failed").counter(NODE_REBUILDS),
+            clock_offset: source.gauge(NODE_CLOCK_OFFSET),
+            errors: source.counters(NODE_ERRORS, "kind"),
+            durations: Mutex::default(),
+            source,
+        }
+    }
+
+    fn rebuild(&self, event: &Event<'_>) {
+        set(&self.rebuilding, matches!(event, Event::Rebuilding { .. }));
+        let show = |locks: u64| self.rebuild_locks.set(u32::try_from(locks).unwrap_or(u32::MAX));
+        match *event {
+            Event::Rebuilding { copied, .. } => show(copied),
+            Event::Rebuilt { locks, .. } => {
+                show(locks);
+                self.rebuilds_done.increment(1);
+            }
+            _ => self.rebuilds_failed.increment(1),
+        }
+    }
+
+    fn answered(&self, operation: &'static str, vote: &Vote, took: Duration) {
+        let operation = match operation {
+            "repair" | "record_run" => "extend",
+            "renew_ticket" | "leave_queue" => "queue",
+            other => other,
+        };
+        let mut durations = self.durations.lock();
+        let histogram = durations
+            .entry(operation)
+            .or_insert_with(|| self.source.label("op", operation).histogram(NODE_REQUEST_DURATION));
+        histogram.record(took);
+        drop(durations);
+        if let Vote::Failed(fault) = vote {
+            self.errors.increment(fault.kind);
+        }
     }
 }

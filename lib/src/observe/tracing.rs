@@ -36,7 +36,7 @@ use ::tracing::{Level, Span, debug, enabled, info, trace, trace_span, warn};
 
 use super::observer::{CommandTrace, Event, Observer, Trace};
 use super::warning::{Reported, Warning};
-use crate::error::messages::MAY_HAVE_LOST;
+use crate::error::MAY_HAVE_LOST;
 use crate::names::NodeId;
 use crate::protocol::vote::Vote;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::observer::Event;
 use super::observer::health::{ClusterMonitor, NodeHealth};
-use crate::error::messages::paused;
+use crate::error::paused;
 use crate::names::NodeId;
-use crate::protocol::inspect::survey::Acquisition;
+use crate::protocol::locks::inspect::Acquisition;
 use crate::protocol::members::marker::Cause;
 use crate::protocol::validity::LossReason;
 use crate::protocol::vote::{Fault, Vote};

@@ -23,7 +23,7 @@
 
 use std::time::Duration;
 
-use super::members::marker::stored::StoredMarker;
+use super::members::marker::StoredMarker;
 use super::members::settings::discovery_time;
 use super::op::Op;
 use super::validity::Drift;

@@ -1,5 +1,5 @@
-//! The interface of the state machines for an [acquire](super::acquire), an [extension](super::hold::extend) and a
-//! [release](super::hold::release).
+//! The interface of the state machines for an [acquire](super::locks::acquire), an [extension](super::locks::hold::extend) and a
+//! [release](super::locks::hold::release).
 //!
 //! A machine works in rounds. Each round is one command to all nodes:
 //!
@@ -23,8 +23,7 @@ pub(crate) mod scripted;
 use std::time::Duration;
 
 use super::op::Op;
-use super::quorum::replies::{Details, Replies};
-use super::quorum::vote_count::VoteCount;
+use super::quorum::{Details, Replies, VoteCount};
 use super::token::TokenClock;
 use super::vote::Vote;
 use crate::time::{Moment, WallTime};

@@ -2,16 +2,12 @@
 
 pub(crate) mod admission;
 pub(crate) mod clock_monitor;
-pub(crate) mod clock_watch;
 pub(crate) mod generation;
-pub(crate) mod groups;
 pub(crate) mod init;
 pub(crate) mod layout;
 pub(crate) mod marker;
 pub(crate) mod moving;
 pub(crate) mod recovery;
-pub(crate) mod servers;
 pub(crate) mod settings;
-pub(crate) mod short_pause;
 pub(crate) mod statements;
 pub(crate) mod succession;

@@ -2,7 +2,7 @@
 //!
 //! Nodes that counted their holders could each admit other ones. So each entry has numbered permits, and votes count
 //! together only for the same permits. While any entry exists, the lock's key has the owner
-//! [`Shares`](super::stored::codes::StoredOwner::Shares).
+//! [`Shares`](super::stored::StoredOwner::Shares).
 //!
 //! Invariant: two entries conflict if they have a permit in common, or if a permit of either is beyond the other's total.
 
@@ -160,7 +160,7 @@ pub struct Take {
     pub(crate) priority: u64,
     /// Whether the entry replaces the owner's exclusive lock. Nodes that have neither refuse it.
     pub(crate) is_downgrade: bool,
-    /// Whether it [adopts](super::quorum::adoption) an entry of another request of the owner. Otherwise the vote is `Newer`.
+    /// Whether it [adopts](super::quorum) an entry of another request of the owner. Otherwise the vote is `Newer`.
     pub(crate) adopts: bool,
     /// The [step](super::step) that an upgrade or a downgrade follows. The node converts no later lock of the owner.
     pub(crate) follows: Option<u64>,

@@ -10,12 +10,11 @@ use std::fmt;
 
 use smallvec::SmallVec;
 
-use super::quorum::hold_outcome::Counts;
-use super::quorum::replies::Replies;
-use super::stored::codes::StoredOwner;
+use super::quorum::{Counts, Replies};
+use super::stored::StoredOwner;
 use super::vote::{Vote, majority};
 use crate::names::OwnerId;
-use crate::protocol::vote::blocker::Blocker;
+use crate::protocol::vote::Blocker;
 
 /// In place of a sequence number: the caller knows no step, so the request ends nothing.
 pub(crate) const UNKNOWN: u64 = 0;
@@ -211,7 +210,7 @@ impl Sighting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::quorum::replies::Details;
+    use crate::protocol::quorum::Details;
     use crate::protocol::vote::{Fault, FaultKind, Reply};
     use crate::time::Moment;
 

@@ -1,11 +1,24 @@
 //! The library's thread, whose runtime all clients of a process share.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::future::pending;
-use std::sync::mpsc;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
+use tokio::task::coop::poll_proceed;
+use tokio_util::sync::CancellationToken;
+
+use super::Scope;
+use super::application::Application;
+use crate::clock::{Clock as _, Moment, SystemClock};
 
 thread_local! {
     static IS_LIBRARY_THREAD: Cell<bool> = const { Cell::new(false) };
@@ -65,5 +78,254 @@ impl<T> PerProcess<T> {
             *present = start().map(|value| (process, &*Box::leak(Box::new(value))));
         }
         present.map(|(_, value)| value)
+    }
+}
+
+//~ Runs a future on the caller's thread, with the timers and connections of the library's thread.
+//~
+//~ Tokio's own `block_on` panics in async code, where this one returns an error.
+
+const IN_ASYNC_CODE: &str =
+    "this thread runs async code. Use the async API, or call this in `tokio::task::spawn_blocking`";
+const THREAD_ENDS: &str =
+    "this thread is ending. Release locks before its thread-local values are dropped";
+const NO_THREAD: &str =
+    "the system refuses another thread. Raise its limit of threads or open files";
+
+/// Why the calling thread must not block, with the remedy.
+pub(crate) struct CannotBlock(pub(crate) &'static str);
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Blocks until the future has completed. After an error, it is dropped without a poll.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> Result<T, CannotBlock> {
+    match Handle::try_current() {
+        Ok(_) if has_budget() => return Err(CannotBlock(IN_ASYNC_CODE)),
+        Err(error) if error.is_thread_local_destroyed() => return Err(CannotBlock(THREAD_ENDS)),
+        _ => {}
+    }
+    let _entered = shared_runtime().ok_or(CannotBlock(NO_THREAD))?.enter();
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return Ok(value);
+        }
+        thread::park();
+    }
+}
+
+/// Whether tokio limits the work of this thread by a budget. It does so in async code, and not in `spawn_blocking`
+/// and `block_in_place`, where a runtime is present, too.
+fn has_budget() -> bool {
+    /// A budget has fewer units than this.
+    const UNITS: usize = 256;
+    let mut context = Context::from_waker(Waker::noop());
+    // When the first unit is dropped, it restores the whole budget.
+    let Poll::Ready(_first) = poll_proceed(&mut context) else { return true };
+    (0..UNITS).any(|_| poll_proceed(&mut context).map(|unit| unit.made_progress()).is_pending())
+}
+
+//~ Threads for calls that may block. They exist only while there are such calls.
+//~
+//~ Invariant: a call that blocks delays no other, unless the calls are made in turn. While calls wait, exactly one
+//~ thread is ready for them: it is starting, or between two calls. So a burst of quick calls needs few threads.
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Makes a call on another thread, without waiting for any other call.
+pub(super) fn call_at_once(call: impl FnOnce() + Send + 'static) {
+    static HELPERS: PerProcess<Helpers> = PerProcess::new();
+    Helpers::add(&HELPERS, false, Box::new(call));
+}
+
+/// Makes a call on another thread, after the earlier calls of this function.
+pub(super) fn call_in_turn(call: impl FnOnce() + Send + 'static) {
+    static HELPERS: PerProcess<Helpers> = PerProcess::new();
+    Helpers::add(&HELPERS, true, Box::new(call));
+}
+
+struct Helpers {
+    is_in_turn: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    calls: VecDeque<Job>,
+    /// The threads that will take the next call.
+    ready: usize,
+}
+
+impl Helpers {
+    fn add(helpers: &PerProcess<Self>, is_in_turn: bool, call: Job) {
+        let new = || Some(Self { is_in_turn, state: Mutex::default() });
+        let Some(this) = helpers.get_or_start(new) else { return };
+        let mut state = this.state.lock();
+        state.calls.push_back(call);
+        if !this.provide_thread(&mut state) {
+            // The system refuses a thread, and the call must not wait for ever.
+            state.ready += 1;
+            drop(state);
+            this.work();
+        }
+    }
+
+    /// Starts a thread if a call has none. Returns whether that has worked.
+    fn provide_thread(&'static self, state: &mut State) -> bool {
+        if state.ready > 0 || state.calls.is_empty() {
+            return true;
+        }
+        let has_started = start("everlock-lost", || self.work()).is_some();
+        state.ready = has_started.into();
+        has_started
+    }
+
+    fn work(&'static self) {
+        let mut state = self.state.lock();
+        while let Some(call) = state.calls.pop_front() {
+            let leaves = usize::from(!self.is_in_turn);
+            state.ready -= leaves;
+            self.provide_thread(&mut state);
+            drop(state);
+            let _ = catch_unwind(AssertUnwindSafe(call));
+            state = self.state.lock();
+            state.ready += leaves;
+        }
+        state.ready -= 1;
+    }
+}
+
+//~ Decides where the library's threads call the application's code.
+//~
+//~ | code | runs on | because |
+//~ |---|---|---|
+//~ | handlers of a loss | a helper thread for each lock | they must run while the application hangs, and must delay neither a renewal nor another lock's handlers |
+//~ | a provider of credentials, the hooks of a pool | a blocking thread | they may block, and a backlog must delay no new connection |
+//~ | an observer | the thread that has caused the event, or a helper in place of the watchdog | events borrow their values, and each command has one |
+//~
+//~ Invariant: a task that such code spawns runs in the application's runtime, for as long as that exists. A pool is the
+//~ exception, since its connection must run on the library's thread.
+
+/// Calls the handlers of one loss on another thread, with the context of this runtime. It does not wait for them.
+pub(crate) fn call_handlers(runtime: Handle, handlers: impl FnOnce() + Send + 'static) {
+    call_at_once(in_context(runtime, handlers));
+}
+
+/// Tells the observer of a loss that the watchdog has found. The call runs on another thread, which many of these calls
+/// share, and has the context of this runtime.
+pub(crate) fn call_observer(runtime: Handle, report: impl FnOnce() + Send + 'static) {
+    call_in_turn(in_context(runtime, report));
+}
+
+/// Drops a reference on the watchdog's thread. Dropping the last reference may call the application's code, so another
+/// thread does that.
+pub(crate) fn let_go<T: Send + 'static>(value: Arc<T>) {
+    if let Some(last) = Arc::into_inner(value) {
+        call_observer(Handle::current(), move || drop(last));
+    }
+}
+
+fn in_context(runtime: Handle, call: impl FnOnce()) -> impl FnOnce() {
+    move || {
+        let _entered = runtime.enter();
+        call();
+    }
+}
+
+/// Polls a future on a blocking thread, with the context of this runtime. Dropping the result drops that future.
+pub(crate) async fn on_blocking_thread<T: Send + 'static>(
+    runtime: Handle,
+    scope: Scope,
+    future: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let dropped = CancellationToken::new();
+    let _guard = dropped.clone().drop_guard();
+    let run = move || scope.run(|| runtime.block_on(dropped.run_until_cancelled(future)));
+    match tokio::task::spawn_blocking(run).await {
+        Ok(value) => value.expect("only the drop of this future cancels it"),
+        Err(error) => resume_unwind(error.into_panic()),
+    }
+}
+
+/// Polls the future of `start` on a blocking thread, with the context of the application's runtime. If that ends meanwhile,
+/// or if there is none, a new future gets the context of the present one.
+pub(crate) async fn call_provider<T, F>(
+    application: Option<Arc<Application>>,
+    scope: Scope,
+    start: impl Fn() -> F,
+) -> T
+where
+    T: Send + 'static,
+    F: Future<Output = T> + Send + 'static,
+{
+    if let Some(application) = application.filter(|it| !it.has_ended()) {
+        let (runtime, call) = (application.runtime(), application.until_shutdown(start()));
+        if let Some(value) = on_blocking_thread(runtime, scope.clone(), call).await {
+            return value;
+        }
+    }
+    on_blocking_thread(Handle::current(), scope, start()).await
+}
+
+//~ A thread that signals each loss in time, since the application's code may block the thread that should do so.
+//~
+//~ If a client stays in the application's runtime, it also moves overdue renewals to a free worker. It starts with the first
+//~ guard or lease, and sleeps while there is none.
+//~
+//~ Invariants:
+//~ - It never renews a lock itself. So locks end if all workers hang, and stay while any worker is free.
+//~ - It calls no observer, handler or subscriber, and sends no command, since that takes mutexes under which observers run.
+
+/// The longest time between two checks.
+pub(crate) const PERIOD: Duration = Duration::from_millis(100);
+/// A renewal is overdue if it has not ended this long after its time.
+pub(crate) const OVERDUE_AFTER: Duration = Duration::from_millis(50);
+/// The runtime has this long to report a loss itself.
+pub(crate) const GRACE: Duration = Duration::from_millis(5);
+
+struct Watch {
+    runtime: Handle,
+    check: Box<dyn Fn(Moment) -> Option<Moment> + Send>,
+}
+
+/// Calls `check` with the time of [`SystemClock`], until it returns `None`. Otherwise it returns the latest time for the
+/// next call. It has the context of the `runtime`.
+pub(crate) fn watch(runtime: Handle, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
+    static THREAD: PerProcess<Sender<Watch>> = PerProcess::new();
+    let thread = THREAD.get_or_start(|| {
+        let (sender, added) = mpsc::channel();
+        start("everlock-watch", move || run(&added)).map(|()| sender)
+    });
+    // Without the thread, locks depend on their runtime alone.
+    if let Some(thread) = thread {
+        let _ = thread.send(Watch { runtime, check: Box::new(check) });
+    }
+}
+
+fn run(added: &Receiver<Watch>) {
+    let mut watches = Vec::new();
+    loop {
+        if watches.is_empty() {
+            let Ok(first) = added.recv() else { return };
+            watches.push(first);
+        }
+        watches.extend(added.try_iter());
+        let now = SystemClock.now();
+        let mut next = now + PERIOD;
+        watches.retain(|Watch { runtime, check }| {
+            let _entered = runtime.enter();
+            // Signalling a loss calls the application's wakers, which may panic.
+            let due = catch_unwind(AssertUnwindSafe(|| check(now))).unwrap_or(Some(now + GRACE));
+            next = next.min(due.unwrap_or(next));
+            due.is_some()
+        });
+        thread::sleep(next.saturating_since(SystemClock.now()));
     }
 }

@@ -9,7 +9,7 @@ use crate::api::{Redlock, RedlockBuilder};
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::entropy::Entropy;
-use crate::internal::methods::methods;
+use crate::internal::prelude::methods;
 pub use crate::internal::prelude::*;
 use crate::names::NodeId;
 use crate::node::Node;

@@ -103,9 +103,9 @@ fn each_dependency_is_used_only_where_it_belongs() {
 /// Below the public methods, a request is a `Spec`. A lease is a caller like any other.
 #[test]
 fn only_one_file_below_the_public_methods_reads_the_options() {
-    let defined = "src/config.rs src/config/kinds.rs src/lib.rs";
+    let defined = "src/config.rs src/config.rs src/lib.rs";
     let passed_on = "src/api/methods/";
-    absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/client/spec/options.rs"));
+    absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/client/spec.rs"));
     absent("src", "Spec::of(", "src/api/methods/");
     absent("../http-api/src", "AcquireOptions Spec::of(", "");
     absent("../proxy/src/routes", "AcquireOptions Spec::of(", "");
@@ -117,10 +117,10 @@ fn only_one_file_below_the_public_methods_reads_the_options() {
 /// `Want::permits` alone knows which numbers stand for a reader. The other files use the highest number as a bound.
 #[test]
 fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
-    let bounds = "src/config.rs src/config/kinds.rs src/api/methods/health.rs";
+    let bounds = "src/config.rs src/config.rs src/api.rs";
     absent("src", "MAX_PERMITS", &format!("{bounds} src/internal.rs"));
     for folder in ["src/client", "src/api"] {
-        absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/client/attempt/pace.rs");
+        absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/client/attempt/request.rs");
     }
 }
 
@@ -135,7 +135,7 @@ fn all_requests_go_through_one_entrance() {
 /// All other code asks the `Runner` that the builder or the lease has chosen.
 #[test]
 fn one_enum_says_how_a_client_runs() {
-    let choosing = "src/runtime src/api/builder/thread.rs src/lease/managed.rs";
+    let choosing = "src/runtime src/api/builder.rs src/lease/managed.rs";
     absent("src", "Runner:: MovableTasks::new( Application::current(", choosing);
     absent("src/api", "Placement", "src/api/builder");
     absent("src/client", "Placement", "");

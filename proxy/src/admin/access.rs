@@ -15,7 +15,7 @@ use hyper::header::{self, HeaderName};
 use hyper::http::uri::Authority;
 use subtle::ConstantTimeEq as _;
 
-use crate::http::middleware::headers::{FETCH_SITE, bearer};
+use crate::http::middleware::{FETCH_SITE, bearer};
 use crate::problem::Problem;
 
 /// Forms and links can't send this header, and scripts of other sites need a preflight request for it.

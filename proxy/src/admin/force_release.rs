@@ -19,7 +19,7 @@ use crate::audit::{Entry, Event};
 use crate::identity::Identity;
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Handled, Problem};
-use crate::routes::common::fingerprint::fingerprint;
+use crate::routes::common::fingerprint;
 use crate::routes::force_release;
 
 #[derive(Deserialize)]

@@ -17,7 +17,7 @@ use crate::app::App;
 use crate::identity::Identity;
 use crate::insights::advisor::shown;
 use crate::problem::Problem;
-use crate::routes::common::fingerprint::fingerprint;
+use crate::routes::common::fingerprint;
 
 /// Nodes report the time of an acquire, not its token. The library proposes that time, rounded down to a
 /// multiple of this.

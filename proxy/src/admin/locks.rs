@@ -18,8 +18,7 @@ use super::inspect::NamedLock;
 use crate::app::App;
 use crate::printable;
 use crate::problem::{Answer, Handled, Problem};
-use crate::routes::common::failure::failure;
-use crate::routes::common::pause;
+use crate::routes::common::{failure, pause};
 use crate::routes::list::by_age;
 use crate::routes::revoke::revoke_key;
 

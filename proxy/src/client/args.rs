@@ -2,8 +2,6 @@
 //!
 //! Invariant: a command uses either a proxy or the nodes. A flag without an effect is always reported.
 
-mod scope;
-
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,15 +11,14 @@ use everlock::internal::prelude::*;
 use everlock::internal::scope::{
     API_KEY_VARIABLES as API_KEY_ENV, NO_GLOBAL_PREFIX as NO_PREFIX, before_names,
 };
-use everlock::internal::{MAX_OWNER_BYTES, MAX_PERMITS};
+use everlock::internal::{DEFAULT_IDENTITY, MAX_OWNER_BYTES, MAX_PERMITS};
 use everlock::{ConfigError, Redlock, RedlockBuilder};
 use everlock_http_api::MAX_KEY_BYTES;
 use tokio::time::Instant;
 
 use super::{Backend, Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result};
 use crate::identity::Identity;
-use crate::remote::endpoints::Endpoints;
-use crate::remote::{read_file, set_token};
+use crate::remote::{Endpoints, read_file, set_token};
 use crate::settings::{self, ClientSettings, GLOBAL_PREFIX_ENV, NodeAccess, text};
 use crate::terminal::output::print_stderr;
 
@@ -369,4 +366,42 @@ fn first_of(names: &[&str]) -> Option<String> {
     let values = names.iter().filter_map(|name| std::env::var(name).ok());
     let mut values = values.map(|value| text::trim(&value).to_owned());
     values.find(|value| !value.is_empty())
+}
+
+//~ Tells the user whose locks a command sees. With another identity or prefix, the same name is another lock.
+
+impl ClientArgs {
+    /// The line that follows an empty answer.
+    pub(crate) fn scope(&self, matches: &ArgMatches) -> Result<String> {
+        let prefix = match self.key_prefix()?.strip_suffix(':') {
+            Some(prefix) => format!("--prefix {prefix:?}"),
+            None => "no --prefix".to_owned(),
+        };
+        if !self.uses_nodes(matches)? {
+            let has_key = self.api.api_key_file.is_some() || first_of(&API_KEY_ENV).is_some();
+            let identity = if has_key { "that the proxy gives this API key" } else { "anonymous" };
+            return Ok(format!("looked under the identity {identity}, with {prefix}"));
+        }
+        let builder = self.direct.nodes.clone().checked()?.builder();
+        let of_url =
+            builder.prefix_of_url().map(|prefix| format!(" and the URL's prefix {prefix:?}"));
+        let under = match (self.identity_with(&builder), self.direct.global_prefix.as_str()) {
+            (_, "") => "no identity and no global prefix".to_owned(),
+            (identity, global) => format!("the identity {identity} and the global prefix {global}"),
+        };
+        Ok(format!("looked under {under}, with {prefix}{}", of_url.unwrap_or_default()))
+    }
+
+    /// The identity of the locks. `None` if a proxy decides that, or if they have none.
+    pub(crate) fn identity(&self, matches: &ArgMatches) -> Result<Option<String>> {
+        if !self.uses_nodes(matches)? || self.direct.global_prefix.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(self.identity_with(&self.direct.nodes.clone().checked()?.builder()).to_owned()))
+    }
+
+    fn identity_with<'a>(&'a self, builder: &'a RedlockBuilder) -> &'a str {
+        let identity = self.direct.identity.as_ref().map(Identity::as_str);
+        identity.or(builder.identity_of_url()).unwrap_or(DEFAULT_IDENTITY)
+    }
 }

@@ -13,9 +13,8 @@ use everlock::{Error, Extension, LockRef, Receipt, Redlock, Resource};
 use everlock_http_api::{AcquireRequest, AcquireResponse, RunEnd, millis, receipt};
 use serde_json::Map;
 
-use super::releasing::follow_steps;
-use super::response::Granted;
-use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, MAX_WAIT, Options, Result};
+use super::proxy::Granted;
+use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, MAX_WAIT, Options, Result, follow_steps};
 use crate::settings::CertificateWarnings;
 use crate::terminal::output::print_stderr;
 

@@ -12,21 +12,21 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock_http_api::{ReleaseResponse, RunEnd, StatusResponse, millis};
-use hyper::{Method, StatusCode};
+use everlock_http_api::{
+    AcquireResponse, ExtendResponse, ReleaseResponse, RunEnd, StatusResponse, millis,
+};
+use hyper::{HeaderMap, Method, StatusCode};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::owner::step_of;
-use super::place::SHORTEST_WAIT;
-use super::policy::{Failed, NextRequest, RETRY_AFTER, Refused};
-use super::releasing::follow_steps;
-use super::response::{Done, Granted};
-use super::{Acquired, Extended, Failure, Lock, Options, Place, Result};
+use super::policy::{Failed, NextRequest, RETRY_AFTER, Refused, SHORTEST_WAIT};
+use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, follow_steps};
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
-use crate::remote::endpoints::{Endpoints, PROBE_WITHIN};
-use crate::remote::refusal;
+use crate::remote::{Endpoints, PROBE_WITHIN, refusal};
 use crate::routes::Operation;
+use crate::settings::shown;
 
 /// The timeout of an acquire, in addition to its wait.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
@@ -351,4 +351,170 @@ async fn until_unresponsive(
 
 fn read<T: DeserializeOwned>(response: Result<Done, Refused>) -> Result<T> {
     response.map_err(|refused| refused.failure)?.read()
+}
+
+//~ Reads the responses of requests that have succeeded, into the types of the API.
+
+/// The response to an acquire that has succeeded.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct Granted {
+    #[serde(flatten)]
+    pub(crate) known: AcquireResponse,
+    /// Warnings, and the fields of later releases. `--json` prints them, too.
+    #[serde(flatten)]
+    pub(super) unknown: Map<String, Value>,
+}
+
+/// The response to a request that has succeeded.
+pub(super) struct Done {
+    body: Value,
+    /// The proxy has not responded before this time.
+    responded: Moment,
+}
+
+impl Done {
+    /// The proxy counts a validity from its response, whose latency is unknown. So the client counts it from when the
+    /// request was `sent`, plus the duration in the header `Server-Timing`.
+    pub(super) fn new(sent: Moment, headers: &HeaderMap, body: Value) -> Self {
+        let timing = headers.get("server-timing");
+        let timing = timing.and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let took = timing
+            .split(',')
+            .find_map(|metric| metric.trim().strip_prefix("everlock;dur=")?.parse().ok())
+            .and_then(|millis: f64| Duration::try_from_secs_f64(millis / 1_000.0).ok());
+        let elapsed = SystemClock.now().saturating_since(sent);
+        Self { body, responded: sent + took.unwrap_or_default().min(elapsed) }
+    }
+
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T> {
+        T::deserialize(&self.body).map_err(|error| Failure::new("unexpected_response", error))
+    }
+
+    /// The end of the `validity` in this response.
+    pub(super) fn valid_until(&self, validity: Option<u64>) -> Moment {
+        self.responded + Duration::from_millis(validity.unwrap_or_default())
+    }
+
+    pub(super) fn extended(&self) -> Result<Extended> {
+        let ExtendResponse { validity, renew_within, step, .. } = self.read()?;
+        let renew_within = renew_within.map(Duration::from_millis);
+        Ok(Extended { valid_until: self.valid_until(validity), renew_within, step })
+    }
+}
+
+//~ Rewrites errors of the HTTP API with the flags and the units that the user has typed.
+
+/// The fields for times that the maximum lease bounds, as errors name them, and their flags.
+const TIMES: [(&str, &str); 3] = [
+    ("lease", "--lease"),
+    ("extendBy", "--by"),
+    (
+        "minHold with permits, shared or exclusive",
+        "--min-hold with --permits, --shared or --exclusive",
+    ),
+];
+
+/// Turns `lease is 600000: it takes a whole number from 10 to 300000` into `--lease is 10m: it takes 10ms to 5m`.
+/// Only the proxy or the nodes know these bounds. A missing API key or proxy gets its remedy.
+pub(super) fn with_flags(failure: Failure) -> Failure {
+    if failure.code() == "unauthenticated" {
+        return failure.with(
+            "message",
+            "a valid API key is needed: set EVERLOCK_API_KEY to one that the proxy accepts",
+        );
+    }
+    if failure.to_string().contains("does not answer: Connection refused") {
+        let message = format!("{failure}: check --base-url, and that `everlock serve` runs there");
+        return failure.with("message", message);
+    }
+    let message = failure.to_string();
+    let of_addition =
+        || message.contains("with `lease`").then(|| message.replace("`lease`", "--lease"));
+    match of_time(&message).or_else(of_addition).filter(|_| failure.code() == "invalid_request") {
+        Some(message) => failure.with("message", message),
+        None => failure,
+    }
+}
+
+/// Names the lock that is busy or unavailable. A log may have the errors of many jobs.
+pub(super) fn with_key(failure: Failure, key: &str) -> Failure {
+    let message = format!("{failure} (key {key:?})");
+    if failure.is_contended() || failure.is_outage() {
+        failure.with("message", message)
+    } else {
+        failure
+    }
+}
+
+fn of_time(message: &str) -> Option<String> {
+    let (field, rest) = message.split_once(" is ")?;
+    let (_, flag) = TIMES.iter().find(|(name, _)| *name == field)?;
+    let (given, rest) = rest.split_once(": it takes a whole number from ")?;
+    let (least, rest) = rest.split_once(" to ")?;
+    let (most, remedy) = rest.split_at(rest.find(';').unwrap_or(rest.len()));
+    let time = |millis: &str| Some(shown(Duration::from_millis(millis.parse().ok()?)));
+    Some(format!(
+        "{flag} is {}: it takes {} to {}{remedy}",
+        time(given)?,
+        time(least)?,
+        time(most)?
+    ))
+}
+
+/// Names what an upgrade or a downgrade needs, if the owner lacks it. It may hold another kind of lock.
+pub(super) fn of_conversion(failure: Failure, conversion: Option<&str>) -> Failure {
+    let needed = match conversion.filter(|_| failure.code() == "not_held") {
+        Some("upgrade") => "--upgrade needs a read lock that was acquired with --upgradable",
+        Some("downgrade") => "--downgrade needs a lock without --shared and --permits",
+        _ => return failure,
+    };
+    failure.with("message", format!("{needed}, and this uuid holds none"))
+}
+
+/// Adds to the error for a uuid without a note that a holder has one.
+pub(super) fn with_note(failure: Failure, status: &StatusResponse) -> Failure {
+    let cause = match &status.note {
+        Some(note) => format!("its holder has the note {note:?}"),
+        None if status.holders.iter().any(|it| it.note.is_some()) => {
+            "its holders have notes".to_owned()
+        }
+        None => return failure,
+    };
+    let message = format!(
+        "{failure}; {cause}. A note is a part of the uuid: if you gave --note to `acquire`, give it here, too"
+    );
+    failure.with("message", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_lock_is_valid_from_the_response_at_the_latest() {
+        let sent = SystemClock.now();
+        let valid = |timing: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert("server-timing", timing.parse().unwrap());
+            let done = Done::new(sent, &headers, json!({"extended": true, "validity": 4_000}));
+            done.extended().unwrap().valid_until
+        };
+        let validity = Duration::from_secs(4);
+        assert!(valid("cdn;dur=9, everlock;dur=3600000") > sent + validity);
+        assert!(valid("everlock;dur=3600000") <= SystemClock.now() + validity);
+        for unusable in ["cdn;dur=9", "everlock;dur=-1", "everlock;dur=NaN", "everlock;dur=x"] {
+            assert_eq!(valid(unusable), sent + validity, "{unusable}");
+        }
+    }
+
+    #[test]
+    fn a_grant_keeps_the_fields_of_later_releases() {
+        let body = json!({"acquired": true, "message": null, "fencingToken": 7, "later": [1]});
+        let done = Done::new(SystemClock.now(), &HeaderMap::new(), body.clone());
+        let granted: Granted = done.read().unwrap();
+        assert_eq!(granted.known.fencing_token, Some(7));
+        assert_eq!(json!(granted), body);
+    }
 }

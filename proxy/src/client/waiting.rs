@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{Acquired, LockClient, Options, nesting};
+use super::{Acquired, LockClient, Options};
 use crate::terminal::locks::describe_status;
 use crate::terminal::output::{Result, print_stderr};
 use crate::terminal::signals::Signals;
@@ -38,7 +38,7 @@ async fn show_wait(client: &LockClient) -> Infallible {
     let lock = &client.lock;
     tokio::time::sleep(SHOW_AFTER).await;
     // The quotes escape characters that control terminals.
-    if let Some(key) = nesting::conflict(lock) {
+    if let Some(key) = super::conflict(lock) {
         print_stderr(&format!(
             "warning: this command runs under `everlock lock` with the key {key:?}. If that is the \
              same lock, it waits for itself: remove one of the two, or set --wait"

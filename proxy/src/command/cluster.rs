@@ -1,12 +1,9 @@
 //! `everlock cluster …`: the arguments and errors that its commands share.
 
 mod assessment;
-mod clients;
-mod history;
 mod init;
 mod known_locks;
 mod moving;
-mod question;
 mod repair;
 mod report;
 mod restored;

@@ -22,8 +22,7 @@ use serde_json::{Value, json};
 use crate::client::ProxyArgs;
 use crate::http_client::{HttpClient, HttpResponse};
 use crate::identity::{Endings, Identity, Revocations, Secrets, Store, Verified, prefix_in_use};
-use crate::remote::endpoints::Endpoints;
-use crate::remote::{refusal, warn_about_plain};
+use crate::remote::{Endpoints, refusal, warn_about_plain};
 use crate::settings::{self, NodeAccess, SECRETS_ENV};
 use crate::terminal::output::{
     FAILED, Failure, JsonArg, Result, is_json, print, print_stderr, show_result,

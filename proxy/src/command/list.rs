@@ -12,8 +12,7 @@ use crate::client::{ClientArgs, ListClient};
 use crate::routes::list::{by_urgency, keep_first};
 use crate::settings::number;
 use crate::terminal::locks::{HEAD, rows, table};
-use crate::terminal::output::{JsonArg, Result, is_json, print, print_stderr};
-use crate::terminal::table::line;
+use crate::terminal::output::{JsonArg, Result, is_json, line, print, print_stderr};
 
 const DEFAULT_LIMIT: u32 = 50;
 /// A list that has printed nothing yet begins again this often, if a node fails meanwhile.

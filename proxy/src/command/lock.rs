@@ -3,13 +3,10 @@
 //! Invariant: the command starts under a valid lock, and `supervise` ends it before the lock expires.
 
 mod audit;
-mod descendants;
 mod held;
 mod job;
-mod leftovers;
 mod link;
 mod processes;
-mod schedule;
 mod supervise;
 mod warden;
 
@@ -35,7 +32,7 @@ pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
 use crate::audit::Event;
 use crate::client::waiting::wait_for;
 use crate::client::{
-    ClientArgs, KeyArgs, LockClient, MAX_NOTE_BYTES, MAX_WAIT, Options, Owner, RetryArgs, nesting,
+    self, ClientArgs, KeyArgs, LockClient, MAX_NOTE_BYTES, MAX_WAIT, Options, Owner, RetryArgs,
     note,
 };
 use crate::settings::{duration, number, shown};
@@ -204,7 +201,7 @@ impl LockArgs {
         let mut variables = vec![
             ("EVERLOCK_KEY", self.keys.key),
             ("EVERLOCK_UUID", client.lock.owner.uuid.as_str().to_owned()),
-            (nesting::VARIABLE, nesting::with(&client.lock)),
+            (client::VARIABLE, client::with(&client.lock)),
         ];
         let answer = serde_json::json!(acquired.answer);
         for (variable, field) in VARIABLES {

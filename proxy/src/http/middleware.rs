@@ -10,31 +10,33 @@
 //! Each connection keeps memory for the largest future of a request. An `async fn` stores its arguments twice, so
 //! functions with large ones return their future instead, and all handlers but that of acquires are boxed.
 
-pub(crate) mod headers;
-mod origins;
-mod overload;
 mod unknown_fields;
 
+use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
+use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::internal::AttemptCounter;
+use everlock::internal::prelude::*;
+use everlock::internal::{AttemptCounter, Entropy as _, SystemEntropy};
 use everlock_http_api::{Code, millis};
 use futures_util::FutureExt as _;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::{Request, Response, StatusCode, Version};
+use hyper::http::uri::Authority;
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
+use tokio::sync::Semaphore;
 use tracing::{Instrument as _, Span};
 
-use self::overload::in_turn;
 use super::body;
 use super::connections::{ConnectionPermit, Service};
 use crate::app::App;
-use crate::problem::{Handled, Problem};
+use crate::problem::{Answer, Handled, Problem};
 use crate::routes::{self, Operation, Route, openapi};
+use crate::settings::Limits;
 use crate::telemetry;
 use crate::telemetry::metrics::{Metrics, method_name};
 
@@ -64,13 +66,13 @@ impl Service for App {
             let mut log = AccessLog {
                 method: method_name(&parts.method),
                 route,
-                id: headers::request_id(&parts.headers),
+                id: request_id(&parts.headers),
                 metrics: self.metrics.clone(),
                 started: SystemClock.now(),
                 attempts: AttemptCounter::default(),
                 status: None,
             };
-            let origin = headers::allowed(&self.limits.allow_origin, &parts.headers);
+            let origin = allowed(&self.limits.allow_origin, &parts.headers);
             let mut warnings = Vec::new();
             let responding = respond(self, &mut parts, &mut body, permit, &log, &mut warnings);
             let mut answer = match catch_panics(&log.id, responding).await {
@@ -100,12 +102,12 @@ impl Service for App {
             let close = answer.close || is_extra || self.leaving.is_cancelled();
             let mut response = answer.into_response();
             let added = response.headers_mut();
-            added.insert(headers::REQUEST_ID, log.id.clone());
+            added.insert(REQUEST_ID_HEADER, log.id.clone());
             if let Some(millis) = timing {
                 let timing = HeaderValue::try_from(format!("everlock;dur={millis}"));
                 added.insert(TIMING, timing.expect("digits are visible ASCII"));
             }
-            headers::expose(origin, added);
+            expose(origin, added);
             if close && parts.version < Version::HTTP_2 {
                 added.insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
@@ -123,23 +125,23 @@ async fn respond(
     log: &AccessLog,
     warnings: &mut Vec<String>,
 ) -> Handled {
-    headers::check(parts, &app.limits)?;
+    check_headers(parts, &app.limits)?;
     let route = log
         .route
         .filter(|route| !route.operation.needs_licences() || app.authenticator.has_licences());
     let route = route.ok_or_else(Problem::no_such_path)?;
     let is_of_holder = route.operation.is_of_holder();
-    overload::check_connection(app, route.operation, permit)?;
+    check_connection(app, route.operation, permit)?;
     let origins = &app.limits.allow_origin;
-    if let Some(answer) = headers::preflight(origins, parts, route) {
+    if let Some(answer) = preflight(origins, parts, route) {
         return Ok(answer);
     }
     let route = route.of_method(&parts.method)?;
-    origins::check(origins, app.authenticator.has_keys(), parts)?;
+    check_origin(origins, app.authenticator.has_keys(), parts)?;
     let (headers, limits) = (&parts.headers, &app.limits);
     // Authenticates before the body is read.
     let caller = async || {
-        let caller = app.authenticator.authenticate(headers::bearer(headers)).await?;
+        let caller = app.authenticator.authenticate(bearer(headers)).await?;
         // Their handlers count these, since a lock that is held passes each limit.
         if !is_of_holder {
             app.identity_limits.request(&caller, false)?;
@@ -158,7 +160,7 @@ async fn respond(
             // The header keeps the buffer into which it was read, and hyper allocates another one meanwhile.
             (parts.headers, parts.uri) = Default::default();
             let of_identity = app.identity_limits.acquire(&caller);
-            let is_impatient = overload::is_impatient(app, permit);
+            let is_impatient = is_impatient(app, permit);
             let answer = match of_identity.and_then(|own| Ok((own, app.begin_acquire()?))) {
                 Ok(_permits) => {
                     match routes::acquire::handle(app, &caller, request, &log.attempts).await {
@@ -166,9 +168,9 @@ async fn respond(
                         handled => return handled,
                     }
                 }
-                Err(problem) => overload::over_limit(app, &problem),
+                Err(problem) => over_limit(app, &problem),
             };
-            Ok(Box::pin(overload::refuse(app, permit, is_impatient, answer)).await)
+            Ok(Box::pin(refuse(app, permit, is_impatient, answer)).await)
         }
         Operation::Extend => {
             let caller = caller().await?;
@@ -305,4 +307,238 @@ fn log_panic(panic: &PanicHookInfo<'_>, request_id: &HeaderValue) {
         "a request handler panicked: {}",
         panic.payload_as_str().unwrap_or_default()
     );
+}
+
+//~ Reads and checks the headers of a request, also of those from web pages (CORS).
+//~
+//~ hyper checks the length of the body. It refuses requests with contradictory lengths, and closes the
+//~ connection after a chunked body that also has a `Content-Length`.
+
+pub(crate) const REQUEST_ID_HEADER: HeaderName = HeaderName::from_static("x-request-id");
+const MAX_REQUEST_ID: usize = 128;
+
+/// Returns an error if the headers are too large, or if there is not exactly one host.
+fn check_headers(parts: &Parts, limits: &Limits) -> Result<(), Problem> {
+    let lines = parts.headers.iter();
+    // Each line also has a colon, a space and two characters at its end.
+    let sizes = lines.map(|(name, value)| name.as_str().len() + value.len() + 4);
+    let path = parts.uri.path_and_query();
+    let path = path.map_or(0, |path| path.as_str().len());
+    let (most, most_lines) = (limits.max_header, limits.max_header_lines());
+    if parts.headers.len() > most_lines || path + sizes.sum::<usize>() > most {
+        let message = format!(
+            "the request's header is too large: it takes up to {most_lines} lines and {most} bytes"
+        );
+        return Err(Problem::new(Code::HeadersTooLarge, message));
+    }
+    let hosts = parts.headers.get_all(header::HOST).iter().count();
+    // HTTP/2 has a pseudo-header instead, and HTTP/1.0 does not require it.
+    let least = usize::from(parts.version == Version::HTTP_11);
+    if hosts < least || hosts > 1 {
+        return Err(Problem::invalid("a request has one Host header"));
+    }
+    Ok(())
+}
+
+/// The id of a request, for the response and the log: the client's, or else a new one. The client's must be
+/// visible ASCII, so that it can't forge a line of the log.
+pub(crate) fn request_id(headers: &HeaderMap) -> HeaderValue {
+    let is_valid = |id: &&HeaderValue| {
+        (1..=MAX_REQUEST_ID).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
+    };
+    let given = headers.get(REQUEST_ID_HEADER).filter(is_valid);
+    let new = || {
+        let (high, low) = (SystemEntropy.bits(), SystemEntropy.bits());
+        let id = format!("{high:016x}{low:016x}");
+        HeaderValue::try_from(id).expect("hexadecimal digits are visible ASCII")
+    };
+    given.map_or_else(new, copy)
+}
+
+/// Copies a value. A clone would keep the whole buffer into which the request was read.
+fn copy(value: &HeaderValue) -> HeaderValue {
+    HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone())
+}
+
+/// The token in `Authorization: Bearer`, if there is exactly one such header.
+pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let mut given = headers.get_all(header::AUTHORIZATION).iter();
+    let (only, None) = (given.next()?, given.next()) else {
+        return None;
+    };
+    let (scheme, key) = only.to_str().ok()?.split_once(' ')?;
+    let is_bearer = scheme.eq_ignore_ascii_case("bearer");
+    is_bearer.then(|| key.trim_start_matches(' '))
+}
+
+/// Allows all origins.
+const ANY: &str = "*";
+/// Response headers that pages can read in addition to those that browsers always allow.
+const EXPOSED: &str = "retry-after, server-timing, x-request-id";
+/// The seconds for which browsers may cache the response to a preflight request.
+const MAX_AGE: &str = "7200";
+/// How the origin of the page relates to that of the proxy. Only browsers send it.
+pub(crate) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// The value of `Access-Control-Allow-Origin`, if the request is from an allowed origin.
+fn allowed(origins: &[String], request: &HeaderMap) -> Option<HeaderValue> {
+    let origin = request.get(header::ORIGIN)?;
+    if origins.iter().any(|allowed| allowed == ANY) {
+        return Some(HeaderValue::from_static(ANY));
+    }
+    let is_listed = origins.iter().any(|allowed| origin == allowed.as_str());
+    is_listed.then(|| copy(origin))
+}
+
+/// The response to a preflight request of an allowed page.
+fn preflight(origins: &[String], parts: &Parts, route: &Route) -> Option<Answer> {
+    let request = &parts.headers;
+    if parts.method != Method::OPTIONS || allowed(origins, request).is_none() {
+        return None;
+    }
+    request.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
+    let mut answer = Answer::empty(StatusCode::NO_CONTENT);
+    let headers = &mut answer.headers;
+    let methods = HeaderValue::try_from(route.allow()).expect("methods are visible ASCII");
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+    headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE));
+    // The proxy ignores unknown headers, so all are allowed.
+    if let Some(wanted) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+    }
+    Some(answer)
+}
+
+/// Lets the page that sent the request read the response, if its origin is [`allowed`].
+fn expose(origin: Option<HeaderValue>, response: &mut HeaderMap) {
+    if let Some(origin) = origin {
+        response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        let exposed = HeaderValue::from_static(EXPOSED);
+        response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+    }
+}
+
+//~ Decides which web pages may change or list locks.
+//~
+//~ Browsers send some requests without a preflight request, and only hide the response from the page. A page can
+//~ also make the proxy its own origin, by letting its host name resolve to the proxy's address (DNS rebinding).
+//~
+//~ Invariant: each route that shows or changes locks takes another method than GET. Browsers send `Origin` with
+//~ those, and other clients don't, so these may reach the proxy by any host name.
+
+/// Returns an error if the request is from a page that may not send it. `origins` are those of `--allow-origin`.
+fn check_origin(origins: &[String], has_keys: bool, parts: &Parts) -> Result<(), Problem> {
+    let reads = [Method::GET, Method::HEAD].contains(&parts.method);
+    if reads || allowed(origins, &parts.headers).is_some() {
+        return Ok(());
+    }
+    let site = parts.headers.get(FETCH_SITE).map(HeaderValue::as_bytes);
+    let is_foreign = matches!(site, Some(b"cross-site" | b"same-site"));
+    let origin = parts.headers.get(header::ORIGIN);
+    // A page of another site has no API key.
+    if !is_foreign && (has_keys || origin.is_none_or(|origin| is_own(origin, parts))) {
+        return Ok(());
+    }
+    let message = "web pages of this origin may not call the API: an operator must add the origin \
+                   to --allow-origin";
+    Err(Problem::new(Code::Forbidden, message))
+}
+
+/// Whether the page is on the browser's machine, or at the address under which it reaches the proxy.
+fn is_own(origin: &HeaderValue, parts: &Parts) -> bool {
+    let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+    let Some(page) = page.and_then(|(_, page)| page.parse::<Authority>().ok()) else {
+        return false;
+    };
+    let Ok(address) = page.host().trim_matches(['[', ']']).parse::<IpAddr>() else {
+        return page.host().eq_ignore_ascii_case("localhost");
+    };
+    let host = parts.headers.get(header::HOST).and_then(|it| it.as_bytes().try_into().ok());
+    let host: Option<Authority> = host.or_else(|| parts.uri.authority().cloned());
+    // A gateway may replace the host. Browsers send `Sec-Fetch-Site` only with HTTPS or to loopback.
+    address.is_loopback()
+        || host.is_some_and(|host| host.host() == page.host())
+        || parts.headers.get(FETCH_SITE).is_some_and(|site| site == "same-origin")
+}
+
+//~ Refuses or delays requests while too many are in progress, so that they take neither connections nor CPU from holders.
+
+/// The time in `Retry-After`.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A connection that has ignored it within [`REMEMBERED`] waits this long for each refusal.
+const DELAY: Duration = Duration::from_secs(2);
+const REMEMBERED: Duration = Duration::from_secs(10);
+
+/// Connections beyond the limit serve only holders and health checks.
+fn check_connection(
+    app: &App,
+    operation: Operation,
+    connection: &ConnectionPermit,
+) -> Result<(), Problem> {
+    if operation.is_of_holder() || operation.is_probe() || connection.is_within_limit() {
+        return Ok(());
+    }
+    let message = "overloaded: too many connections to this proxy are open: --max-connections";
+    if matches!(operation, Operation::Acquire) {
+        app.note_overload(message);
+    }
+    Err(Problem::new(Code::TooManyRequests, message))
+}
+
+/// Notes an acquire. Returns whether its connection has ignored `Retry-After` lately.
+fn is_impatient(app: &App, connection: &ConnectionPermit) -> bool {
+    let mut refusals = connection.refusals.lock();
+    let Some(last) = refusals.last else { return false };
+    let now = app.redlock.now();
+    if now < last + RETRY_AFTER {
+        refusals.ignored_at = Some(now);
+    }
+    refusals.ignored_at.is_some_and(|at| now < at + REMEMBERED)
+}
+
+/// Records an acquire that a limit on waiters has refused, and returns its response.
+fn over_limit(app: &App, problem: &Problem) -> Answer {
+    app.insights.refused(problem.code);
+    problem.answer(Operation::Acquire.outcome_field())
+}
+
+async fn refuse(
+    app: &App,
+    connection: &ConnectionPermit,
+    is_impatient: bool,
+    answer: Answer,
+) -> Answer {
+    let close = connection.are_scarce();
+    if is_impatient && !close {
+        tokio::time::sleep(DELAY).await;
+    }
+    connection.refusals.lock().last = Some(app.redlock.now());
+    Answer { close, ..answer }
+}
+
+/// Runs a handler once it has one of these turns.
+async fn in_turn<T>(turns: &Semaphore, handler: impl Future<Output = T>) -> T {
+    let _turn = turns.acquire().await;
+    handler.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of_text(text: &[u8]) -> HeaderValue {
+        let mut headers = HeaderMap::new();
+        headers.insert(REQUEST_ID_HEADER, HeaderValue::from_bytes(text).unwrap());
+        request_id(&headers)
+    }
+
+    #[test]
+    fn a_valid_id_is_kept_and_any_other_replaced() {
+        assert_eq!(of_text(b"abc-123"), "abc-123");
+        let long = [b'x'; MAX_REQUEST_ID + 1];
+        for invalid in [&b""[..], b"with space", b"t\tab", "\u{e4}".as_bytes(), &long] {
+            let id = of_text(invalid);
+            assert!(id.len() == 32 && id != invalid, "{invalid:?}");
+        }
+    }
 }

@@ -13,7 +13,6 @@
 mod certificates;
 mod header_timeout;
 mod listeners;
-pub(crate) mod starting;
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -21,25 +20,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock_http_api::Code;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use hyper::body::Incoming;
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
-use hyper::{Request, Version};
+use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::header_timeout::HeaderTimeout;
+pub use self::listeners::Listeners;
 use self::listeners::{Accepted, Listener};
 use super::connections::{ConnectionLimit, ConnectionPermit, Service};
 use crate::app::App;
+use crate::http::body;
+use crate::problem::Problem;
+use crate::routes::{self, health};
 use crate::settings::Limits;
-
-pub use self::listeners::Listeners;
 
 /// Header lines that hyper reads beyond the proxy's own limit.
 const EXTRA_HEADER_LINES: usize = 64;
@@ -359,4 +363,61 @@ impl Drop for RequestGuard {
         state.requests -= 1;
         state.idle_since = SystemClock.now();
     }
+}
+
+//~ Answers requests before the proxy knows its nodes, which an unreachable Redis Cluster can't name, and
+//~ while they await a move.
+//~
+//~ The answers are those of a proxy without a quorum, so that liveness checks pass and clients try again.
+
+const MESSAGE: &str = "the Redis Cluster has not answered yet, or \
+                       `everlock cluster move` is not finished";
+
+struct Starting;
+
+impl Service for Starting {
+    type Body = Full<Bytes>;
+
+    async fn serve(
+        &self,
+        request: Request<Incoming>,
+        _tls: bool,
+        _permit: &ConnectionPermit,
+    ) -> Response<Self::Body> {
+        let (parts, mut body) = request.into_parts();
+        body::discard(&mut body, &parts.headers).await;
+        let problem = Problem::new(Code::Unavailable, MESSAGE);
+        let answer = match parts.uri.path() {
+            "/healthz" => health::alive(),
+            "/readyz" => problem.with_body(&json!({
+                "ready": false,
+                "quorum": 0,
+                "code": problem.code,
+                "message": MESSAGE,
+            })),
+            path => problem.answer(routes::find(path).and_then(|it| it.operation.outcome_field())),
+        };
+        answer.into_response()
+    }
+}
+
+/// Answers on all listeners until the work is done, and then closes its connections.
+pub(crate) async fn answer_during<T>(
+    listeners: &[&Listeners],
+    limits: &Limits,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut server = Server::new(Arc::new(Starting), limits, limits.max_connections);
+    server.header_timeout = listeners.iter().find_map(|listeners| listeners.header_timeout);
+    let server = Arc::new(server);
+    let accepting = async {
+        futures_util::future::join_all(listeners.iter().map(|them| server.accept(them))).await;
+        std::future::pending().await
+    };
+    let done = tokio::select! {
+        done = work => done,
+        never = accepting => never,
+    };
+    tokio::spawn(async move { server.close(CLOSE_TIME).await });
+    done
 }

@@ -9,9 +9,7 @@ use everlock::internal::AttemptCounter;
 use everlock::internal::prelude::*;
 use everlock_http_api::Code;
 
-use super::Identity;
 use super::api_key::{Secrets, Verified};
-use super::caller::{Caller, Namespaces};
 use super::endings::Endings;
 use super::forcing::Forcing;
 use super::licences::{Licence, Licences, Unlicensed};
@@ -20,6 +18,7 @@ use super::revocations::Revocations;
 use super::sign::effect_of_sign;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, report};
+use super::{Caller, Identity, Namespaces};
 use crate::problem::Problem;
 use crate::settings::{AuthMode, MaxStored, Settings};
 

@@ -6,20 +6,20 @@
 //! Invariant: without a limit, the memory for an identity is constant. With one, it is a fraction of the limit, and of
 //! what the identity holds.
 
-mod limit;
-
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
 
+use everlock::Redlock;
 use everlock::clock::Moment;
+use everlock::internal::prelude::*;
 use everlock_http_api::Code;
 use hyper::header::RETRY_AFTER;
 use parking_lot::Mutex;
 
-pub(crate) use self::limit::StorageLimit;
 use super::{Caller, Identity};
 use crate::problem::Problem;
+use crate::settings::{MIN_MAX_STORED, MaxStored};
 
 /// How long nodes keep tokens and records.
 const KEPT: Duration = Duration::from_hours(1);
@@ -240,6 +240,59 @@ impl Storage {
             self.limit.source()
         );
         Problem::new(Code::TooManyRequests, message)
+    }
+}
+
+//~ Chooses the most that one identity may store on each node through this proxy.
+
+/// The limit of each identity.
+pub(crate) enum StorageLimit {
+    /// That of `--identity-max-stored`, or none.
+    Fixed(Option<usize>),
+    /// A quarter of the lowest `maxmemory` of these nodes. There is no limit while none of them has one.
+    Quarter(Redlock),
+}
+
+impl StorageLimit {
+    /// Without API keys there is only one identity, which needs no default.
+    pub(crate) fn new(given: Option<MaxStored>, has_keys: bool, redlock: &Redlock) -> Self {
+        match given {
+            Some(MaxStored::Bytes(bytes)) => Self::Fixed(Some(bytes)),
+            None if has_keys => Self::Quarter(redlock.clone()),
+            Some(MaxStored::Unlimited) | None => Self::Fixed(None),
+        }
+    }
+
+    /// The present limit.
+    fn bytes(&self) -> Option<usize> {
+        match self {
+            Self::Fixed(bytes) => *bytes,
+            Self::Quarter(redlock) => {
+                let quarter = usize::try_from(redlock.max_memory()? / 4).unwrap_or(usize::MAX);
+                Some(quarter.max(MIN_MAX_STORED))
+            }
+        }
+    }
+
+    /// The limit and the remedy, for the log.
+    const fn warning(&self) -> &'static str {
+        match self {
+            Self::Fixed(_) => "--identity-max-stored: raise it, or use fewer new keys",
+            Self::Quarter(_) => {
+                "a quarter of the nodes' maxmemory: raise that, set --identity-max-stored, or use \
+                 fewer new keys"
+            }
+        }
+    }
+
+    /// Where the limit comes from, for messages.
+    const fn source(&self) -> &'static str {
+        match self {
+            Self::Fixed(_) => "--identity-max-stored",
+            Self::Quarter(_) => {
+                "a quarter of their maxmemory, unless an operator sets --identity-max-stored"
+            }
+        }
     }
 }
 

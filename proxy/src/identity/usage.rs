@@ -6,12 +6,10 @@
 //!
 //! Invariant: each attempt is counted in exactly one field on the nodes, and no count decreases.
 
-mod fields;
-pub(super) mod reindex;
 pub(super) mod report;
 pub(super) mod store;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,8 +19,6 @@ use everlock_http_api::Code;
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 
-use self::fields::Fields;
-pub(super) use self::fields::is_of_first_release;
 use self::store::UsageStore;
 use super::licences::{Licence, UsageRecord};
 use super::store::{Store, Unavailable};
@@ -173,7 +169,7 @@ impl UsageCounters {
                 counts: Mutex::new(Counts {
                     new: 0,
                     stored: 0,
-                    day: fields::today(&Fields::new()),
+                    day: today(&Fields::new()),
                     total: None,
                     failing_since: None,
                     used_at: SystemClock.now(),
@@ -206,7 +202,7 @@ impl UsageCounters {
             let mut counts = counter.counts.lock();
             counts.collect();
             let own = (counts.stored + counts.new > 0).then(|| {
-                let field = fields::field(counts.day, &counter.id);
+                let field = field(counts.day, &counter.id);
                 (field, counts.stored + counts.new)
             });
             (counts.new, own.into_iter().collect())
@@ -220,8 +216,8 @@ impl UsageCounters {
         counts.failing_since = None;
         counts.new -= new;
         counts.stored += new;
-        counts.total = Some(fields::attempts(&fields));
-        let today = fields::today(&fields);
+        counts.total = Some(attempts(&fields));
+        let today = today(&fields);
         if today > counts.day {
             (counts.day, counts.stored) = (today, 0);
         }
@@ -260,6 +256,77 @@ impl Counts {
     }
 }
 
+//~ The fields of a usage record that count attempts. `scripts/usage.lua` reads them by the same rules.
+//~
+//~ - `c:<day>:<counter>`: the attempts of one counter on one day.
+//~ - `c:<day>`: the sum of all days until then.
+//~ - `c:<16 hex digits>`: the attempts of a counter of release 0.1.0. The script copies it to `u:<16 hex digits>`, and
+//~   only the copy counts, as in 0.10.0. Stored data may have the original, the copy or both.
+//~ - `u:<counter>`, and all other fields that begin with `c:`: attempts without a day. They are never summed up.
+//~
+//~ Invariant: each attempt counts in exactly one field.
+
+/// The prefix of fields with attempts.
+const ATTEMPTS: &str = "c:";
+/// The prefix of the copies of fields without a day.
+const UNDATED: &str = "u:";
+const DAY: Duration = Duration::from_hours(24);
+/// A longer number is not a day.
+const MAX_DAY_DIGITS: usize = 7;
+/// The number of days whose fields are not summed up yet, since counters may still write them.
+const DAYS_KEPT: u64 = 2;
+
+/// Values by field.
+type Fields = BTreeMap<String, u64>;
+
+/// The field of a counter on a day.
+fn field(day: u64, counter: &str) -> String {
+    format!("{ATTEMPTS}{day}:{counter}")
+}
+
+/// The day of a field with attempts, and whether it is the sum of all days until then.
+fn day_of(field: &str) -> Option<(u64, bool)> {
+    let field = field.strip_prefix(ATTEMPTS)?;
+    let (day, is_sum) = match field.split_once(':') {
+        Some((day, _)) => (day, false),
+        None => (field, true),
+    };
+    (day.len() <= MAX_DAY_DIGITS).then_some((day.parse().ok()?, is_sum))
+}
+
+/// Whether the field is a counter of release 0.1.0, or its copy.
+pub(super) fn is_of_first_release(field: &str) -> bool {
+    let id = field.strip_prefix(ATTEMPTS).or_else(|| field.strip_prefix(UNDATED));
+    id.is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+fn counts(field: &str) -> bool {
+    field.starts_with(UNDATED) || (field.starts_with(ATTEMPTS) && !is_of_first_release(field))
+}
+
+/// The sum of all attempts.
+fn attempts(fields: &Fields) -> u64 {
+    fields.iter().filter(|(field, _)| counts(field)).map(|(_, value)| value).sum()
+}
+
+/// The current day, or a later one that another process has written. So a process whose clock is behind
+/// does not write a field that is already summed up.
+fn today(fields: &Fields) -> u64 {
+    let now = Duration::from_micros(SystemClock.wall().as_micros());
+    let days = fields.keys().filter_map(|field| day_of(field));
+    let days = days.map(|(day, is_sum)| day + u64::from(is_sum));
+    days.fold(now.as_secs() / DAY.as_secs(), u64::max)
+}
+
+/// The sum that replaces the fields of earlier days, if there are any.
+fn sum_of_earlier_days(fields: &Fields) -> Option<(String, u64)> {
+    let last = today(fields).checked_sub(DAYS_KEPT)?;
+    let is_earlier = |field: &str| day_of(field).is_some_and(|day| day < (last, true));
+    let earlier = fields.iter().filter(|(field, _)| is_earlier(field));
+    let sum: u64 = earlier.map(|(_, value)| value).sum();
+    (sum > 0).then(|| (format!("{ATTEMPTS}{last}"), sum))
+}
+
 #[cfg(test)]
 mod tests {
     use everlock_testkit::{RedisCluster, RedisServer, SETTLED, eventually};
@@ -283,7 +350,7 @@ mod tests {
     async fn counts_of_processes_that_ended_are_sent_only_to_nodes_that_lack_them() {
         const ENDED: usize = 2_000;
         let nodes = RedisCluster::start(3);
-        let today = fields::today(&Fields::new());
+        let today = today(&Fields::new());
         for node in nodes.servers() {
             let fields =
                 (0..ENDED).flat_map(|field| [format!("c:{today}:{field:016x}"), "1".to_owned()]);
@@ -320,24 +387,24 @@ mod tests {
         const UNDATED: [&str; 3] =
             ["c:f3a1000000000001", "c:3fa1000000000002", "c:1234567890123456"];
         let nodes = RedisCluster::start(3);
-        let today = fields::today(&Fields::new());
+        let today = today(&Fields::new());
         for (node, field) in nodes.servers().iter().zip(UNDATED) {
             // Each count is on a majority.
             for other in UNDATED.into_iter().filter(|other| *other != field) {
                 node.command(&["HSET", KEY, other, "10"]);
             }
-            node.command(&["HSET", KEY, &fields::field(today - 5, "a"), "5", "reported", "34"]);
+            node.command(&["HSET", KEY, &field(today - 5, "a"), "5", "reported", "34"]);
         }
         let nodes_store = Store::at(&nodes.urls()).await;
         let counters = UsageCounters::start("test", nodes_store);
         let record = counters.counter(&licence()).record.clone();
         let merge = async |written| counters.store.merge(&record, written).await.unwrap();
         let before = merge(Fields::new()).await;
-        assert_eq!((fields::attempts(&before), fields::today(&before)), (35, today));
+        assert_eq!((attempts(&before), today(&before)), (35, today));
 
-        let sum = fields::sum_of_earlier_days(&before).unwrap();
+        let sum = sum_of_earlier_days(&before).unwrap();
         assert_eq!(sum.1, 5);
-        assert_eq!(fields::attempts(&merge(Fields::from([sum])).await), 35);
+        assert_eq!(attempts(&merge(Fields::from([sum])).await), 35);
         assert_eq!(counters.store.unreported().await.unwrap(), std::slice::from_ref(&record));
         for field in UNDATED {
             assert_eq!(nodes[0].command(&["HGET", KEY, field]), "10", "{field}");
@@ -361,7 +428,7 @@ mod tests {
         let nodes_store = Store::at(&nodes.urls()).await;
         let counters = UsageCounters::start("test", nodes_store);
         let record = counters.counter(&licence()).record.clone();
-        let written = Fields::from([(fields::field(1, "a"), 1)]);
+        let written = Fields::from([(field(1, "a"), 1)]);
         counters.store.merge(&record, written).await.unwrap();
         assert!(nodes[2].keys().contains(&KEY.to_owned()));
         for node in &nodes.servers()[..2] {

@@ -3,16 +3,16 @@
 //! The samples of a group are those of the current period and of the previous one. The time is an argument of
 //! each function.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use everlock::clock::Moment;
 use everlock_http_api::millis_up;
+use uuid::Uuid;
 
 use super::advisor::{Group, Histogram, Samples, Used};
 use super::busiest::Busiest;
-use super::group_name::group_name;
 use super::{EndedAcquire, KEY_PERIOD, MAX_GROUPS, MAX_KEYS, Name, Outcome};
 
 /// The keys of a group whose hold times are kept apart. Only the busiest one is reported.
@@ -249,6 +249,78 @@ impl SampledPeriod {
     }
 }
 
+//~ Names the group of a key, by replacing the parts that count or identify.
+//~
+//~ A UUID becomes `{uuid}`, a hexadecimal word of 16 or more digits `{hex}`, and any other number `#`. So
+//~ `order:1041:pay` and `order:7:pay` are in the group `order:#:pay`.
+
+/// Longer names are cut off, and end with `…`.
+const MAX_BYTES: usize = 96;
+const UUID_BYTES: usize = 36;
+const MIN_HEX_DIGITS: usize = 16;
+
+pub(super) fn group_name(key: &str) -> String {
+    let mut name = String::new();
+    let (mut rest, mut is_in_word) = (key, false);
+    while let Some(first) = rest.chars().next().filter(|_| name.len() <= MAX_BYTES) {
+        let id = if is_in_word { None } else { identifier(rest) };
+        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
+        let (text, length) = match id {
+            Some(id) => id,
+            None if digits > 0 => ("#", digits),
+            None => (&rest[..first.len_utf8()], first.len_utf8()),
+        };
+        name.push_str(text);
+        (rest, is_in_word) = (&rest[length..], first.is_ascii_alphanumeric());
+    }
+    if name.len() > MAX_BYTES {
+        name.truncate(name.floor_char_boundary(MAX_BYTES));
+        name.push('…');
+    }
+    name
+}
+
+/// The replacement and the length of the id at the start of a text.
+fn identifier(text: &str) -> Option<(&'static str, usize)> {
+    let continues = |rest: &str| rest.starts_with(|next: char| next.is_ascii_alphanumeric());
+    if let Some((uuid, rest)) = text.split_at_checked(UUID_BYTES)
+        && !continues(rest)
+        && Uuid::try_parse(uuid).is_ok()
+    {
+        return Some(("{uuid}", UUID_BYTES));
+    }
+    let (word, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_hexdigit).count());
+    let digits = word.bytes().filter(u8::is_ascii_digit).count();
+    let is_id = word.len() >= MIN_HEX_DIGITS && (1..word.len()).contains(&digits);
+    (is_id && !continues(rest)).then_some(("{hex}", word.len()))
+}
+
+//~ The time for which a key was held. Holds that overlap, such as those of readers, count once.
+
+/// A hold that covers more of the earlier ones counts some time twice.
+const MAX_SPANS: usize = 64;
+
+/// The latest spans of time in which a key was held. They don't overlap, and the last one is the latest.
+#[derive(Debug, Default)]
+pub(super) struct Occupancy(VecDeque<(Moment, Moment)>);
+
+impl Occupancy {
+    /// Adds a hold that has lasted until `now`. Returns the part of it that no earlier one has covered.
+    pub(super) fn add(&mut self, mut from: Moment, now: Moment) -> Duration {
+        let mut covered = Duration::ZERO;
+        while let Some(&(start, end)) = self.0.back().filter(|(_, end)| *end >= from) {
+            covered += end.saturating_since(start);
+            from = from.min(start);
+            self.0.pop_back();
+        }
+        if self.0.len() == MAX_SPANS {
+            self.0.pop_front();
+        }
+        self.0.push_back((from, now));
+        now.saturating_since(from).saturating_sub(covered)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -304,5 +376,32 @@ mod tests {
         assert_eq!(groups.grants.len(), MAX_GRANTS);
         acquire(&mut groups, "new", start + GRANT_LIFETIME);
         assert_eq!(groups.grants.len(), 1);
+    }
+
+    #[test]
+    fn numbers_and_ids_are_replaced() {
+        for (key, expected) in [
+            ("order:1041:pay", "order:#:pay"),
+            ("a1b22", "a#b#"),
+            ("u/0195b2a4-7c1e-7d7e-8f2a-1d0c5b6a7e8f/x", "u/{uuid}/x"),
+            ("0195B2A4-7C1E-7D7E-8F2A-1D0C5B6A7E8F", "{uuid}"),
+            ("blob:9f86d081884c7d659a2feaa0c55ad015", "blob:{hex}"),
+            ("12345678901234567890", "#"),
+            ("deadbeefdeadbeef", "deadbeefdeadbeef"),
+            ("größe-12", "größe-#"),
+            ("0195b2a4-7c1e", "#b#a#-#c#e"),
+            (&"锁".repeat(100), &format!("{}…", "锁".repeat(32))),
+        ] {
+            assert_eq!(group_name(key), expected, "{key}");
+        }
+    }
+
+    #[test]
+    fn time_counts_once() {
+        let at = |second| Moment::default() + Duration::from_secs(second);
+        let mut occupancy = Occupancy::default();
+        let holds = [(1, 2), (4, 6), (5, 7), (7, 7), (0, 10), (0, 12)];
+        let added = holds.map(|(from, now)| occupancy.add(at(from), at(now)).as_secs());
+        assert_eq!(added, [1, 2, 1, 0, 6, 2]);
     }
 }

@@ -12,9 +12,8 @@ use everlock_http_api::{AcquireConfig, AcquireRequest, AcquireResponse, Code, mi
 use futures_util::future::{Either, FutureExt as _, TryFutureExt as _};
 use hyper::StatusCode;
 
-use super::common::failure::failure;
 use super::common::names::{NamedGrant, Names};
-use super::common::{audit, linked};
+use super::common::{audit, failure, linked};
 use crate::app::App;
 use crate::identity::{Caller, Namespaces};
 use crate::insights::Outcome;

@@ -6,8 +6,7 @@ use everlock::internal::prelude::*;
 use everlock_http_api::{ExtendRequest, ExtendResponse};
 use hyper::StatusCode;
 
-use super::common::failure::failure;
-use super::common::{audit, limited, locks, outage};
+use super::common::{audit, failure, limited, locks, outage};
 use crate::app::App;
 use crate::identity::Caller;
 use crate::problem::{Answer, Handled};

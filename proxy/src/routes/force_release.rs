@@ -9,10 +9,8 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::common::audit;
-use super::common::failure::failure;
-use super::common::fingerprint::fingerprint;
 use super::common::locks::identities;
+use super::common::{audit, failure, fingerprint};
 use crate::app::App;
 use crate::audit::Event;
 use crate::identity::{Caller, Identity};

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use everlock_http_api::{ListRequest, ListResponse, ListedLock};
 use hyper::StatusCode;
 
-use super::common::failure::failure;
+use super::common::failure;
 use super::common::locks::identities;
 use super::common::pause::of_failed_list;
 use crate::app::App;

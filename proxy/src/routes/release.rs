@@ -4,8 +4,7 @@ use everlock::Error;
 use everlock_http_api::{ReleaseRequest, ReleaseResponse};
 use hyper::StatusCode;
 
-use super::common::failure::failure;
-use super::common::{audit, limited};
+use super::common::{audit, failure, limited};
 use crate::app::App;
 use crate::identity::Caller;
 use crate::problem::{Answer, Handled};

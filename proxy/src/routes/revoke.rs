@@ -8,10 +8,8 @@ use everlock::operator::{Acquisition, Revocation};
 use everlock_http_api::{Code, HAS_ENDED, NOT_HELD, RevokeRequest, RevokeResponse};
 use hyper::StatusCode;
 
-use super::common::audit;
-use super::common::failure::failure;
-use super::common::fingerprint::fingerprint;
 use super::common::locks::identities;
+use super::common::{audit, failure, fingerprint};
 use crate::app::App;
 use crate::audit::Event;
 use crate::identity::{Caller, Identity};

@@ -3,8 +3,7 @@
 use everlock_http_api::{StatusRequest, StatusResponse};
 use hyper::StatusCode;
 
-use super::common::failure::failure;
-use super::common::locks;
+use super::common::{failure, locks};
 use crate::app::App;
 use crate::identity::Caller;
 use crate::problem::{Answer, Handled};

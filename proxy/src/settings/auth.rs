@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::sources::{POLAR_TOKEN_ENV, Reader, SECRETS_ENV, read_file};
-use super::{parse, secrets, time};
+use super::{parse, secrets};
 
 /// The longest grace period that can be configured.
 const MAX_GRACE: Duration = Duration::from_hours(24 * 30);
@@ -114,12 +114,12 @@ pub struct Auth {
     pub(crate) polar_authorities: Option<Vec<u8>>,
     /// How often a licence in use is checked again with Polar
     #[arg(long, value_name = "TIME", default_value = "60s")]
-    #[arg(value_parser = time::duration(Duration::from_secs(1), Duration::from_hours(1)))]
+    #[arg(value_parser = parse::duration(Duration::from_secs(1), Duration::from_hours(1)))]
     pub(crate) licence_refresh: Duration,
     // The default leaves a night and a working day to repair the backend.
     /// How long a licence stays valid while it can't be checked with Polar
     #[arg(long, value_name = "TIME", default_value = "24h")]
-    #[arg(value_parser = time::duration(Duration::ZERO, MAX_GRACE))]
+    #[arg(value_parser = parse::duration(Duration::ZERO, MAX_GRACE))]
     pub(crate) licence_grace: Duration,
 }
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use everlock::internal::{LONGEST_MAX_LEASE, MIN_LEASE};
 
-use super::parse::{Parser, number, origin, size};
-use super::time::duration;
+use super::parse::{Parser, duration, number, origin, size};
 
 /// The highest `--max-wait`.
 const MAX_MAX_WAIT: Duration = Duration::from_hours(24);

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use clap::Args;
 use everlock::internal::mistakes::QUOTES;
-use everlock::internal::not_initialised;
 use everlock::internal::prelude::*;
-use everlock::internal::{MAX_DRIFT_FACTOR, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
+use everlock::internal::{MAX_DRIFT_FACTOR, MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT, not_initialised};
 use everlock::observer::{Event, Observer};
 use everlock::{ConfigError, NodeTls, Redlock, RedlockBuilder};
 
 use super::sources::{ReadFile, Wrong, read_file};
-use super::{lists, parse, text, time};
+use super::{lists, parse, text};
 
 /// The node timeout of the `cluster` commands. It is enough for any distance on Earth.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,7 +56,7 @@ pub struct NodeAccess {
 pub struct ClientSettings {
     /// How long to wait for the response of a node
     #[arg(long, env = "EVERLOCK_NODE_TIMEOUT", value_name = "TIME")]
-    #[arg(default_value = "300ms", value_parser = time::duration(MIN_NODE_TIMEOUT, MAX_NODE_TIMEOUT))]
+    #[arg(default_value = "300ms", value_parser = parse::duration(MIN_NODE_TIMEOUT, MAX_NODE_TIMEOUT))]
     pub node_timeout: Duration,
     /// Fraction of each lease that is reserved for clock drift
     #[arg(long, env = "EVERLOCK_DRIFT_FACTOR", value_name = "NUMBER")]

@@ -11,11 +11,13 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
+use everlock::internal::mistakes::QUOTES;
 use serde::Serialize;
 
 use super::file::SettingsFile;
 use super::redacted::{self, REDACTED};
-use super::{COMMAND, CONFIG, Problems, lists, parse, quotes, text};
+use super::text::{self, trim};
+use super::{COMMAND, CONFIG, Problems, lists, parse};
 
 /// The variables with secrets. A blank one counts as not set.
 pub(crate) const SECRETS_ENV: &str = "EVERLOCK_API_KEY_SECRETS";
@@ -260,7 +262,7 @@ impl<'a> Reader<'a> {
 
     /// The warnings and all settings, or the problems if there are any.
     pub(super) fn finish(self) -> Result<(Vec<String>, Vec<ShownSetting>), Problems> {
-        let quoted = self.sources.env.iter().filter_map(|(name, it)| quotes::warning(name, it));
+        let quoted = self.sources.env.iter().filter_map(|(name, it)| warning(name, it));
         if !self.problems.is_empty() {
             return Err(Problems(self.problems.into_iter().chain(quoted).collect()));
         }
@@ -380,4 +382,20 @@ fn shown_value(arg: &Arg, values: impl Iterator<Item = String>) -> String {
         if is_url { redacted::url(&value) } else { value }
     };
     values.map(shown).collect::<Vec<_>>().join(",")
+}
+
+//~ Finds variables whose values are in quotes, as `docker run --env-file` passes them.
+//~
+//~ Invariant: the quotes stay, since a secret may have them. No warning contains a value.
+
+const PREFIXES: [&str; 4] = ["EVERLOCK_", "EVERMIND_", "OTEL_EXPORTER_", "SSL_CERT_"];
+/// `everlock lock` sets the first two for its command. A prefix in quotes gets an error.
+const UNCHECKED: [&str; 3] = ["EVERLOCK_KEY", "EVERLOCK_UUID", "EVERLOCK_PREFIX"];
+
+/// The warning for a variable that everlock reads, if its value is in quotes.
+pub(crate) fn warning(name: &str, value: &str) -> Option<String> {
+    let is_read = PREFIXES.iter().any(|it| name.starts_with(it)) && !UNCHECKED.contains(&name);
+    let encloses = |quote| trim(value).strip_prefix(quote).is_some_and(|it| it.ends_with(quote));
+    (is_read && QUOTES.into_iter().any(encloses))
+        .then(|| format!("variable {name} is in quotes, which count as a part of its value"))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use everlock_http_api::{LastRun, Leftover, ListedLock, StatusResponse};
 
-use super::table::columns;
+use super::output::columns;
 use crate::settings::shown;
 use crate::{printable, timestamp};
 

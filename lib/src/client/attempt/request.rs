@@ -3,36 +3,37 @@
 //! Invariant: a request knows the last attempt that failed, also if another waiter of this process made it. So its
 //! error is up to date.
 
-mod parts;
-
 use std::iter::repeat;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
-use self::parts::{History, Reservation, RoundNumbers, Waiting};
 use super::AttemptContext;
 use crate::client::group::Group;
-use crate::client::group::broadcast::Broadcast;
 use crate::client::group::concurrency::{PendingSlot, Rank, Slot};
+use crate::client::group::driver::Broadcast;
 use crate::client::heal::Healer;
 use crate::client::spec::{AcquireState, Minimum, Role, Spec};
 use crate::clock::Moment;
 use crate::entropy::roll;
 use crate::error::Error;
 use crate::names::Resource;
+use crate::node::Purpose;
 use crate::observer::{Event, Trace};
-use crate::protocol::acquire::MAX_ROUNDS;
-use crate::protocol::acquire::view::Goal;
+use crate::protocol::locks::acquire::{Goal, MAX_ROUNDS, TokenRule};
 use crate::protocol::op::{Op, Turn};
-use crate::protocol::quorum::replies::Replies;
-use crate::protocol::quorum::vote_count::{Failure, VoteCount};
-use crate::protocol::shared::PermitNumbers;
-use crate::protocol::stored::minimum::whole_millis;
+use crate::protocol::quorum::{Failure, Replies, VoteCount};
+use crate::protocol::shared::{Access, MOST_PERMITS, PermitNumbers};
+use crate::protocol::stored::{self, whole_millis};
+use crate::protocol::token::{FencingToken, TokenClock};
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
-use crate::protocol::wait::progress::{FailedAttempt, Progress};
-use crate::protocol::wait::schedule::{Schedule, collision_back_off};
+use crate::protocol::waiting::retry::{FailedAttempt, Progress, Schedule, collision_back_off};
 
 /// How often a request without retries tries again after it has collided with other attempts. Readers and permits
 /// try more often, since many of them must succeed at once. So do jobs with a minimum hold, or all machines could
@@ -386,4 +387,345 @@ fn length_if_full(count: &VoteCount, quorum: usize) -> Option<u32> {
         _ => None,
     });
     (votes.count() - full.clone().count() < quorum).then(|| full.max())?
+}
+
+//~ The parts of a request that change while it runs.
+//~
+//~ The caller's future, the task of the lock's queue and the handlers of late replies share a request. So each part has its
+//~ own lock or atomics.
+
+/// What the attempts of a request have found so far. It decides when the next one is due, and what the error says.
+pub(crate) struct History {
+    progress: Mutex<Progress>,
+    /// Whether the nodes have refused the request's last own attempt, since the owner holds the lock and is revoked.
+    is_revoked: AtomicBool,
+    /// Whether the last attempt has waited in vain for a slot.
+    has_missed_slot: AtomicBool,
+    /// Whether the request has only read the lock in place of its first attempt.
+    has_inspected: AtomicBool,
+    /// The rounds of a downgrade that a node may have executed.
+    conversions: AtomicU32,
+}
+
+impl History {
+    const fn new(progress: Progress) -> Self {
+        Self {
+            progress: Mutex::new(progress),
+            is_revoked: AtomicBool::new(false),
+            has_missed_slot: AtomicBool::new(false),
+            has_inspected: AtomicBool::new(false),
+            conversions: AtomicU32::new(0),
+        }
+    }
+
+    /// A copy of the progress, with which the lock's queue plans the attempts of a waiter.
+    pub(crate) fn progress(&self) -> Progress {
+        self.progress.lock().clone()
+    }
+
+    /// Takes the progress back from the lock's queue.
+    pub(crate) fn set_progress(&self, progress: Progress) {
+        *self.progress.lock() = progress;
+    }
+
+    /// The number of attempts so far. An inspection in place of the first attempt counts as one.
+    fn attempts(&self) -> u32 {
+        let made = self.progress.lock().schedule.attempts();
+        made.max(self.has_inspected.load(Ordering::Relaxed).into())
+    }
+
+    /// When the last attempt is due.
+    pub(crate) fn end(&self) -> Moment {
+        self.progress.lock().schedule.end()
+    }
+
+    /// When to try again. `None` if the request must give up.
+    pub(crate) fn next_attempt(&self) -> Option<Moment> {
+        self.progress.lock().next_attempt().filter(|_| !self.is_revoked())
+    }
+
+    pub(crate) fn last_failure(&self) -> FailedAttempt {
+        self.progress.lock().last_failure.clone()
+    }
+
+    /// The votes of the last attempt that has failed. `None` if the nodes were not asked.
+    pub(crate) fn last_votes(&self) -> Option<Arc<VoteCount>> {
+        self.progress.lock().last_failure.votes.clone()
+    }
+
+    /// Whether others may wait for the request, since it has a reservation or holds a lock already.
+    fn blocks_others(&self) -> bool {
+        self.progress.lock().blocks_others
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_missed_slot(&self) -> bool {
+        self.has_missed_slot.load(Ordering::Relaxed)
+    }
+
+    /// Whether a node may have executed the request's downgrade. No undo restores the writer there, so the caller must
+    /// not get a refusal.
+    fn may_have_converted(&self) -> bool {
+        self.conversions.load(Ordering::Relaxed) > 0
+    }
+
+    fn begin_attempt(&self, now: Moment) {
+        self.progress.lock().schedule.begin(now);
+    }
+
+    /// Lets a request whose retries have ended in an outage try again.
+    pub(crate) fn resume(&self) {
+        self.progress.lock().schedule.begin_turn();
+        self.record_wait_for_slot(true);
+    }
+
+    fn record_wait_for_slot(&self, has_slot: bool) {
+        self.has_missed_slot.store(!has_slot, Ordering::Relaxed);
+    }
+
+    /// Records an attempt that has failed. An outage keeps the time at which it began.
+    fn record_failure(&self, mut failure: FailedAttempt, has_reservation: bool) {
+        let FailedAttempt { reason, ref votes, at, roll, .. } = failure;
+        let is_revoked = matches!(reason, Failure::Contended { .. })
+            && votes.as_ref().is_some_and(|it| stored::is_refused(it.replies().votes()));
+        self.is_revoked.store(is_revoked, Ordering::Relaxed);
+        let progress = &mut *self.progress.lock();
+        // The time of the attempt uses up no retries.
+        progress.schedule.after(reason, at, roll);
+        progress.blocks_others |= has_reservation;
+        if reason == Failure::Unavailable && progress.last_failure.reason == reason {
+            failure.since = progress.last_failure.since;
+        }
+        progress.last_failure = failure;
+    }
+
+    /// Records that the request has only read the lock, which is free after `free_in` at the latest.
+    fn record_inspection(&self, free_in: Option<Duration>, now: Moment, roll: f64) {
+        self.progress.lock().last_failure =
+            FailedAttempt { roll, ..FailedAttempt::behind_others(free_in, now) };
+        self.has_inspected.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that a round of a downgrade is about to be sent.
+    pub(crate) fn record_conversion(&self) {
+        self.conversions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that all nodes have refused such a round.
+    pub(crate) fn record_refused_conversion(&self) {
+        self.conversions.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The request as one of the waiters for its lock.
+#[derive(Default)]
+pub(crate) struct Waiting {
+    /// Whether it has waited, unless the [`AcquireState`] records that for several requests.
+    has_begun: AtomicBool,
+    /// Its place among the waiters, unless it has a ticket.
+    priority: OnceLock<u64>,
+    changed: Notify,
+}
+
+impl Waiting {
+    fn flag<'a>(&'a self, call: &'a AcquireState) -> &'a AtomicBool {
+        call.has_waited.as_deref().unwrap_or(&self.has_begun)
+    }
+
+    /// Records that the caller waits. Returns whether it does so for the first time.
+    fn begin(&self, call: &AcquireState) -> bool {
+        !self.flag(call).swap(true, Ordering::Relaxed)
+    }
+
+    fn has_begun(&self, call: &AcquireState) -> bool {
+        self.flag(call).load(Ordering::Relaxed)
+    }
+
+    /// The priority, which is chosen only once.
+    fn priority_or(&self, choose: impl FnOnce() -> u64) -> u64 {
+        *self.priority.get_or_init(choose)
+    }
+
+    /// Wakes the request's future, since it may have the lock, or has left the queue.
+    pub(crate) fn wake(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Waits for the next [`Self::wake`], unless one has come since the last wait.
+    pub(crate) fn woken(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+}
+
+/// Whether the request needs a reservation on the nodes, and whether that outlives the request.
+#[derive(Default)]
+pub(crate) struct Reservation {
+    limit: OnceLock<u16>,
+    is_handed_over: AtomicBool,
+}
+
+impl Reservation {
+    /// The highest permit that later requests may get. `None` until an attempt has shown that they could starve this one.
+    pub(crate) fn limit(&self) -> Option<u16> {
+        self.limit.get().copied()
+    }
+
+    /// Sets the limit, unless an earlier attempt has done so.
+    pub(crate) fn require(&self, limit: u16) {
+        self.limit.get_or_init(|| limit);
+    }
+
+    /// Whether the request has ended, and leaves the reservation to the next request of its waiter.
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.is_handed_over.load(Ordering::Relaxed)
+    }
+
+    fn set_handed_over(&self, is_handed_over: bool) {
+        self.is_handed_over.store(is_handed_over, Ordering::Relaxed);
+    }
+}
+
+/// Gives each round of a request its own sequence number.
+#[derive(Default)]
+pub(crate) struct RoundNumbers {
+    /// The number of the last round that a node's highest token has put ahead of the clock.
+    last: AtomicU64,
+}
+
+impl RoundNumbers {
+    /// Draws the sequence number and the token of a round. The mutex of the `clock` also orders the changes of `last`.
+    #[inline]
+    pub(crate) fn draw(
+        &self,
+        rule: TokenRule,
+        clock: &mut TokenClock,
+        now: Moment,
+    ) -> (u64, FencingToken) {
+        let mut last = self.last.load(Ordering::Relaxed);
+        let drawn = rule.draw(clock, &mut last, now);
+        self.last.store(last, Ordering::Relaxed);
+        drawn
+    }
+}
+
+//~ Throttles the attempts that take many permits. A node needs about 3 µs for each permit, and serves nobody else meanwhile.
+//~
+//~ Invariants:
+//~ - The first attempts of one client ask a group of nodes for at most 10,000 of these permits at once.
+//~ - After a slow round for very many permits, no such attempt begins until the nodes have caught up, and a cooldown is over.
+
+/// Requests for up to this many permits cost a node little more than any other.
+const FEW: u16 = 10;
+/// If an attempt for all permits has had to wait, it waits further for this many times as long as the last one took. So
+/// the nodes have time for extensions, releases and other clients, and more of it when they are slow.
+const BACK_OFF_FACTOR: u32 = 4;
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(1);
+/// From this number of permits on, a request can itself be the reason why its round is slow.
+const VERY_MANY: u16 = 1_000;
+const LONGEST_COOLDOWN: Duration = Duration::from_secs(5);
+
+pub(crate) struct PermitThrottle {
+    permits: Semaphore,
+    /// How long the last attempt took.
+    took: Mutex<Duration>,
+    /// The last cooldown. Its token is cancelled when it ends.
+    cooldown: Mutex<Option<CancellationToken>>,
+}
+
+impl Default for PermitThrottle {
+    fn default() -> Self {
+        Self {
+            permits: Semaphore::new(MOST_PERMITS.into()),
+            took: Mutex::default(),
+            cooldown: Mutex::default(),
+        }
+    }
+}
+
+impl PermitThrottle {
+    /// Waits until an attempt may be sent. Its permits count until the result is dropped. `None` if it asks for only a few.
+    pub(crate) async fn reserve(&self, access: Option<Access>) -> Option<SemaphorePermit<'_>> {
+        let count = u32::from(access.map(Access::count).filter(|count| *count > FEW)?);
+        // The box keeps the future of each request small.
+        Box::pin(async move {
+            loop {
+                let reserved = self.permits_for(count).await;
+                let Some(cooldown) = self.cooldown_before(access) else { return reserved };
+                drop(reserved);
+                cooldown.cancelled().await;
+            }
+        })
+        .await
+    }
+
+    async fn permits_for(&self, count: u32) -> Option<SemaphorePermit<'_>> {
+        if let Ok(reserved) = self.permits.try_acquire_many(count) {
+            return Some(reserved);
+        }
+        let reserved = self.permits.acquire_many(count).await.ok();
+        let back_off = (*self.took.lock() * BACK_OFF_FACTOR).min(LONGEST_BACK_OFF);
+        tokio::time::sleep(back_off * count / u32::from(MOST_PERMITS)).await;
+        reserved
+    }
+
+    /// The cooldown that an attempt must wait for, if there is one.
+    pub(crate) fn cooldown_before(&self, access: Option<Access>) -> Option<CancellationToken> {
+        takes_very_many(access)
+            .then(|| self.cooldown.lock().clone())?
+            .filter(|it| !it.is_cancelled())
+    }
+
+    /// Frees what an attempt has `reserved`, and notes how long it took.
+    pub(crate) fn release(&self, reserved: SemaphorePermit<'_>, took: Duration) {
+        *self.took.lock() = took;
+        drop(reserved);
+    }
+
+    /// Begins a cooldown if this round was slow, and has asked for very many permits.
+    ///
+    /// On a tenth of a core, Redis needs about 0.3 s for 10,000 permits, and as long for their undo. The caller times out
+    /// sooner. If it asked again at once, the server's backlog would grow until no renewal got through.
+    pub(crate) fn cool_down_if_slow(
+        &self,
+        group: &Arc<Group>,
+        access: Option<Access>,
+        started: Moment,
+        now: Moment,
+    ) {
+        let is_slow = || now >= started + group.env.settings.node_timeout / 2;
+        if !takes_very_many(access) || !is_slow() || self.cooldown_before(access).is_some() {
+            return;
+        }
+        let cooldown = self.cooldown.lock().insert(CancellationToken::new()).clone();
+        let (background, group) = (&group.env.background, Arc::clone(group));
+        background.spawn(move || {
+            let (group, until_end) = (Arc::clone(&group), cooldown.clone().drop_guard());
+            async move {
+                until_quorum_has_caught_up(&group).await;
+                let took = group.now().saturating_since(started);
+                drop(group);
+                tokio::time::sleep((took * BACK_OFF_FACTOR).min(LONGEST_COOLDOWN)).await;
+                drop(until_end);
+            }
+        });
+    }
+}
+
+fn takes_very_many(access: Option<Access>) -> bool {
+    access.is_some_and(|access| access.count() >= VERY_MANY)
+}
+
+async fn until_quorum_has_caught_up(group: &Group) {
+    let (now, nodes) = (group.now(), group.nodes.len());
+    let mut broadcast = Broadcast::new(now + LONGEST_COOLDOWN).with_purpose(Purpose::Barrier);
+    broadcast.send(&group.nodes, &Op::Ping);
+    // A dead node fails at once, which says nothing about the backlog of the others.
+    let has_quorum = |replies: &Replies| {
+        let answers = replies.votes().flatten().filter(|vote| !matches!(vote, Vote::Failed(_)));
+        (answers.count() >= group.quorum() || replies.pending() == 0).then_some(())
+    };
+    broadcast.outcome(&*group.env.clock, &mut Replies::new(nodes, now), has_quorum).await;
 }

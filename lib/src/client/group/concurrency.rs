@@ -1,5 +1,5 @@
 //! Limits how many requests a client has under way on a group of nodes. Each of them has a [`Slot`], and the others wait
-//! for one in a queue. The number of slots [follows the nodes' speed](crate::protocol::wait::window).
+//! for one in a queue. The number of slots [follows the nodes' speed](crate::protocol::waiting::window).
 //!
 //! Each kind of request has its own limit, so that a flood of one kind does not make the others wait here. Undos need no
 //! slot, and neither do the extensions of grants. No submitted command is reordered.
@@ -20,10 +20,9 @@ use crate::clock::Moment;
 use crate::environment::Environment;
 use crate::names::Resource;
 use crate::protocol::vote::Vote;
-pub(crate) use crate::protocol::wait::line::Rank;
-use crate::protocol::wait::line::{Line, Position};
-use crate::protocol::wait::progress::FailedAttempt;
-use crate::protocol::wait::window::Window;
+use crate::protocol::waiting::retry::FailedAttempt;
+pub(crate) use crate::protocol::waiting::window::Rank;
+use crate::protocol::waiting::window::{Line, Position, Window};
 
 const PERIOD: Duration = Duration::from_millis(400);
 /// So many requests can [bypass](ConcurrencyLimit::bypass) a limit at once.

@@ -2,29 +2,27 @@
 //!
 //! If the future is dropped during an extension, nodes may still execute that. The release of the grant covers it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::held::Loss;
-use super::owners::Owners;
-use super::tenure::GuardOptions;
-use super::time_limit::SharedLimit;
+use super::{Guard, Held, Loss, Owners};
 use crate::client::acquire::Acquirer;
-use crate::client::grant::Grant;
+use crate::client::grant::{Grant, LockRef};
 use crate::client::group::Group;
 use crate::client::hold::{Extender, Extension, Releaser};
 use crate::client::job::Jobs;
+use crate::client::spec::{LeaseCut, Locks, Minimum, Spec};
 use crate::clock::Moment;
-use crate::error::Error;
-use crate::protocol::hold::schedule::Pace;
-use crate::protocol::hold::time_limit::{Limit, TimeLimit};
+use crate::config::MIN_LEASE;
+use crate::error::{ConfigError, Error};
 use crate::protocol::op::NewLease;
-use crate::protocol::validity::LossReason;
-use crate::runtime::alarms::Alarms;
-use crate::runtime::renewal::{Renewal, RenewalAction, Renewed};
+use crate::protocol::validity::{Drift, Limit, LossReason, Pace, TimeLimit, within_max_hold};
+use crate::protocol::want::Want;
+use crate::runtime::renewal::{Alarm, Alarms, Renewal, RenewalAction, Renewed, Sleeper};
+use crate::runtime::thread::let_go;
 
 /// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
 const GRID: Duration = Duration::from_millis(100);
@@ -246,5 +244,241 @@ pub(super) fn loss_of(error: &Error, grant: &Grant) -> Option<Loss> {
         // The lock was released with a clone of the grant.
         Error::Lost if grant.was_released() => Some(Loss::GONE),
         _ => None,
+    }
+}
+
+//~ Releases a lost lock at its time limit, if a revocation or a minimum hold keeps it on the nodes until then. Without
+//~ this release, a request that the nodes have executed late would keep the lock beyond the limit.
+//~
+//~ Invariant: the grant has expired, so its release ends no later acquisition of its owner.
+
+struct LastRelease {
+    renewer: Arc<Renewer>,
+    grant: Grant,
+    alarm: Mutex<Option<Alarm>>,
+}
+
+impl Sleeper for LastRelease {
+    fn wake(self: Arc<Self>) {
+        if let Some(alarm) = self.alarm.lock().take() {
+            self.renewer.alarms.cancel(alarm);
+        }
+        // If the grant has several locks, each has its own validity, which has not ended yet.
+        for held in LockRef::from(&self.grant).take_apart() {
+            held.end(0);
+        }
+        self.renewer.releaser.release_in_background(&self.grant);
+    }
+
+    fn expire(self: Arc<Self>, _: Moment) -> Option<Moment> {
+        let_go(self);
+        None
+    }
+}
+
+impl Renewer {
+    /// Releases an expired grant at this time, even if its guard is dropped before.
+    pub(super) fn release_at(self: &Arc<Self>, time: Moment, grant: &Grant) {
+        let (renewer, grant) = (Arc::clone(self), grant.clone());
+        let release = Arc::new(LastRelease { renewer, grant, alarm: Mutex::default() });
+        // The alarm may ring on another thread at once.
+        let mut alarm = release.alarm.lock();
+        *alarm = Some(self.alarms.set(self.group.now(), time, Arc::<LastRelease>::clone(&release)));
+    }
+}
+
+//~ The options that a guard keeps of its request, and the changes that it makes to that request before it is sent.
+
+/// How the caller wants the lock to be held. These options also apply after a conversion.
+#[derive(Clone, Copy)]
+pub(super) struct GuardOptions {
+    /// The lease of each renewal. The first one may be longer, to cover the minimum hold.
+    pub(super) lease: Duration,
+    /// Whether the lease is the deployment's default, because the caller has chosen none.
+    pub(super) has_default_lease: bool,
+    pub(super) is_renewed: bool,
+    pub(super) min_hold: Duration,
+    pub(super) max_hold: Option<Duration>,
+    /// The time limit of the request, and the lease that it asks for.
+    pub(super) time_limit: Option<(Duration, Duration)>,
+    /// The longest wait of the request, and so of an upgrade.
+    pub(super) max_wait: Duration,
+    /// Whether the request was that of an upgradable reader.
+    pub(super) is_upgradable: bool,
+}
+
+impl GuardOptions {
+    /// Gives the lock the default lease, unless the caller has chosen one. A client that has started in an outage knows
+    /// that default only after its grant.
+    pub(super) fn follow_default(&mut self, renewer: &Renewer) {
+        if self.has_default_lease {
+            let lease = renewer.group.default_lease();
+            self.lease = self.max_hold.map_or(lease, |most| within_max_hold(lease, most));
+        }
+    }
+}
+
+impl Renewer {
+    /// Prepares a request for a guard, and returns the options that the guard keeps. The request may get the note of
+    /// this process and a longer default lease, and its lease is adjusted to its time limit and its minimum hold.
+    pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<GuardOptions, ConfigError> {
+        // The nodes keep no minimum hold for a shared lock. If its guard ends within the minimum, it stays until its
+        // lease ends, so a longer default lease would keep others out for longer.
+        let may_stay_for_lease = spec.minimum != Minimum::None && !spec.is_plain();
+        let mut options = GuardOptions {
+            lease: spec.lease,
+            has_default_lease: spec.has_default_lease && spec.is_renewed && !may_stay_for_lease,
+            is_renewed: spec.is_renewed,
+            min_hold: spec.minimum.time(),
+            max_hold: spec.max_hold,
+            time_limit: None,
+            max_wait: spec.wait.longest(),
+            is_upgradable: spec.want == Want::UpgradableRead,
+        };
+        options.follow_default(self);
+        spec.lease = options.lease;
+        if spec.owner.is_none() && spec.note.is_none() {
+            spec.note =
+                self.group.env.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));
+        }
+        self.secure_minimum(spec)?;
+        if let Some(time) = spec.time_limit {
+            check_time_limit(time, options.min_hold, options.max_hold)?;
+            spec.lease = spec.lease.min(time);
+            options.time_limit = Some((time, spec.lease));
+        }
+        Ok(options)
+    }
+
+    /// Decides what enforces the minimum hold. The nodes do so for a plain lock. For any other lock, the first lease is
+    /// lengthened to cover it.
+    fn secure_minimum(&self, spec: &mut Spec) -> Result<(), ConfigError> {
+        if spec.minimum == Minimum::None || spec.is_plain() {
+            spec.minimum = spec.minimum.on_nodes();
+            // Without renewals, the holder itself has the lock only for its first lease.
+            if !spec.is_renewed && spec.minimum.time() <= self.group.max_lease() {
+                spec.lease = spec.lease.max(spec.minimum.time());
+            }
+            return Ok(());
+        }
+        let (field, time) = ("min_hold with permits, shared or exclusive", spec.minimum.time());
+        ConfigError::check_lease(field, time, Duration::ZERO..=self.group.max_lease())?;
+        spec.lease = spec.lease.max(time);
+        Ok(())
+    }
+}
+
+/// Checks a time limit for a lock that must stay for `min_hold` from now.
+pub(super) fn check_time_limit(
+    time: Duration,
+    min_hold: Duration,
+    max_hold: Option<Duration>,
+) -> Result<(), ConfigError> {
+    let bounds = if max_hold.is_some() {
+        "no value if max_hold is set, too; remove max_hold".to_owned()
+    } else if time < MIN_LEASE {
+        format!("at least {} ms; for a lock without a limit, leave it out", MIN_LEASE.as_millis())
+    } else if time < min_hold {
+        format!("at least the {} ms for which min_hold keeps the lock", min_hold.as_millis())
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::out_of_bounds("time_limit", &format!("{} ms", time.as_millis()), bounds))
+}
+
+//~ The maximum hold or the time limit of an acquisition. `protocol/validity.rs` computes the leases, and
+//~ `client/guard/holding.rs` moves a time limit.
+
+/// The limit of an acquisition, if it has one. A request for a conversion shares it, because the limit may move while
+/// that request waits.
+#[derive(Default)]
+pub(super) struct SharedLimit(OnceLock<Arc<Mutex<Limit>>>);
+
+impl SharedLimit {
+    /// The limit of an acquisition that begins `now`.
+    pub(super) fn of_grant(
+        drift: Drift,
+        grant: &Grant,
+        options: &GuardOptions,
+        now: Moment,
+    ) -> Self {
+        let limit = Self::default();
+        if let Some((time, first)) = options.time_limit {
+            limit.set(Limit::Time(TimeLimit::of_grant(time, grant.valid_until(), first, drift)));
+            limit.apply_to(grant);
+        } else if let Some(most) = options.max_hold {
+            limit.set(Limit::MaxHold {
+                end: now + most,
+                has_default_lease: options.has_default_lease,
+            });
+        }
+        limit
+    }
+
+    pub(super) fn get(&self) -> Option<Limit> {
+        self.0.get().map(|limit| *limit.lock())
+    }
+
+    pub(super) fn time(&self) -> Option<TimeLimit> {
+        self.get()?.time()
+    }
+
+    /// Lets no extension take the grant's validity beyond the limit.
+    pub(super) fn apply_to(&self, grant: &Grant) {
+        if let Some(limit) = self.0.get() {
+            // The mutex stays locked, so that of two concurrent calls, the one with the latest limit stores it last.
+            let limit = limit.lock();
+            limit.time().inspect(|limit| grant.validity.set_limit(limit.0));
+        }
+    }
+
+    /// Applies the limit to the grant of a conversion, because the limit may have come closer while the nodes were
+    /// answering. The validity is not cut below `promised`, which the holder has read before.
+    pub(super) fn pass_to(&self, grant: &Grant, promised: Moment) {
+        if let Some(limit) = self.time() {
+            grant.validity.shorten(limit.0.max(promised));
+        }
+        self.apply_to(grant);
+    }
+
+    /// Returns what a conversion needs to keep its lease within the limit. The holder's present validity ends at
+    /// `valid_until`.
+    pub(super) fn cut(&self, valid_until: Moment) -> Option<Arc<LeaseCut>> {
+        self.0.get().map(|limit| Arc::new(LeaseCut { limit: Arc::clone(limit), valid_until }))
+    }
+
+    pub(super) fn set(&self, limit: Limit) {
+        *self.0.get_or_init(|| Arc::new(Mutex::new(limit))).lock() = limit;
+    }
+}
+
+//~ Runs a function while a lock is held.
+
+/// The result of [`Redlock::with_lock`](crate::Redlock::with_lock).
+#[derive(Debug)]
+#[must_use]
+pub struct Outcome<T> {
+    /// The return value of the work, also if the release failed.
+    pub value: T,
+    /// Whether the lock was valid until the work ended. If not, another client may have held the lock at the
+    /// same time. The later holder has the higher fencing token.
+    pub valid_to_the_end: bool,
+    /// The result of the release. It is `Ok` if the lock was passed on to the next section.
+    pub release: Result<(), Error>,
+}
+
+impl Renewer {
+    /// Acquires locks, runs `work`, and releases them. A single one may be passed on to the next section.
+    pub(crate) async fn run_section<T>(
+        self: &Arc<Self>,
+        locks: Locks,
+        spec: Box<Spec>,
+        work: impl AsyncFnOnce(Held) -> T,
+    ) -> Result<Outcome<T>, Error> {
+        let guard = Guard::acquire(self, locks, spec.for_section()).await?;
+        let value = work(guard.held()).await;
+        let valid_to_the_end = guard.is_valid();
+        let release = guard.release().await;
+        Ok(Outcome { value, valid_to_the_end, release })
     }
 }

@@ -1,45 +1,44 @@
 //! Stores held locks on the nodes that did not grant or extend them.
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
-//! and one chore of the healer copies them: it inspects the lock on all nodes (`protocol/heal/copies.rs`), and sends a copy
+//! and one chore of the healer copies them: it inspects the lock on all nodes (`protocol/healing.rs`), and sends a copy
 //! to those that lack it. It tries again after back-offs that grow, and when a node is back or has another server. Another
 //! process may release the lock while a copy is under way, so the chore looks once more afterwards, and deletes such
-//! copies. If another owner's value stays in the way, the chore deletes it (`copies/stale.rs`).
+//! copies. If another owner's value stays in the way, the chore deletes it (`THIS.rs`).
 //!
 //! Invariant: a copy is sent only within the validity of the lock, and its lease is the rest of that validity.
 
-mod released;
-mod stale;
-mod table;
-
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::table::{CopyAction, CopyTable, Sent};
-use super::agenda::Agenda;
 use super::cleanup::{Cleanup, RETRY_FOR};
 use super::leftovers::Leftovers;
-use super::{Chore, Healer};
-use crate::client::grant::validity::Validity;
+use super::{Agenda, Chore, Healer};
+use crate::client::grant::Validity;
 use crate::client::group::Group;
-use crate::client::group::broadcast::Broadcast;
+use crate::client::group::driver::Broadcast;
+use crate::client::heal::confirm_cutoff;
 use crate::clock::Moment;
 use crate::names::{OwnerId, Resource};
-use crate::protocol::heal::copies::{
-    Confirmation, FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
+use crate::protocol::healing::rebuild::SETTLE_TIME;
+use crate::protocol::healing::rebuild::tombstone::{HolderId, Tombstone};
+use crate::protocol::healing::{
+    Blocked, Confirmation, FIRST_BACK_OFF, SuspectedLeftover, Suspicion, has_ended, is_later,
+    is_own, may_be_held, next_back_off, stray_copies,
 };
-use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
-use crate::protocol::members::servers::Servers;
+use crate::protocol::locks::hold::release::{slow_after, wait_for_release};
+use crate::protocol::members::recovery::Servers;
 use crate::protocol::op::{Hold, Op};
-use crate::protocol::quorum::replies::Replies;
+use crate::protocol::quorum::Replies;
+use crate::protocol::stored::{Entry, cutoff_at};
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 
 /// The most inspections at once.
@@ -383,5 +382,465 @@ pub(super) async fn run(weak: &Weak<Healer>) {
             Some(()) = steps.next() => {}
             _ = tokio::time::timeout(time, changed.notified()) => {}
         }
+    }
+}
+
+//~ Ends the copies of a lock that another process has released, although some nodes still have it.
+
+/// How long the healer waits before it forwards the release. The other process's own release should arrive first, or
+/// that process would be told that the lock was not held. Meanwhile, the tombstone keeps rebuilds from copying the
+/// lock.
+const FORWARD_AFTER: Duration = Duration::from_secs(2);
+
+impl Copies {
+    /// Looks for the lock's tombstone on a node that has refused a copy, and returns whether it is there. If so, the
+    /// copying stops, and the healer later sends the release to all nodes.
+    async fn end_if_released(&self, lock: &HeldLock, node: usize) -> bool {
+        if !self.takes_copies(node) {
+            return false;
+        }
+        let holder = HolderId::of(lock.owner.as_str(), lock.share.as_deref());
+        let timeout = self.group.env.settings.node_timeout;
+        let reader = self.group.reader(node, timeout);
+        let found = reader.read(&[holder.key(&lock.key)]).await.unwrap_or_default();
+        let mut tombstones = found.iter().flatten().filter_map(|it| Tombstone::read(&it.value));
+        if !tombstones
+            .any(|it| it.covers(Entry::Pinned { number: lock.number, since: lock.acquired_at }))
+        {
+            return false;
+        }
+        self.table.lock().inspected(lock, Some(false), Duration::ZERO, self.group.now());
+        let delay = wait_for_release(timeout).max(FORWARD_AFTER);
+        self.agenda.add(delay, Chore::Forward(holder.release(&lock.key, lock.number)));
+        true
+    }
+}
+
+//~ Deletes the stale values that prevent a holder from storing its copies (`protocol/stored.rs`).
+
+/// A new holder waits at most this long for the previous holder's release to arrive. The wait is short, because one
+/// more failed node could cost the new holder its lock.
+const LONGEST_WAIT: Duration = Duration::from_millis(50);
+
+impl Copies {
+    /// Deletes the stale values on the `blocked` nodes.
+    async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
+        if !blocked.is_empty() {
+            // The previous holder's release may be under way. If it found its values gone before it counts as slow, it
+            // would report that the lock was not held.
+            let slow = slow_after(self.group.env.settings.node_timeout).min(LONGEST_WAIT);
+            let rest = if slow > FIRST_BACK_OFF {
+                slow.saturating_sub(self.group.age(lock.acquired_at).max(FIRST_BACK_OFF))
+            } else {
+                Duration::ZERO
+            };
+            if !rest.is_zero() {
+                tokio::time::sleep(rest).await;
+            }
+            self.delete_overtaken(lock, blocked);
+            self.delete_up_to_a_cutoff(lock, blocked).await;
+        }
+    }
+
+    /// Deletes the keys of attempts whose tokens are not above that of the grant.
+    fn delete_overtaken(&self, lock: &HeldLock, blocked: &[usize]) {
+        let Some(token) = lock.token else { return };
+        let (owner, acquired_at) = (lock.owner.clone(), lock.acquired_at);
+        let delete = Op::DeleteOvertaken { lock: lock.key.clone(), owner, token, acquired_at };
+        let broadcast = self.group.broadcast();
+        for node in blocked {
+            broadcast.send_to(&*self.group.nodes[*node], *node, delete.clone());
+        }
+    }
+
+    /// Sets a cutoff on all nodes. If a quorum confirms it, deletes the values up to it, and copies the lock.
+    async fn delete_up_to_a_cutoff(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
+        let started = self.group.now();
+        let Some(time) = self.group.tokens.lock().nodes_time(started) else { return };
+        let number = cutoff_at(time, lock.share.is_some());
+        self.group.tokens.lock().pass(started, number);
+        let permits = lock.share.clone();
+        if permits
+            .as_ref()
+            .is_some_and(|permits| permits.numbers.is_empty() && !permits.is_exclusive())
+        {
+            // If the holder does not know its permits, the nodes can't confirm that no other entry conflicts with them.
+            return;
+        }
+        let (key, owner) = (lock.key.clone(), lock.owner.clone());
+        let cut_off = Op::CutOff {
+            lock: key.clone(),
+            owner: owner.clone(),
+            permits: permits.clone(),
+            cutoff: number,
+        };
+        if confirm_cutoff(&self.group, &cut_off).await.is_none()
+            || lock.remaining(self.group.now()).is_zero()
+        {
+            return;
+        }
+        let delete = Op::DeleteStale {
+            lock: key,
+            owner,
+            permits,
+            cutoff: number,
+            acquired_at: lock.acquired_at,
+        };
+        // The owner may have released the lock meanwhile, also with another grant.
+        let lacking = self.table.lock().lacking(lock);
+        let blocked = blocked.iter().filter(|node| lacking.contains(node));
+        join_all(blocked.map(|node| self.replace_stale(lock, *node, (&delete, number)))).await;
+    }
+
+    /// Deletes the stale values on one node, and copies the lock to it.
+    async fn replace_stale(
+        self: &Arc<Self>,
+        lock: &HeldLock,
+        node: usize,
+        (delete, cutoff): (&Op, u64),
+    ) {
+        // A placeholder becomes a copy with this sequence number, which must be checked like the others.
+        self.table.lock().sending(lock, node, cutoff, self.group.now());
+        let broadcast = self.group.broadcast();
+        broadcast.send_to(&*self.group.nodes[node], 0, delete.clone());
+        // The cutoff has shown that the lock is held, as an inspection does.
+        self.send_copy(lock, node, lock.number);
+        if lock.share.is_some()
+            && broadcast
+                .each(&*self.group.env.clock, 1)
+                .await
+                .iter()
+                .any(|reply| reply.vote == Vote::Exists)
+        {
+            self.replace_writers(lock, node, cutoff).await;
+        }
+    }
+
+    /// Ends the writers' values that block the copy of a reader or a permit on this node, and then sends the copy.
+    async fn replace_writers(self: &Arc<Self>, lock: &HeldLock, node: usize, cutoff: u64) {
+        let (names, timeout) =
+            (&Arc::from([lock.key.clone()]), self.group.env.settings.node_timeout);
+        let read = async |index: usize| {
+            let reader = self.group.reader(index, timeout);
+            (index, reader.read(names).await.ok().and_then(|mut locks| locks.pop()?))
+        };
+        let mut reads: FuturesUnordered<_> = (0..self.group.nodes.len()).map(read).collect();
+        let mut values = vec![None; self.group.nodes.len()];
+        let blocked = Blocked { lock: &lock.key, holder: &lock.owner, cutoff };
+        // Decide after each reply, so that a node that hangs does not delay the copy.
+        while let Some((index, value)) = reads.next().await {
+            values[index] = value;
+            let Some(ends) = blocked.end_writers(node, &values) else { continue };
+            for end in ends {
+                self.group.broadcast().send_to(&*self.group.nodes[node], node, end);
+            }
+            if self.table.lock().lacking(lock).contains(&node) {
+                self.send_copy(lock, node, lock.number);
+            }
+            return;
+        }
+    }
+}
+
+//~ The locks of one client that some nodes lack, and the next step for each. It has no I/O and reads no clock.
+//~
+//~ Invariant: a lock is in `due` exactly if its phase is `Due`, with the same time.
+
+/// The most locks that wait for nodes that are down. Further locks get their copies with their next extension.
+const MAX_LOCKS: usize = 65_536;
+/// `drained` waits for the tries before the back-off is this long.
+const LONG_BACK_OFF: Duration = Duration::from_millis(30);
+/// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
+/// slow release has reached the other nodes.
+const FIRST_CHECK: Duration = SETTLE_TIME.checked_div(3).expect("3 is not zero");
+const SECOND_CHECK: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct CopyTable {
+    locks: BTreeMap<Resource, LackedLock>,
+    due: BTreeSet<(Moment, Resource)>,
+    has_chore: bool,
+}
+
+struct LackedLock {
+    lock: HeldLock,
+    /// The nodes that lack the lock.
+    lacking: BTreeSet<usize>,
+    /// Those of the lacking nodes that had another owner's value at their last answer.
+    blocked: BTreeSet<usize>,
+    /// The copies that were not checked yet.
+    sent: Option<Sent>,
+    /// The last node that has refused a copy for its sequence number.
+    refused_by: Option<usize>,
+    back_off: Duration,
+    phase: CopyPhase,
+}
+
+/// Copies that were sent.
+#[derive(Clone, Default)]
+struct Sent {
+    nodes: BTreeSet<usize>,
+    /// The nodes that have confirmed them.
+    stored: BTreeSet<usize>,
+    /// The highest of their sequence numbers.
+    number: u64,
+    /// How often the check was repeated, since too few nodes answered.
+    repeats: u32,
+    check_at: Moment,
+    was_checked: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CopyPhase {
+    /// Only nodes that are down lack the lock.
+    Parked,
+    Due(Moment),
+    Inspecting,
+}
+
+/// The next step for a lock. Both begin with an inspection.
+enum CopyAction {
+    Copy {
+        lock: HeldLock,
+        /// The node that may have the lock's tombstone.
+        refused_by: Option<usize>,
+        /// The nodes whose stale values are deleted first.
+        blocked: Vec<usize>,
+    },
+    /// Deletes these copies if the lock was released meanwhile.
+    Check(HeldLock, Sent),
+}
+
+/// The key of a lock in the table. Each holder of a shared lock has its own.
+fn id(hold: Hold<'_>) -> Resource {
+    match hold.share {
+        None => hold.lock.clone(),
+        Some(permits) => hold.lock.of_holder(&(hold.owner.as_str().into(), permits.is_exclusive())),
+    }
+}
+
+impl CopyTable {
+    fn set_phase(&mut self, key: &Resource, phase: CopyPhase) {
+        let Some(entry) = self.locks.get_mut(key) else { return };
+        if let CopyPhase::Due(at) = std::mem::replace(&mut entry.phase, phase) {
+            self.due.remove(&(at, key.clone()));
+        }
+        if let CopyPhase::Due(at) = phase {
+            self.due.insert((at, key.clone()));
+        }
+    }
+
+    fn entry(&mut self, hold: Hold<'_>) -> Option<&mut LackedLock> {
+        self.locks.get_mut(&id(hold)).filter(|entry| entry.lock.owner == *hold.owner)
+    }
+
+    /// The sequence number of the owner's lock, if it is in the table.
+    fn number(&mut self, hold: Hold<'_>) -> Option<u64> {
+        self.entry(hold).map(|entry| entry.lock.number)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    /// Whether any lock is in its first tries.
+    fn is_busy(&self) -> bool {
+        let is_busy =
+            |it: &LackedLock| it.phase != CopyPhase::Parked && it.back_off < LONG_BACK_OFF;
+        self.locks.values().any(|entry| is_busy(entry) && !entry.lacking.is_empty())
+    }
+
+    /// When the next step is due.
+    fn next_due(&self) -> Option<Moment> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Adds a node that lacks the lock. Returns whether the next step is due sooner.
+    fn add(&mut self, lock: HeldLock, gap: Gap, is_up: bool, now: Moment) -> bool {
+        // Locks that wait for a node that is down must leave room for others.
+        let most = if is_up { 2 * MAX_LOCKS } else { MAX_LOCKS };
+        if lock.remaining(now).is_zero() || self.locks.len() >= most {
+            return false;
+        }
+        let (key, soon) = (id(lock.hold()), now + FIRST_BACK_OFF);
+        let entry = self.locks.entry(key.clone()).or_insert_with(|| LackedLock {
+            lock: lock.clone(),
+            lacking: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            sent: None,
+            refused_by: None,
+            back_off: FIRST_BACK_OFF,
+            phase: CopyPhase::Parked,
+        });
+        if entry.lock.owner != lock.owner {
+            entry.lacking.clear();
+            entry.blocked.clear();
+            entry.sent = None;
+        }
+        entry.lacking.insert(gap.node);
+        // A cutoff also stops other holders. So readers and permits set one only after a node has refused a copy.
+        if gap.is_blocked && lock.share.is_none() {
+            entry.blocked.insert(gap.node);
+        }
+        (entry.lock, entry.back_off, entry.refused_by) = (lock, FIRST_BACK_OFF, None);
+        let is_later = match entry.phase {
+            CopyPhase::Parked => true,
+            CopyPhase::Due(at) => at > soon,
+            CopyPhase::Inspecting => false,
+        };
+        if is_up && is_later {
+            self.set_phase(&key, CopyPhase::Due(soon));
+        }
+        is_up && is_later
+    }
+
+    fn remove(&mut self, hold: Hold<'_>) {
+        if self.entry(hold).is_some() {
+            let key = &id(hold);
+            self.set_phase(key, CopyPhase::Parked);
+            self.locks.remove(key);
+        }
+    }
+
+    /// Marks the nodes as lacking the lock again if their copies were not checked yet, because those may have gone to a
+    /// server that has been replaced since.
+    fn doubt_copies(&mut self) {
+        for entry in self.locks.values_mut() {
+            entry.lacking.extend(entry.sent.iter().flat_map(|sent| &sent.stored));
+        }
+    }
+
+    /// Makes all locks due at this time.
+    fn wake_all(&mut self, at: Moment) {
+        for entry in self.locks.values_mut() {
+            (entry.phase, entry.back_off) = (CopyPhase::Due(at), FIRST_BACK_OFF);
+        }
+        self.due = self.locks.keys().map(|key| (at, key.clone())).collect();
+    }
+
+    /// Removes the parked locks whose validity has ended.
+    fn sweep(&mut self, now: Moment) {
+        self.locks
+            .retain(|_, it| it.phase != CopyPhase::Parked || !it.lock.remaining(now).is_zero());
+    }
+
+    /// Takes the next step that is due. `are_up` says which nodes can be reached.
+    fn next_step(&mut self, are_up: &[bool], now: Moment) -> Option<CopyAction> {
+        loop {
+            let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
+            self.set_phase(&key, CopyPhase::Inspecting);
+            let entry = self.locks.get_mut(&key)?;
+            let lock = entry.lock.clone();
+            if lock.remaining(now).is_zero() {
+                self.remove(lock.hold());
+            } else if entry.lacking.iter().any(|node| are_up[*node]) {
+                let refused_by = entry.refused_by.take();
+                let blocked = entry.blocked.intersection(&entry.lacking).copied();
+                let blocked = blocked.filter(|node| are_up[*node]).collect();
+                return Some(CopyAction::Copy { lock, refused_by, blocked });
+            } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
+                let again =
+                    Sent { check_at: now + SECOND_CHECK, was_checked: true, ..sent.clone() };
+                entry.sent = (!sent.was_checked).then_some(again);
+                self.rest(&key);
+                return Some(CopyAction::Check(lock, sent));
+            } else {
+                self.rest(&key);
+            }
+        }
+    }
+
+    /// Plans the next step of a lock that no reachable node lacks.
+    fn rest(&mut self, key: &Resource) {
+        let Some(entry) = self.locks.get_mut(key) else { return };
+        entry.back_off = entry.back_off.max(LONG_BACK_OFF);
+        let check = entry.sent.as_ref().map(|sent| CopyPhase::Due(sent.check_at));
+        let is_done = check.is_none() && entry.lacking.is_empty();
+        self.set_phase(key, check.unwrap_or(CopyPhase::Parked));
+        if is_done {
+            self.locks.remove(key);
+        }
+    }
+
+    /// Plans the next try after an inspection that `took` this long. Returns the nodes that lack the lock.
+    fn inspected(
+        &mut self,
+        lock: &HeldLock,
+        is_held: Option<bool>,
+        took: Duration,
+        now: Moment,
+    ) -> Vec<usize> {
+        // The entry may be for a later acquire or extension by now.
+        let is_same = |entry: &&mut LackedLock| entry.lock.valid_until == lock.valid_until;
+        let Some(entry) = self.entry(lock.hold()).filter(is_same) else {
+            self.set_phase(&id(lock.hold()), CopyPhase::Due(now));
+            return Vec::new();
+        };
+        if is_held == Some(false) {
+            entry.lacking.clear();
+        }
+        let lacking = entry.lacking.iter().copied().filter(|_| is_held == Some(true)).collect();
+        // The value that blocks the copy may expire shortly before the validity ends, when a copy can still save the
+        // lock. So the tries become more frequent towards that end.
+        let longest = LONG_BACK_OFF.max(lock.remaining(now) / 4);
+        // The replies to the copies take as long as those to the inspection.
+        let next = now + entry.back_off.min(longest).max(took);
+        entry.back_off = next_back_off(entry.back_off).min(longest);
+        self.set_phase(&id(lock.hold()), CopyPhase::Due(next));
+        lacking
+    }
+
+    /// The nodes that still lack the lock.
+    fn lacking(&mut self, lock: &HeldLock) -> BTreeSet<usize> {
+        let entry = self.entry(lock.hold());
+        let entry = entry.filter(|entry| entry.lock.valid_until == lock.valid_until);
+        entry.map_or_default(|entry| entry.lacking.clone())
+    }
+
+    /// Notes a copy that is about to be sent.
+    fn sending(&mut self, lock: &HeldLock, node: usize, number: u64, now: Moment) {
+        if let Some(entry) = self.entry(lock.hold()) {
+            let sent = entry.sent.get_or_insert_default();
+            sent.nodes.insert(node);
+            sent.number = sent.number.max(number);
+            (sent.check_at, sent.was_checked) = (now + FIRST_CHECK, false);
+        }
+    }
+
+    /// Notes a node's reply to a copy.
+    fn replied(&mut self, hold: Hold<'_>, node: usize, vote: &Vote) {
+        let Some(entry) = self.entry(hold) else { return };
+        if *vote == Vote::Absent {
+            entry.refused_by = Some(node);
+        }
+        if *vote == Vote::Exists {
+            entry.blocked.insert(node);
+        } else {
+            entry.blocked.remove(&node);
+        }
+        if let (Vote::Granted, Some(sent)) = (vote, &mut entry.sent) {
+            sent.stored.insert(node);
+        }
+        if matches!(vote, Vote::Granted | Vote::NotALock) {
+            entry.lacking.remove(&node);
+        }
+    }
+
+    /// Whether the table has this lock for a later owner of this client. A late reply can report a gap of the earlier
+    /// owner.
+    fn is_outdated(&self, lock: &HeldLock) -> bool {
+        self.locks.get(&id(lock.hold())).is_some_and(|LackedLock { lock: known, .. }| {
+            known.owner != lock.owner
+                && known.acquired_at > lock.acquired_at
+                && known.number > lock.number
+        })
+    }
+
+    /// Removes and returns the previous owner's copies that were not checked yet. Call it before `lock` replaces that
+    /// owner's entry.
+    fn displaced(&mut self, lock: &HeldLock) -> Option<(HeldLock, Sent)> {
+        let entry =
+            self.locks.get_mut(&id(lock.hold())).filter(|it| it.lock.owner != lock.owner)?;
+        Some((entry.lock.clone(), entry.sent.take()?))
     }
 }

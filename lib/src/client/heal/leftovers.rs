@@ -1,4 +1,4 @@
-//! Deletes [leftovers](crate::protocol::heal::leftover), like a holder deletes [stale](crate::protocol::stored::stale) keys.
+//! Deletes [leftovers](crate::protocol::healing), like a holder deletes [stale](crate::protocol::stored) keys.
 //!
 //! Invariant: values are deleted only up to a cutoff that a quorum of nodes without their owner has confirmed.
 
@@ -6,18 +6,23 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::agenda::Agenda;
 use super::cleanup::{Cleanup, RETRY_FOR};
-use super::{Chore, Healer, confirm_cutoff};
+use super::{Agenda, Chore, Healer, confirm_cutoff};
 use crate::client::group::Group;
-use crate::protocol::heal::leftover::{SuspectedLeftover, Suspicion};
-use crate::protocol::hold::release::{slow_after, wait_for_release};
+use crate::clock::Moment;
+use crate::cluster::Peers;
+use crate::names::Resource;
+use crate::protocol::healing::rebuild::tombstone::{HolderId, Tombstone};
+use crate::protocol::healing::{Missed, SuspectedLeftover, Suspicion};
+use crate::protocol::locks::hold::release::{slow_after, wait_for_release};
 use crate::protocol::op::Hold;
-use crate::protocol::stored::stale::{MOST_AHEAD, cutoff_at};
-use crate::protocol::vote::Vote;
+use crate::protocol::quorum::Replies;
+use crate::protocol::stored::{Entry, MOST_AHEAD, cutoff_at};
+use crate::protocol::vote::{Fault, Vote};
 
 /// The most leftovers that a client searches for at once. Further ones stay until the lock's next holder deletes them.
 const MAX_LEFTOVERS: usize = 1_024;
@@ -183,4 +188,158 @@ pub(super) async fn search(
         return None;
     }
     Some(FIRST_BACK_OFF * 2_u32.pow(tries))
+}
+
+//~ Looks once through all held locks for [leftovers](self).
+//~
+//~ When a process is killed, nobody repeats the undos and releases that a node has not executed. The process that
+//~ replaces it finds their values with a sweep, before a rebuild spreads them.
+
+/// Each page is read from all nodes. After a failure, the sweep waits for the back-off, and after this many failures it
+/// gives up.
+const MAX_FAILURES: u32 = 120;
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// After each page, the sweep rests this many times as long as the page took.
+const REST: u32 = 3;
+
+/// How far a sweep has come.
+#[derive(Clone)]
+pub(super) struct Sweep {
+    prefix: String,
+    /// The token clock when the sweep began. Later values may belong to requests that are still under way.
+    before: u64,
+    node: usize,
+    cursor: u64,
+    failures: u32,
+}
+
+impl Sweep {
+    /// A sweep of the locks whose keys begin with `prefix`. `None` if the group has too few nodes for leftovers.
+    pub(super) fn new(group: &Group, prefix: &str) -> Option<Self> {
+        // With fewer nodes, a quorum is all of them.
+        (group.nodes.len() >= 3).then(|| {
+            let (prefix, before) = (prefix.to_owned(), group.number());
+            Self { prefix, before, node: 0, cursor: 0, failures: 0 }
+        })
+    }
+
+    /// Looks at the next page. Returns the back-off before the one after it, unless the sweep is over.
+    pub(super) async fn advance(
+        &mut self,
+        group: &Group,
+        leftovers: &Leftovers,
+    ) -> Option<Duration> {
+        let started = group.now();
+        let Ok(next) = self.search_page(group, leftovers).await else {
+            self.failures += 1;
+            return (self.failures < MAX_FAILURES).then_some(RETRY_AFTER);
+        };
+        (self.node, self.cursor) = next.map_or((self.node + 1, 0), |next| (self.node, next));
+        let back_off = group.now().saturating_since(started) * REST;
+        (self.node < group.nodes.len()).then_some(back_off)
+    }
+
+    /// Looks at one page of a node's locks. Returns the next cursor, unless it was the last page.
+    async fn search_page(
+        &self,
+        group: &Group,
+        leftovers: &Leftovers,
+    ) -> Result<Option<u64>, Fault> {
+        let reader = |node| group.reader(node, group.env.settings.node_timeout);
+        let (keys, next) = reader(self.node).find(&self.prefix, self.cursor).await?;
+        let keys: Vec<_> = keys.into_iter().filter(|key| !key.is_reserved()).collect();
+        if keys.is_empty() {
+            return Ok(next);
+        }
+        let all = try_join_all((0..group.nodes.len()).map(|node| reader(node).read(&keys))).await?;
+        for (index, key) in keys.iter().enumerate() {
+            let values: Vec<_> = all.iter().map(|locks| locks[index].as_ref()).collect();
+            for leftover in SuspectedLeftover::among(key, &values, self.before) {
+                leftovers.delete(leftover, Suspicion::Unexplained);
+            }
+        }
+        Ok(next)
+    }
+}
+
+//~ Sends nodes the [releases that they have missed](crate::protocol::healing), as a rebuild does.
+//~
+//~ Invariant: a node gets a release only if another node has its tombstone. So the node can't tell it from the original
+//~ release arriving late.
+
+/// While a node is down, attempts that collide look like missed releases. So refused acquires search a lock's
+/// tombstones only once in this time, and only for a limited number of locks.
+const SEARCH_EVERY: Duration = Duration::from_secs(1);
+const MAX_SEARCHES: usize = 256;
+
+/// Finds the releases that some nodes have missed, and sends them to these nodes.
+pub(crate) struct MissedReleases {
+    group: Arc<Group>,
+    cleanup: Arc<Cleanup>,
+    agenda: Arc<Agenda>,
+    /// The locks for which refused acquires have just searched the tombstones, each with the time of its next search.
+    searches: Mutex<BTreeMap<Resource, Moment>>,
+}
+
+impl MissedReleases {
+    pub(super) fn new(group: &Arc<Group>, cleanup: &Arc<Cleanup>, agenda: &Arc<Agenda>) -> Self {
+        Self {
+            group: Arc::clone(group),
+            cleanup: Arc::clone(cleanup),
+            agenda: Arc::clone(agenda),
+            searches: Mutex::default(),
+        }
+    }
+
+    /// Returns whether a search for this lock may begin now, and records it if so.
+    pub(crate) fn begin_search(&self, lock: &Resource, now: Moment) -> bool {
+        let mut recent = self.searches.lock();
+        recent.retain(|_, next| *next > now);
+        let may_begin = recent.len() < MAX_SEARCHES && !recent.contains_key(lock);
+        if may_begin {
+            recent.insert(lock.clone(), now + SEARCH_EVERY);
+        }
+        may_begin
+    }
+
+    /// Sends nodes the release that they have missed, if the `replies` to an acquire show old values of the same owner.
+    /// That takes one round trip. When this returns, the releases are sent, so they precede the next round.
+    pub(crate) async fn pass_on_own(&self, hold: Hold<'_>, replies: &Replies) {
+        let Some(Missed { answered, suspects }) = Missed::by_owner(replies) else { return };
+        let holder = HolderId::of(hold.owner.as_str(), hold.share.map(|permits| &**permits));
+        let (key, timeout) =
+            (Arc::from([holder.key(hold.lock)]), self.group.env.settings.node_timeout);
+        let found =
+            join_all(answered.iter().map(|node| self.group.reader(*node, timeout).read(&key)))
+                .await;
+        let found = found.iter().flatten().flatten().flatten();
+        let tombstones: Vec<_> = found.filter_map(|it| Tombstone::read(&it.value)).collect();
+        for node in suspects {
+            if let Some(&Vote::Newer { number }) = replies.of(node).map(|reply| &reply.vote)
+                && tombstones.iter().any(|it| it.covers(Entry::Pinned { number, since: number }))
+            {
+                self.cleanup.send(node, holder.release(hold.lock, number), RETRY_FOR, None);
+            }
+        }
+    }
+
+    /// Sends nodes the releases of this lock that they have missed, whoever the owner was. When this returns, the
+    /// releases are sent.
+    pub(crate) async fn pass_on(&self, lock: &Resource, missed: &Missed) {
+        let reader = |node: &usize| self.group.reader(*node, self.group.env.settings.node_timeout);
+        let clients = missed.answered.iter().map(reader).collect();
+        let peers = Peers { clients, nodes: self.group.nodes.len(), target: None };
+        let witnesses = peers.witness(std::slice::from_ref(lock)).await.unwrap_or_default();
+        for (peer, release) in witnesses.into_iter().flat_map(|witness| witness.missed) {
+            let node = missed.answered[peer];
+            if missed.suspects.contains(&node) {
+                self.cleanup.send(node, release, RETRY_FOR, None);
+            }
+        }
+    }
+
+    /// Passes the releases on in the background.
+    pub(crate) fn pass_on_later(&self, lock: Resource, missed: Missed) {
+        self.agenda.add(Duration::ZERO, Chore::PassOn(lock, missed));
+    }
 }

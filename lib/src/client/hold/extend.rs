@@ -1,15 +1,12 @@
-//! Extends locks, and joins the outcomes of several. `protocol/hold/extend.rs` decides for each.
+//! Extends locks, and joins the outcomes of several. `protocol/locks/hold/extend.rs` decides for each.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use super::host::HoldHost;
-use super::resolve::HoldPurpose;
-use super::{HoldContext, Resolver};
-use crate::client::grant::lock_ref::LockRef;
-use crate::client::grant::validity::Validity;
+use super::{HoldContext, HoldHost, HoldPurpose, Resolver};
+use crate::client::grant::{LockRef, Validity};
 use crate::client::group::Group;
 use crate::client::group::concurrency::Slot;
 use crate::client::group::driver::Driver;
@@ -17,12 +14,12 @@ use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::error::{ConfigError, Error};
 use crate::observer::Event;
-use crate::protocol::hold::extend::{Extend, Outcome};
+use crate::protocol::locks::hold::extend::{Extend, Outcome};
 use crate::protocol::op::NewLease;
-use crate::protocol::quorum::hold_outcome::HoldOutcome;
+use crate::protocol::quorum::HoldOutcome;
 use crate::protocol::step::Step;
 use crate::protocol::token::FencingToken;
-use crate::protocol::wait::line::Rank;
+use crate::protocol::waiting::window::Rank;
 
 /// A lease that was extended.
 #[derive(Clone, Debug)]

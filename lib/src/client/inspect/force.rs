@@ -1,7 +1,7 @@
 //! Releases a lock by force: reads what the nodes have of it, sends the release of each owner, and reads them again.
 //!
 //! These are ordinary releases. So they leave the records that keep copies and rebuilds from restoring the values, and
-//! the next token is higher. `protocol/inspect/force.rs` chooses them.
+//! the next token is higher. `protocol/locks/inspect.rs` chooses them.
 //!
 //! Invariant: it succeeds only if a quorum of nodes votes, and none that answers has any of these values left.
 
@@ -11,19 +11,19 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::find;
-use super::survey::{Leftover, ListedHolder, of_lock};
-use crate::client::grant::lock_ref::LockRef;
+use super::status::{Leftover, ListedHolder, of_lock};
+use crate::client::grant::LockRef;
 use crate::client::group::{Group, PerGroup};
 use crate::client::hold::Releaser;
 use crate::error::Error;
 use crate::names::{NodeId, OwnerId, Resource};
 use crate::observer::Event;
-use crate::protocol::inspect::force::{Ending, Target};
-use crate::protocol::inspect::survey::{Acquisition, ListedKind, Owner, Seen, leftovers, owners};
-use crate::protocol::quorum::replies::Replies;
+use crate::protocol::locks::inspect::{
+    Acquisition, Ending, ListedKind, Owner, Seen, Target, leftovers, owners,
+};
+use crate::protocol::quorum::Replies;
 use crate::protocol::shared::Access;
-use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::revocation;
+use crate::protocol::stored::{self, StoredOwner};
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
 
 /// The releases are repeated at most this often, since holders may extend their locks meanwhile.
@@ -136,10 +136,9 @@ async fn log_force(group: &Group, key: &Resource, occupants: &Occupants, number:
     let all = occupants.holders.iter().map(|it| it.acquisition).chain(of_leftovers);
     let acquisition = all.flatten().next();
     group.env.event(&Event::ForceReleasing { acquisition });
-    let record = revocation::key(key, StoredOwner::Nobody.id().as_str());
-    let record = LockRef::by_key(record, OwnerId::unchecked(revocation::FORCED));
-    let (acquired_at, life) =
-        (acquisition.map_or(number, |it| it.0), revocation::life(Duration::ZERO));
+    let record = stored::key(key, StoredOwner::Nobody.id().as_str());
+    let record = LockRef::by_key(record, OwnerId::unchecked(stored::FORCED));
+    let (acquired_at, life) = (acquisition.map_or(number, |it| it.0), stored::life(Duration::ZERO));
     let is_logged = |replies: &Replies| {
         replies.votes().filter(|vote| *vote == Some(&Vote::Granted)).count() >= group.quorum()
     };

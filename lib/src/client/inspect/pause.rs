@@ -9,15 +9,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::list::{ListedLock, LockPage};
-use super::survey::{ListedHolder, SETTLE};
+use super::status::{ListedHolder, SETTLE};
 use crate::cluster::Cluster;
 use crate::names::Resource;
 use crate::node::{Node, RecoveryClient};
-use crate::protocol::inspect::survey::{Seen, limit, owners, permits_taken};
+use crate::protocol::locks::inspect::{Seen, limit, owners, permits_taken};
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::pause_record::Outcome;
-use crate::protocol::members::marker::stored::Marked;
-use crate::protocol::members::marker::{Cause, NotVoting};
+use crate::protocol::members::marker::{Cause, Marked, NotVoting};
 use crate::protocol::vote::{Fault, majority};
 
 /// The time for each answer of a node.

@@ -2,24 +2,30 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{join_all, select_ok};
+
 use super::find;
-use super::survey::{Leftover, ListedHolder, lasting_leftovers, of_lock};
+use crate::client::grant::LockRef;
 use crate::client::group::{Group, PerGroup};
-use crate::client::job::records::last_run;
-use crate::error::Error;
+use crate::client::job::last_run;
+use crate::error::{ConfigError, Error};
 use crate::names::{NodeId, Resource, note};
-use crate::protocol::inspect::lock_state::LockState;
-use crate::protocol::inspect::share_state::ShareHolder;
-use crate::protocol::inspect::survey::{ListedKind, Seen, is_blocked, owners, placeholders};
+use crate::protocol::locks::inspect::{
+    Acquisition, ListedKind, LockState, Owner, Seen, ShareHolder, is_blocked, leftovers, owners,
+    placeholders,
+};
+use crate::protocol::locks::job::LastRun;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::op::Op;
-use crate::protocol::run::LastRun;
-use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::vote::blocker::Blocker;
-use crate::protocol::vote::{Reply, Vote};
+use crate::protocol::quorum::Replies;
+use crate::protocol::shared::Access;
+use crate::protocol::step::RELEASED;
+use crate::protocol::stored::StoredOwner;
+use crate::protocol::vote::{Blocker, Reply, Vote};
 
 /// The state of a lock at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -240,4 +246,197 @@ pub(crate) async fn writers_waiting(group: &Group, key: &Resource) -> u32 {
     let replies = group.ask(&Op::CountReservations { lock: key.clone() }).await;
     let length = |reply: Reply| if let Vote::Queue { length } = reply.vote { length } else { 0 };
     replies.into_iter().map(length).max().unwrap_or_default()
+}
+
+//~ Finds out whether an owner has a lock, and stores nothing. The proxy asks this for clients that are over a limit.
+//~
+//~ Invariant: a lock that a quorum has never counts as unused, unless a node has lost it.
+
+/// What the nodes have of a lock. This is for the proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Presence {
+    /// For each of its keys, a node has a value of the owner.
+    Owned,
+    /// A quorum has answered, and no node has any value under its keys.
+    Unused,
+    /// Neither.
+    Other,
+}
+
+/// What the nodes have of all keys of a lock.
+pub(crate) async fn presence_of(
+    groups: &PerGroup<Group>,
+    held: &LockRef,
+    is_thorough: bool,
+) -> Presence {
+    let parts: Vec<_> = held.parts().iter().map(|part| &part.held).collect();
+    let parts = if parts.is_empty() { vec![held] } else { parts };
+    let open = parts.into_iter().filter(|part| part.follows != Some(RELEASED));
+    let all = join_all(open.map(async |part| {
+        let Ok(part) = part.clone().with_key(&groups.first().namespace) else {
+            return Presence::Other;
+        };
+        presence(groups.of(&part.resource), &part, is_thorough).await
+    }));
+    let same = |one, other| if one == other { one } else { Presence::Other };
+    all.await.into_iter().reduce(same).unwrap_or(Presence::Owned)
+}
+
+async fn presence(group: &Group, held: &LockRef, is_thorough: bool) -> Presence {
+    let entries = held.permits.map(|_| Access::Read).into_iter().chain([Access::Upgrade]);
+    let entries = entries.map(|access| held.entry(access).hold().inspect());
+    let asked: Vec<_> = [held.hold().inspect()].into_iter().chain(entries).collect();
+    let is_unused = parking_lot::Mutex::new(true);
+    let look = async |op: &Op| {
+        let found = look_for(group, op, held.owner.as_str(), is_thorough).await;
+        *is_unused.lock() &= found == Presence::Unused;
+        (found == Presence::Owned).then_some(()).ok_or(())
+    };
+    // A thorough look stands in for a release, and the others mostly for extensions.
+    let slot =
+        if is_thorough { &group.concurrency.releases } else { &group.concurrency.extensions }
+            .slot()
+            .await;
+    let started = group.now();
+    let is_owned = select_ok(asked.iter().map(|one| Box::pin(look(one)))).await.is_ok();
+    if let Some(slot) = slot {
+        slot.end_after(group.now().saturating_since(started));
+    }
+    match (is_owned, is_unused.into_inner()) {
+        (true, _) => Presence::Owned,
+        (false, true) => Presence::Unused,
+        (false, false) => Presence::Other,
+    }
+}
+
+/// Sends an inspection.
+async fn look_for(group: &Group, op: &Op, owner: &str, is_thorough: bool) -> Presence {
+    let count = |replies: &Replies, which: &dyn Fn(&Vote) -> bool| {
+        replies.votes().flatten().filter(|vote| which(vote)).count()
+    };
+    let is_own = |vote: &Vote| {
+        let Vote::Holder { owner: found, .. } = vote else { return false };
+        StoredOwner::job(found.as_bytes()) == owner.as_bytes()
+    };
+    let verdict = |replies: &Replies| {
+        let answered = count(replies, &|vote| !matches!(vote, Vote::Failed(_)));
+        let has_quorum = answered >= group.quorum();
+        if count(replies, &is_own) > 0 {
+            Some(Presence::Owned)
+        } else if replies.pending() > 0 && (is_thorough || !has_quorum) {
+            None
+        } else if has_quorum && count(replies, &|vote| *vote == Vote::Absent) == answered {
+            Some(Presence::Unused)
+        } else {
+            Some(Presence::Other)
+        }
+    };
+    group.ask_until(op, verdict).await.0.unwrap_or(Presence::Other)
+}
+
+//~ The holders and the leftovers of locks, as lists, statuses and revocations show them.
+
+/// A value counts as a leftover if it is still there after this time. Attempts and releases that are under way take less.
+pub(super) const SETTLE: Duration = Duration::from_millis(50);
+
+impl FromStr for Acquisition {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
+        let is_valid = text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_digit());
+        // The text is not shown, since it may be an owner id.
+        let bounds = "the 16 digits that a list of locks shows";
+        let error = || ConfigError::out_of_bounds("acquisition", &"malformed", bounds);
+        text.parse().ok().filter(|_| is_valid).map(Self).ok_or_else(error)
+    }
+}
+
+/// A holder of a lock in a [list](crate::Redlock::list).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListedHolder {
+    /// The acquisition; `None` if another Redlock client wrote the key.
+    pub acquisition: Option<Acquisition>,
+    /// The holder's [note](crate::OwnerId::with_note).
+    pub note: Option<String>,
+    /// The time since the acquisition, by the clocks of the nodes; `None` if another client wrote the key.
+    pub held_for: Option<Duration>,
+    /// The rest of its lease; `None` if it never expires.
+    pub remaining: Option<Duration>,
+    /// Whether the acquisition is [revoked](crate::Redlock::revoke).
+    pub is_revoked: bool,
+}
+
+impl ListedHolder {
+    /// `now` is the token clock.
+    pub(crate) fn of(owner: &Owner<'_>, now: u64) -> Self {
+        let acquired_at = owner.acquired_at().filter(|_| !owner.copies[0].is_placeholder());
+        Self {
+            acquisition: acquired_at.map(Acquisition),
+            // Other clients may use `#` in secrets.
+            note: acquired_at.and_then(|_| note(owner.id)).map(str::to_owned),
+            held_for: acquired_at
+                .map(|acquired_at| Duration::from_micros(now.saturating_sub(acquired_at))),
+            remaining: owner.remaining(),
+            is_revoked: owner.is_revoked(),
+        }
+    }
+}
+
+/// What some nodes have of a lock, although it is no holder's. Such a node grants the lock to nobody else until the
+/// leftover expires, the next holder deletes it, or it is [released by force](crate::Redlock::force_release).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leftover {
+    /// Whether a rebuild has stored it, because it found several owners. Otherwise it is the value of one owner, which
+    /// too few nodes have.
+    pub is_placeholder: bool,
+    /// The number of nodes that have it.
+    pub nodes: usize,
+    /// The acquisition that has left it; `None` for placeholders, and if another Redlock client wrote the key.
+    pub acquisition: Option<Acquisition>,
+    /// The [note](crate::OwnerId::with_note) of its owner.
+    pub note: Option<String>,
+    /// The time until it has expired on all of these nodes; `None` if it never does.
+    pub remaining: Option<Duration>,
+}
+
+impl Leftover {
+    pub(crate) fn of(owner: &Owner<'_>) -> Self {
+        let ListedHolder { acquisition, note, remaining, .. } = ListedHolder::of(owner, 0);
+        let (is_placeholder, nodes) = (owner.copies[0].is_placeholder(), owner.copies.len());
+        Self { is_placeholder, nodes, acquisition, note, remaining }
+    }
+}
+
+/// One lock in the answers of all nodes.
+pub(crate) fn of_lock(answers: &[Vec<Seen>], index: usize) -> Vec<&Seen> {
+    answers.iter().map(|locks| &locks[index]).collect()
+}
+
+/// The leftovers of each of these locks that are in the `answers` of these nodes, and in later ones.
+pub(super) async fn lasting_leftovers(
+    group: &Group,
+    nodes: &[usize],
+    keys: &[Resource],
+    answers: &[Vec<Seen>],
+) -> Vec<Vec<Leftover>> {
+    let of = |answers: &[Vec<Seen>], index| -> Vec<_> {
+        leftovers(&of_lock(answers, index), group.nodes.len()).iter().map(Leftover::of).collect()
+    };
+    let mut all: Vec<_> = (0..keys.len()).map(|index| of(answers, index)).collect();
+    let (keys, doubtful): (Vec<_>, Vec<_>) =
+        keys.iter().cloned().zip(&mut all).filter(|(_, first)| !first.is_empty()).unzip();
+    if !keys.is_empty() {
+        tokio::time::sleep(SETTLE).await;
+        let (later, _) = group.survey(nodes, &keys.into(), group.env.settings.node_timeout).await;
+        let id = |one: &Leftover| (one.is_placeholder, one.acquisition);
+        for (index, first) in doubtful.into_iter().enumerate() {
+            let earlier: HashSet<_> = first.iter().map(id).collect();
+            *first = of(&later, index);
+            first.retain(|one| earlier.contains(&id(one)));
+        }
+    }
+    all
 }

@@ -22,9 +22,9 @@ use redis::{Cmd, Pipeline, RedisResult};
 use self::connection::{Connection, FirstAnswers, FirstQuestions, FoundServer};
 use self::login::LoginRenewal;
 use self::pub_sub::Listener;
-use super::codec::{errors, values};
-use super::dns::delay::timeout_beside_dns;
-use crate::protocol::members::succession::visit::Place;
+use super::codec;
+use super::dns::timeout_beside_dns;
+use crate::protocol::members::succession::Place;
 use crate::protocol::vote::Fault;
 
 /// The shortest time for a connection, its TLS handshake and the first commands.
@@ -63,7 +63,7 @@ where
     F: Future<Output = RedisResult<MultiplexedConnection>> + Send + 'static,
 {
     let link = |connected: RedisResult<MultiplexedConnection>| {
-        let redis = connected.map_err(|error| errors::of_connect(&error))?;
+        let redis = connected.map_err(|error| codec::of_connect(&error))?;
         Ok(Link {
             redis,
             listener: Listener::none(),
@@ -149,14 +149,14 @@ impl Connector {
                     .await?;
             }
             // If the server does not permit CLIENT KILL, locks that it takes late stay until their leases end.
-            let id = answers.last().and_then(values::number);
+            let id = answers.last().and_then(codec::number);
             self.earlier = id.map(|id| (Arc::clone(&connection.run_id), id));
             // A user who may not ask loads all scripts.
             let present = answers.first().and_then(redis::Value::as_sequence).unwrap_or_default();
             connection
                 .load_missing_scripts(present)
                 .await
-                .map_err(|error| errors::lacks("scripts", error.into()))?;
+                .map_err(|error| codec::lacks("scripts", error.into()))?;
             let has_scripts = !present.is_empty() && !present.contains(&redis::Value::Int(0));
             Ok((connection, further.filter(|_| has_scripts)))
         };

@@ -8,10 +8,10 @@ use std::time::Duration;
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Script};
 
-use super::codec::keys::Keys;
+use super::codec::Keys;
 use super::connect::connection::load_into;
 use super::connect::{Connect, Link};
-use super::dns::delay::timeout_beside_dns;
+use super::dns::timeout_beside_dns;
 use super::look_up::sentinel::Sentinels;
 use crate::protocol::members::marker::Marker;
 

@@ -1,4 +1,4 @@
-//! Hazard: the scripts and [`NodeState`](crate::protocol::node_state::NodeState), which the simulation trusts, have different
+//! Hazard: the scripts and [`NodeState`](crate::node::memory::state::NodeState), which the simulation trusts, have different
 //! rules.
 //!
 //! Each seed is a short sequence of random steps (`steps.rs`). A real server and a node in memory execute them, and must
@@ -10,13 +10,11 @@
 //! EVERLOCK_SCRIPT_SEED=7 cargo nextest run --workspace --all-features --lib differential::both --no-capture
 //! ```
 //!
-//! A new operation or request needs an arm in `steps/ops.rs` or `steps/requests.rs`, and a new kind of data needs its
-//! lines in `dump.lua` and `contents.rs`. `mutation.rs` shows that the comparison notices a wrong script.
+//! A new operation or request needs an arm in `node/redis/differential/steps.rs` or `node/redis/differential/steps.rs`, and a new kind of data needs its
+//! lines in `dump.lua` and `node/redis/differential/pair.rs`. `mutation.rs` shows that the comparison notices a wrong script.
 
 mod cases;
-mod contents;
 mod format1;
-mod mutants;
 mod mutation;
 mod pair;
 mod server;

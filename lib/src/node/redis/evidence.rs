@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use redis::Pipeline;
 
-use super::codec::values;
 use super::connect::connection::Connection;
 use super::connect::info::{Info, text};
-use super::marker;
 use super::server_history::ServerHistory;
+use super::{codec, marker};
 use crate::clock::Moment;
-use crate::protocol::members::marker::change::Change;
-use crate::protocol::members::marker::evidence::Evidence;
+use crate::protocol::members::marker::Phase;
+use crate::protocol::members::marker::change::{Change, Evidence};
 use crate::protocol::members::marker::pause_record::{Gap, Outcome, PauseRecord};
-use crate::protocol::members::marker::stored::Phase;
 use crate::protocol::members::succession::old_primary::{ClockGap, OldPrimary, TimeReading};
 
 /// The time between two questions is a tenth of the time since the first one, within these bounds.
@@ -91,6 +89,6 @@ async fn describe(server: &mut Connection) -> Result<(String, Moment), Gap> {
 async fn time(server: &mut Connection) -> Result<TimeReading, Gap> {
     let sent = server.clock.now();
     let answers = server.send(Pipeline::new().cmd("TIME")).await.unwrap_or_default();
-    let time = answers.first().and_then(values::time).ok_or(Gap::NoAnswer)?;
+    let time = answers.first().and_then(codec::time).ok_or(Gap::NoAnswer)?;
     Ok((time, [sent, server.clock.now()]))
 }

@@ -3,7 +3,7 @@
 //! A marker is a text that begins with its format, or with `upgrading` and the old format. `cluster/upgrade.rs` has all
 //! other knowledge of earlier formats.
 
-use crate::protocol::members::marker::text;
+use crate::protocol::members::marker;
 use crate::protocol::members::moving::Stage;
 use crate::protocol::vote::{Fault, FaultKind};
 
@@ -31,7 +31,7 @@ pub(crate) fn refusal(text: &str) -> Fault {
         return unsuitable(problem);
     }
     // A marker that ends before the words of all markers is none of everlock's.
-    let is_marker = text::read(&mut text.split(' ').skip(1)).is_some();
+    let is_marker = marker::read(&mut text.split(' ').skip(1)).is_some();
     match format_of(text) {
         Some((format, _)) if format > FORMAT => newer(format),
         Some((format, None)) if format < OLDEST && is_marker => older(format),

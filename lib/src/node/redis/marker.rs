@@ -7,18 +7,14 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
-use super::codec::errors;
-use super::codec::keys::Keys;
-use super::codec::values;
+use super::codec::{self, Keys};
 use super::connect::connection::{Connection, Sections};
-use super::format;
-use super::format::unreadable;
-use super::ops::commands;
+use super::format::{self, unreadable};
+use super::ops;
 use crate::clock::Moment;
 use crate::node::Checked;
-use crate::protocol::members::marker::MarkerCommand;
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::members::marker::stored::{Marked, ServerRun, StoredMarker};
+use crate::protocol::members::marker::{Marked, MarkerCommand, ServerRun, StoredMarker};
 use crate::protocol::vote::{Fault, FaultKind};
 use crate::time::WallTime;
 
@@ -87,10 +83,10 @@ impl CachedMarker {
 
     /// Reads the marker after some commands, and returns the server's time before them.
     pub(crate) fn read(&mut self, time: &Value, marker: &Value, now: Moment) -> Option<WallTime> {
-        let time = values::time(time)?;
+        let time = codec::time(time)?;
         let text = match marker {
             Value::Nil => &[][..],
-            marker => values::bytes(marker)?,
+            marker => codec::bytes(marker)?,
         };
         // It changes every few seconds only.
         if self.text.as_deref() != Some(text) {
@@ -121,7 +117,7 @@ impl FoundMarker {
     fn new(answers: &[Value], run: ServerRun, times: [Moment; 2]) -> Result<Self, Fault> {
         let [marker, time] = answers else { return Err(unreadable()) };
         let text = text(marker)?;
-        let time = values::time(time).ok_or_else(unreadable)?;
+        let time = codec::time(time).ok_or_else(unreadable)?;
         let stored = match &*text {
             "" => None,
             text => Some(StoredMarker::parse(text).ok_or_else(|| format::refusal(text))?),
@@ -195,14 +191,14 @@ pub(crate) async fn apply(
         let Some(mut changed) = changed.filter(|_| is_changed) else { return Ok(found) };
         changed.follow_statistics(run, *time);
         let after = changed.to_string();
-        let write = commands::mark(&connection.keys, &found.text, &after, latest);
+        let write = ops::mark(&connection.keys, &found.text, &after, latest);
         let sent = connection.clock.now();
         let mut answers = connection.send_with_scripts(&write).await?;
         found = match answers.pop() {
             Some(Value::Array(answer)) => {
                 FoundMarker::new(&answer, found.marked.run, [sent, connection.clock.now()])?
             }
-            Some(Value::ServerError(error)) => return Err(errors::of_answer("EVALSHA", error)),
+            Some(Value::ServerError(error)) => return Err(codec::of_answer("EVALSHA", error)),
             _ => return Err(unreadable()),
         };
         if found.text == after {
@@ -231,7 +227,7 @@ pub(crate) async fn raise(
 
 /// Deletes all old tokens. If the server refuses, they only use memory.
 pub(crate) async fn trim(mut connection: Connection) {
-    let trim = commands::trim(&connection.keys);
+    let trim = ops::trim(&connection.keys);
     while let Ok([Value::Int(1..)]) = connection.send(&trim).await.as_deref() {}
 }
 
@@ -246,7 +242,7 @@ pub(super) fn text(marker: &Value) -> Result<String, Fault> {
         Value::Nil => Ok(String::new()),
         // Only the first format has a marker that is no text.
         Value::ServerError(error) if error.code() == "WRONGTYPE" => Err(format::older(1)),
-        Value::ServerError(error) => Err(errors::of_answer("GET", error.clone())),
-        marker => values::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),
+        Value::ServerError(error) => Err(codec::of_answer("GET", error.clone())),
+        marker => codec::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),
     }
 }

@@ -6,17 +6,14 @@ use std::sync::LazyLock;
 
 use redis::{Cmd, Pipeline, Script};
 
-use super::codec::keys::CHANNEL;
+use super::codec::CHANNEL;
+use crate::protocol::healing::rebuild::{shared_value, tombstone};
 use crate::protocol::members::settings::TOKEN_LEAD;
-use crate::protocol::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
-use crate::protocol::rebuild::shared_value;
-use crate::protocol::rebuild::tombstone;
+use crate::protocol::op::{MAX_QUEUE, TICKET_LIFE};
 use crate::protocol::shared::UPGRADABLE_PERMIT;
-use crate::protocol::stored::codes::StoredOwner;
-use crate::protocol::stored::stale::{GREATEST_AGE, MOST_AHEAD};
-use crate::protocol::stored::{entry, heir, revocation, unconverted};
-use crate::protocol::vote::blocker::Blocker;
-use crate::protocol::wait::list;
+use crate::protocol::stored::{self, GREATEST_AGE, MOST_AHEAD, StoredOwner};
+use crate::protocol::vote::Blocker;
+use crate::protocol::waiting::list;
 
 /// The prefix of the members of `everlock~tokens` that are no locks. Scripts and clients skip
 /// all members that begin with it.
@@ -85,13 +82,13 @@ static CONSTANTS: LazyLock<[(&str, String); 25]> = LazyLock::new(|| {
     [
         ("TOMBSTONE_KEY", tombstone::KEY_PREFIX.to_owned()),
         ("TOMBSTONE_LIFE", tombstone::LIFE.as_millis().to_string()),
-        ("OWN_TAG", format!("{:06x}", entry::OWN)),
-        ("COPY_TAG", format!("{:06x}", entry::COPY)),
+        ("OWN_TAG", format!("{:06x}", stored::OWN)),
+        ("COPY_TAG", format!("{:06x}", stored::COPY)),
         ("BASE_MEMBER", BASE_MEMBER.to_owned()),
-        ("REVOCATION", revocation::KEY_PREFIX.to_owned()),
+        ("REVOCATION", stored::KEY_PREFIX.to_owned()),
         ("RECORD", RECORD.to_owned()),
         ("CUTOFF", CUTOFF.to_owned()),
-        ("CONVERTED", format!("{:016}", unconverted::CONVERTED)),
+        ("CONVERTED", format!("{:016}", stored::CONVERTED)),
         ("TOKEN_LEAD", TOKEN_LEAD.as_millis().to_string()),
         ("MOST_AHEAD", MOST_AHEAD.as_millis().to_string()),
         ("GREATEST_AGE", GREATEST_AGE.as_millis().to_string()),
@@ -107,7 +104,7 @@ static CONSTANTS: LazyLock<[(&str, String); 25]> = LazyLock::new(|| {
         ("UPGRADABLE_PERMIT", UPGRADABLE_PERMIT.to_string()),
         ("BEHIND_WAITER", Blocker::EarlierWaiter.acquired_at().to_string()),
         ("BEYOND_TOTAL", Blocker::HigherPermit.acquired_at().to_string()),
-        ("HEIR_PATTERN", heir::lua_pattern()),
+        ("HEIR_PATTERN", stored::lua_pattern()),
     ]
 });
 

@@ -18,12 +18,11 @@ use super::marker;
 use crate::clock::Moment;
 use crate::environment::Environment;
 use crate::protocol::members::init::Init;
+use crate::protocol::members::marker::Marked;
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::members::marker::stored::Marked;
 use crate::protocol::members::statements::Statements;
 use crate::protocol::members::succession::old_primary::OldPrimary;
-use crate::protocol::members::succession::visit::{Arrival, Visit};
-use crate::protocol::members::succession::{Fence, Succession, WayToServer};
+use crate::protocol::members::succession::{Arrival, Fence, Succession, Visit, WayToServer};
 use crate::protocol::vote::Fault;
 
 /// The servers that one node has had.

@@ -38,13 +38,13 @@ use self::shared::NodeContext;
 use self::subscriptions::Subscriptions;
 use self::task::{BackOff, NodeTask};
 use self::writes::{Answered, Queue, QueuedOp, Writes, asks_for_vote};
-use super::codec::errors;
+use super::codec;
 use super::connect::connection::{Connection, FirstAnswers};
-use super::inspect::check::Check;
-use super::look_up::schedule::{Dns, LookUpProgress};
+use super::inspect::Check;
+use super::look_up::{Dns, LookUpProgress};
 use crate::clock::Moment;
 use crate::names::Resource;
-use crate::protocol::node_state::Reading;
+use crate::protocol::reading::Reading;
 use crate::protocol::vote::Fault;
 
 const TICK: Duration = Duration::from_millis(250);
@@ -226,7 +226,7 @@ impl<'a> Session<'a> {
 
         // First, learn what the answers say about the server.
         let moved = checks.note_redirection(&answers.values);
-        let lacks_script = answers.values.iter().any(errors::lacks_script);
+        let lacks_script = answers.values.iter().any(codec::lacks_script);
         let (time, retired) = checks.read_marker(&parts, [write.sent_at, now], connection);
         let marker = time.and_then(|_| checks.marker_if_covered(write.sections, connection));
         let reading = time.zip(write.highest_time).zip(answers.run.as_ref());

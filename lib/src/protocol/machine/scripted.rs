@@ -2,7 +2,7 @@
 
 use super::{ClockUpdate, Count, Late, Machine, RoundWait, Work};
 use crate::protocol::op::Op;
-use crate::protocol::quorum::replies::Details;
+use crate::protocol::quorum::Details;
 use crate::protocol::vote::{Reply, Vote};
 use crate::time::Moment;
 

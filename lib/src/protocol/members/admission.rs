@@ -5,8 +5,7 @@
 //!
 //! An admitted node may still not vote: [`marker`](super::marker) lists all reasons.
 
-use super::marker::stored::Marked;
-use super::marker::{ClusterInfo, DataLoss, MarkerCommand, MarkerState, NotVoting};
+use super::marker::{ClusterInfo, DataLoss, Marked, MarkerCommand, MarkerState, NotVoting};
 use crate::protocol::vote::Fault;
 use crate::time::WallTime;
 

@@ -9,10 +9,10 @@ use std::fmt;
 use std::time::Duration;
 
 use super::marker::change::Change;
-use super::marker::stored::StoredMarker;
-use super::marker::{ClusterInfo, DEFAULT_MAX_LEASE, DataLoss};
-use super::settings::{ClusterSettings, SHORT_DISCOVERY};
-use super::short_pause::{SHORTEST_PAUSE, node_timeout_for, pause_for};
+use super::marker::{ClusterInfo, DEFAULT_MAX_LEASE, DataLoss, StoredMarker};
+use super::settings::{
+    ClusterSettings, SHORT_DISCOVERY, SHORTEST_PAUSE, node_timeout_for, pause_for,
+};
 use crate::time::WallTime;
 
 /// The values of the parameters.
@@ -22,7 +22,7 @@ pub(crate) enum Init {
     Test,
     /// The maximum lease, which is also the recovery wait.
     MaxLease(Duration),
-    /// A maximum lease, and a [pause that is shorter](super::short_pause).
+    /// A maximum lease, and a [pause that is shorter](super::settings).
     ShortPause { max_lease: Duration, pause: Duration },
 }
 

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use super::clock_monitor::ClockSample;
 use super::marker::change::Change;
-use super::marker::stored::{Marked, Phase, StoredMarker};
-use super::marker::{ClusterInfo, MarkerCommand, NotVoting};
+use super::marker::{ClusterInfo, Marked, MarkerCommand, NotVoting, Phase, StoredMarker};
 use super::recovery::Markers;
 use super::settings::{ClusterSettings, TOKEN_LEAD};
 use crate::protocol::clocks::{Agreement, Span};
@@ -297,7 +296,7 @@ pub(crate) fn lacks_quorum(old: &[Option<&Staged>], id: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::members::marker::stored::ServerRun;
+    use crate::protocol::members::marker::ServerRun;
     use crate::time::{Moment, WallTime};
 
     const MINUTE: Duration = Duration::from_mins(1);

@@ -3,6 +3,7 @@
 //! It waits only for nodes that do not respond. It returns other errors at once.
 
 use std::collections::BTreeSet;
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 use super::assessment::{Assessment, counted};
 use super::status::ClusterState;
-use super::{WaitArg, Waiting, no_wait, notes, question};
+use super::{WaitArg, Waiting, no_wait, notes};
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{Failure, JsonArg, Result, is_json, print_stderr, show_result};
 
@@ -79,7 +80,7 @@ impl InitArgs {
         let access = self.nodes.clone().checked()?;
         let cluster = access.for_operator().cluster()?;
         let options = self.format.into_iter().fold(options, InitOptions::format);
-        let may_ask = !(self.new || self.unattended || is_json()) && question::can_be_asked();
+        let may_ask = !(self.new || self.unattended || is_json()) && can_be_asked();
         let done = init_within(&cluster, options, may_ask, self.wait.wait).await;
         // Deployment files start their proxies after this command, and those wait for the move.
         if self.unattended
@@ -213,7 +214,7 @@ async fn init_within(
     let (deadline, mut waiting) = (Instant::now() + wait, Waiting::default());
     loop {
         if may_ask && cluster.overview().await == Err(ConfigError::NotInitialised) {
-            (options, may_ask) = (options.new_servers(question::are_servers_new().await), false);
+            (options, may_ask) = (options.new_servers(are_servers_new().await), false);
         }
         let error = match cluster.init_with(options).await {
             Err(
@@ -288,4 +289,24 @@ fn lines(done: &Initialised, overview: Option<&Overview>, groups: Option<usize>)
         });
     }
     lines
+}
+
+//~ Asks the operator of `cluster init` whether empty servers are new.
+
+const QUESTION: &str = "These servers are empty. If they have lost their data, locks may still be held, so new \
+    locks must pause first.\nAre they new, so that no lock has ever been held on them? [y/N] ";
+
+/// Whether a person can read the question and answer it.
+pub(super) fn can_be_asked() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Any answer but yes means no.
+pub(super) async fn are_servers_new() -> bool {
+    let ask = || {
+        write!(io::stderr(), "{QUESTION}").ok()?;
+        io::stdin().lines().next()?.ok()
+    };
+    let answer = tokio::task::spawn_blocking(ask).await.ok().flatten().unwrap_or_default();
+    matches!(&*answer.trim().to_lowercase(), "y" | "yes")
 }

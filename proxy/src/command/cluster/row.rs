@@ -1,18 +1,23 @@
 //! One row in the state of the nodes: a node, or a primary of a Redis Cluster with all its nodes.
 
-use everlock::cluster::{NodeOverview, Overview, Recovery};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use everlock::clock::WallTime;
+use everlock::cluster::{LastWait, NodeOverview, Overview, PauseEvidence, Recovery};
 use everlock::internal::prelude::*;
-use everlock::internal::{NodeStatus, NotVoting, Primary, ServerFacts};
+use everlock::internal::{Connected, NodeStatus, NotVoting, Primary, ServerFacts, majority};
+use everlock::operator::Cause;
 use everlock::protocol::FaultKind;
 use everlock_http_api::{millis, millis_up};
 use serde::Serialize;
 
 use super::assessment::Assessment;
-use super::clients::Clients;
-use super::history::{Evidence, Period};
 use super::known_locks::KnownLocks;
 use crate::routes::common::pause::PauseNotice;
+use crate::settings::shown;
 use crate::terminal::output::for_the_command;
+use crate::{printable, timestamp};
 
 const VOTES: &str = "votes";
 const GUARDED: &str = "guarded";
@@ -271,6 +276,128 @@ impl NodeRow {
             ("recovery wait", cell(self.recovery_wait.map(|wait| format!("{wait} ms")))),
         ]
     }
+}
+
+//~ Who is connected to the servers, by version.
+
+/// The text names at most so many hosts of one version.
+const MOST_HOSTS: usize = 5;
+
+/// The connections of one version to all servers, as `--json` prints them.
+#[derive(Clone, Default, Serialize)]
+pub(super) struct Clients {
+    /// Null for connections without a name.
+    version: Option<String>,
+    connections: usize,
+    hosts: BTreeSet<String>,
+}
+
+impl Clients {
+    pub(super) fn by_version(all: Vec<Connected>) -> Vec<Self> {
+        let mut versions = BTreeMap::<_, Self>::new();
+        for Connected { version, host } in all {
+            let own = versions.entry(version.clone()).or_default();
+            (own.version, own.connections) = (version, own.connections + 1);
+            own.hosts.insert(host);
+        }
+        versions.into_values().rev().collect()
+    }
+
+    /// Such as `  everlock 0.10.0: 3, from 10.0.0.5, 10.0.0.6`.
+    pub(super) fn text(&self) -> String {
+        let version = self.version.as_deref().map(|it| format!("everlock {}", printable::line(it)));
+        let name = version.as_deref().unwrap_or("other programs");
+        let hosts: Vec<_> =
+            self.hosts.iter().take(MOST_HOSTS).map(|it| printable::line(it)).collect();
+        let more = Some(self.hosts.len() - hosts.len()).filter(|more| *more > 0);
+        let more = more.map_or_default(|more| format!(" and {more} more"));
+        format!("  {name}: {}, from {}{more}", self.connections, hosts.join(", "))
+    }
+}
+
+//~ When the nodes last did not vote, and when that has paused new locks. The markers keep only the last time of each node.
+
+/// A time without votes, as `--json` prints it.
+#[derive(Clone, Serialize)]
+pub(super) struct Period {
+    /// Absent after an eviction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<String>,
+    until: String,
+    why: String,
+    #[serde(skip)]
+    length: Option<Duration>,
+}
+
+impl Period {
+    pub(super) fn of(wait: LastWait) -> Self {
+        let text = |time: WallTime| {
+            let time = Duration::from_micros(time.as_micros());
+            format!("{:.0}", timestamp::at(time))
+        };
+        let why = match wait.cause {
+            Some(Cause::Lost) => {
+                "the server was new, flushed, or restarted without its data".into()
+            }
+            Some(cause) => cause.to_string(),
+            None => "the server may have evicted keys".into(),
+        };
+        Self {
+            from: wait.from.map(text),
+            until: text(wait.until),
+            why,
+            length: wait.from.map(|from| wait.until.saturating_since(from)),
+        }
+    }
+
+    /// Such as `from 2027-01-01T04:00:00Z until 2027-01-01T04:00:32Z (32s): the server was restarted or replaced`.
+    pub(super) fn text(&self) -> String {
+        let from = self.from.as_ref().map_or_default(|from| format!("from {from} "));
+        let rounded = |time: Duration| Duration::from_secs(time.as_secs().max(1));
+        let length = self.length.map_or_default(|it| format!(" ({})", shown(rounded(it))));
+        format!("{from}until {}{length}: {}", self.until, self.why)
+    }
+}
+
+/// The evidence that has shortened a pause, or the reason why there was none, as `--json` prints it.
+#[derive(Clone, Serialize)]
+pub(super) struct Evidence {
+    found: bool,
+    name: &'static str,
+    why: &'static str,
+}
+
+impl Evidence {
+    pub(super) const fn of(evidence: PauseEvidence) -> Self {
+        Self { found: evidence.is_found, name: evidence.name, why: evidence.explanation }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let which = if self.found { "evidence has" } else { "no evidence has" };
+        format!("{which} shortened the pause: {}", self.why)
+    }
+}
+
+/// The last time in which so many nodes of a group waited that it granted no locks.
+pub(super) fn last_pause(overview: &Overview) -> Option<Period> {
+    let groups = overview.nodes.chunk_by(|one, next| one.group == next.group);
+    groups.filter_map(pause_of).max_by_key(|pause| pause.until).map(Period::of)
+}
+
+/// A pause ends when a node votes again that completes a quorum. It has begun with the loss that left too few.
+fn pause_of(nodes: &[NodeOverview]) -> Option<LastWait> {
+    let spare = nodes.len() - majority(nodes.len());
+    let waits = nodes.iter().filter_map(|node| node.last_wait);
+    let ending_at = |end: WallTime| {
+        let is_open =
+            |wait: &LastWait| wait.until >= end && wait.from.is_none_or(|from| from < end);
+        let mut open: Vec<_> = waits.clone().filter(is_open).collect();
+        open.sort_by_key(|wait| wait.from);
+        let mut pause = *open.get(spare)?;
+        pause.until = end;
+        Some(pause)
+    };
+    waits.clone().filter_map(|wait| ending_at(wait.until)).max_by_key(|pause| pause.until)
 }
 
 #[cfg(test)]

@@ -13,15 +13,12 @@ use everlock::internal::{
 };
 
 use super::assessment::{AssessedServer, Assessment, Deployment, HashSlots, Move};
-use super::clients::Clients;
-use super::history::{Period, last_pause};
 use super::known_locks::KnownLocks;
-use super::row::NodeRow;
+use super::row::{Clients, NodeRow, Period, last_pause};
 use crate::identity::{effect_of_sign, has_sign};
 use crate::routes::common::pause::PauseNotice;
 use crate::settings::{GLOBAL_PREFIX_ENV, NodeAccess, shown, text};
-use crate::terminal::output::{JsonArg, Result, is_json};
-use crate::terminal::table::columns;
+use crate::terminal::output::{JsonArg, Result, columns, is_json};
 
 /// The time for each answer of a node.
 const NODE_TIME: Duration = Duration::from_secs(2);

@@ -14,7 +14,7 @@ use everlock_http_api::millis;
 use serde::Serialize;
 use serde_json::json;
 
-use super::clients::Clients;
+use super::row::Clients;
 use crate::identity::{Store, reindex};
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{JsonArg, Result, is_json, print_stderr};

@@ -12,8 +12,7 @@ use rustix::process::Signal;
 
 use super::held::HeldLock;
 use super::job::Job;
-use super::leftovers::Leftovers;
-use super::processes::{Processes, Program, TERMINATE};
+use super::processes::{Leftovers, Processes, Program, TERMINATE};
 use super::warden::{KILL_EVERY, KILLED_WITHIN, READ_CLOCK_EVERY};
 use crate::terminal::output::{Failure, Result};
 use crate::terminal::signals::{ENDING, OF_COMMAND, Signals};

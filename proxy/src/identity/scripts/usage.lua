@@ -1,7 +1,7 @@
 -- Merges usage into a node's: each field keeps its highest value. Returns all fields and values.
 -- c:<day> is the sum of all attempts until the end of that day. It replaces earlier sums and the fields
 -- c:<day>:<counter> of these days. The index has the records with attempts that were not reported yet.
--- usage/fields.rs describes all fields.
+-- identity/usage.rs describes all fields.
 -- KEYS: the record, the index. ARGV: the record's entry in the index, then fields and values.
 local function raise(field, value)
   local old = tonumber(redis.call('HGET', KEYS[1], field) or '-1')

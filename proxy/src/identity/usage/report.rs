@@ -7,10 +7,8 @@ use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::{AcquireOptions, Redlock, Resource};
 use futures_util::future::join_all;
 
-use super::UsageCounters;
-use super::fields::{Fields, attempts, sum_of_earlier_days};
-use super::reindex::with_customers;
-use super::store::{PLANNED, REPORTED, UsageStore};
+use super::store::{PLANNED, REPORTED, UsageStore, with_customers};
+use super::{Fields, UsageCounters, attempts, sum_of_earlier_days};
 use crate::identity::licences::{Licences, UsageEvent, UsageRecord};
 use crate::identity::store::Unavailable;
 

@@ -1,8 +1,7 @@
 //! Puts the advice into words, with its reasons and with what is not known yet.
 
-use super::advice::{Advice, Finding, Topic, Weight};
 use super::samples::{Samples, Setting};
-use super::{Goals, lease};
+use super::{Advice, Finding, Goals, Topic, Weight};
 
 /// The usual timeouts between a client and the proxy, the longest first.
 const TIMEOUTS: [(&str, u64); 2] = [("load balancers", 60_000), ("API gateways", 29_000)];
@@ -178,7 +177,7 @@ impl Findings<'_> {
                     format!("Reliable advice on the lease needs {more} more holds.")
                 }
                 Topic::Lease => {
-                    let more = lease::MIN_HOLDS.saturating_sub(need.have);
+                    let more = super::MIN_HOLDS.saturating_sub(need.have);
                     format!("Advice on the lease needs {more} more holds.")
                 }
                 Topic::Delay => format!("Advice on the delay needs {more} more waits."),

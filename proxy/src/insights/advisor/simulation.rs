@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::histogram::{float, integer};
+use super::samples::{float, integer};
 use super::{Samples, Setting, Used};
 
 const CLIENTS: usize = 10;

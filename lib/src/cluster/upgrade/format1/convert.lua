@@ -29,7 +29,7 @@ for at = 4, #KEYS, 2 do
     if floor + 0 <= ARGV[2] + 0 then highest = math.max(highest, floor + 0) end
     if writes then
       redis.call('ZADD', KEYS[3], 'GT', floor, key)
-      -- The entry is pinned, so no undo deletes it. See protocol/stored/entry.rs.
+      -- The entry is pinned, so no undo deletes it. See protocol/stored.rs.
       if is_held then redis.call('SET', key, token .. '+' .. token .. ' ' .. owner, 'KEEPTTL') end
       -- This comes last, since a script that fails keeps its earlier writes.
       redis.call('DEL', KEYS[at])

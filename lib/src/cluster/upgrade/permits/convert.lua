@@ -1,4 +1,4 @@
--- Gives the permits of format 2 of one name their entries, and then says so in their sign (see protocol/stored/unconverted.rs).
+-- Gives the permits of format 2 of one name their entries, and then says so in their sign (see protocol/stored.rs).
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the sign
 -- ARGV[1]  mark, or empty if the sign must stay as it is   ARGV[2]  the lease in milliseconds
 -- ARGV[3…]  for each permit, the field and the head of its entry, its total and its number

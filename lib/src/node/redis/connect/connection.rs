@@ -21,14 +21,12 @@ use super::pub_sub::Listener;
 use super::{Connect, Link};
 use crate::clock::{Clock, Moment, SystemClock};
 use crate::environment::Environment;
-use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::codec::{errors, values};
+use crate::node::redis::codec::{self, Keys};
 use crate::node::redis::scripts;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::marker::evictions::Statistics;
-use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
-use crate::protocol::members::succession::Succession;
-use crate::protocol::members::succession::visit::Place;
+use crate::protocol::members::marker::{ServerRun, StoredMarker};
+use crate::protocol::members::succession::{Place, Succession};
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The fields of `INFO` whose changes make a check due.
@@ -150,8 +148,7 @@ impl Connection {
         // If the server refuses the connection, its first answer is the reason.
         let (info, _) = join(redis.send_packed_command(info.arg(section)), named).await;
         let info = info.and_then(text);
-        let info =
-            info.map_err(|error| errors::lacks("INFO", errors::of_command("INFO", &error)))?;
+        let info = info.map_err(|error| codec::lacks("INFO", codec::of_command("INFO", &error)))?;
         let (info, known) = (Info::new(&info), Arc::<KnownFacts>::default());
         if section.is_none() {
             known.note(&info, Sections::All { asked_at: Moment::default() });
@@ -219,11 +216,11 @@ impl Connection {
             return Ok(Vec::new());
         }
         let mut answers = self.send(write).await?;
-        if answers.iter().any(errors::lacks_script) {
+        if answers.iter().any(codec::lacks_script) {
             self.load(&[script]).await?;
             answers = self.send(write).await?;
         }
-        answers.into_iter().map(values::decode).collect()
+        answers.into_iter().map(codec::decode).collect()
     }
 
     /// Sends one call of a script, and loads the script if the server does not know it.
@@ -232,13 +229,13 @@ impl Connection {
         script: &Script,
         write: &Pipeline,
     ) -> Result<T, Fault> {
-        self.call_all(script, write).await?.pop().ok_or_else(errors::unreadable)
+        self.call_all(script, write).await?.pop().ok_or_else(codec::unreadable)
     }
 
     /// Like [`Connection::send`]. If the server lacks a script, it loads all of them and sends the commands again.
     pub(crate) async fn send_with_scripts(&mut self, write: &Pipeline) -> RedisResult<Vec<Value>> {
         let answers = self.send(write).await?;
-        if !answers.iter().any(errors::lacks_script) {
+        if !answers.iter().any(codec::lacks_script) {
             return Ok(answers);
         }
         self.load_scripts().await?;

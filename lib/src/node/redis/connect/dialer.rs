@@ -26,11 +26,10 @@ use super::twemproxy::Probe;
 use super::{Connect, ConnectAt, Link, naming};
 use crate::config::Credentials;
 use crate::node::redis::access::{Address, ServerAccess};
-use crate::node::redis::codec::errors;
-use crate::node::redis::dns::previous_answer::PreviousAnswer;
-use crate::node::redis::dns::resolver::Resolver;
+use crate::node::redis::codec;
+use crate::node::redis::dns::{PreviousAnswer, Resolver};
 use crate::node::redis::tls::{ClientCertificates, Handshakes};
-use crate::protocol::members::succession::visit::Place;
+use crate::protocol::members::succession::Place;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// The writes that a connection to a Redis Cluster can queue. It is enough for the sessions of all slots together, since
@@ -127,7 +126,7 @@ impl Dialer {
         // Along with a login, the redis crate would hide the server's error.
         if self.db != 0 {
             let selected = redis::cmd("SELECT").arg(self.db).exec_async(&mut redis).await;
-            selected.map_err(|error| errors::of_command("SELECT", &error))?;
+            selected.map_err(|error| codec::of_command("SELECT", &error))?;
         }
         let renewal = self.login.renewal(&redis, credentials);
         Ok(Link { redis, listener, renewal, naming, place: Place { address: peer, deployment: 0 } })
@@ -179,7 +178,7 @@ impl Dialer {
     ) -> Result<WithPeer<MultiplexedConnection>, Fault> {
         let (settings, config) = (RedisConnectionInfo::default(), AsyncConnectionConfig::new());
         let connected = self.connect(address, settings, config).await;
-        let (mut redis, peer) = connected.map_err(|error| errors::of_connect(&error))?;
+        let (mut redis, peer) = connected.map_err(|error| codec::of_connect(&error))?;
         if let Some(credentials) = credentials {
             let answer = auth(credentials).exec_async(&mut redis).await;
             answer.map_err(|error| self.explained("AUTH", &error, Some(credentials)))?;
@@ -291,12 +290,12 @@ impl Dialer {
         error: &RedisError,
         credentials: Option<&Credentials>,
     ) -> Fault {
-        let fault = errors::of_command(command, error);
+        let fault = codec::of_command(command, error);
         let is_padded = credentials.is_some_and(|it| it.password.trim() != it.password);
         let lacks_password = credentials.is_some_and(|it| it.password.is_empty());
         let hint = match fault.kind {
             FaultKind::NotAuthenticated if lacks_password => {
-                let detail = fault.detail.replace(errors::LOGIN, errors::NO_PASSWORD);
+                let detail = fault.detail.replace(codec::LOGIN, codec::NO_PASSWORD);
                 return Fault::unsent(fault.kind, detail);
             }
             FaultKind::NotAuthenticated if is_padded => {
@@ -321,7 +320,7 @@ fn lacks_resp3(error: &RedisError, has_login: bool) -> bool {
     match error.code() {
         Some("NOPROTO" | "NOPERM") => true,
         Some("NOAUTH") => has_login,
-        Some("ERR") => errors::of_connect(error).kind == FaultKind::Unexpected,
+        Some("ERR") => codec::of_connect(error).kind == FaultKind::Unexpected,
         _ => error.kind() == ErrorKind::RESP3NotSupported,
     }
 }

@@ -8,8 +8,7 @@ use crate::clock::Moment;
 use crate::protocol::members::admission::ServerFacts;
 use crate::protocol::members::marker::evictions::Counters;
 use crate::protocol::members::settings::text_hash;
-use crate::protocol::members::succession::old_primary::ServerReport;
-use crate::protocol::members::succession::replication::{Replica, Replication};
+use crate::protocol::members::succession::old_primary::{Replica, Replication, ServerReport};
 
 /// Redis has 40 random digits. Some services report a fixed text instead, such as `0`.
 const SHORTEST_RUN_ID: usize = 16;

@@ -15,8 +15,8 @@ use redis::{Cmd, Msg, PushInfo, PushKind, ServerError, Value, from_redis_value};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-use crate::node::redis::dns::delay::timeout_beside_dns;
-use crate::node::subscribers::OnRelease;
+use crate::node::OnRelease;
+use crate::node::redis::dns::timeout_beside_dns;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The back-off before the second connection is opened again. It doubles until a subscription succeeds.

@@ -7,8 +7,7 @@ use super::main_lock;
 use crate::names::OwnerId;
 use crate::protocol::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::entry::RoundId;
-use crate::protocol::stored::revocation;
+use crate::protocol::stored::{self, RoundId};
 use crate::protocol::token::FencingToken;
 
 /// The nodes' time when a case begins, in microseconds.
@@ -100,7 +99,7 @@ impl Client {
     }
 
     fn revoke(self, at: u64) -> Op {
-        let key = revocation::key(&main_lock(), self.owner);
+        let key = stored::key(&main_lock(), self.owner);
         Op::Revoke { key, number: number(at), acquired_at: number(at), life: 8 * SECOND }
     }
 }

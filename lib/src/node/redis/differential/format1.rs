@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use super::same;
 use super::server::TestServer;
-use crate::cluster::upgrade::format1;
-use crate::cluster::upgrade::raw::Converted;
+use crate::cluster::upgrade::{Converted, format1};
 use crate::names::{OwnerId, Resource};
+use crate::node::memory::state::NodeState;
 use crate::node::redis::scripts::File;
-use crate::protocol::members::marker::HEADROOM;
-use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
-use crate::protocol::node_state::NodeState;
+use crate::protocol::members::marker::{HEADROOM, ServerRun, StoredMarker};
 use crate::protocol::op::{AcquireMode, Op};
-use crate::protocol::stored::entry::RoundId;
+use crate::protocol::stored::RoundId;
 use crate::protocol::token::FencingToken;
 use crate::time::{WallTime, millis_ceil};
 

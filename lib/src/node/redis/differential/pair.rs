@@ -12,28 +12,25 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use redis::Value;
 
-use super::contents::{self, millis};
 use super::server::{ChannelKind, TestServer};
 use super::steps::{FILLERS, Steps, TestStep};
 use super::{format1, main_lock, same};
 use crate::clock::{Clock, Moment, WallTime};
 use crate::names::Resource;
 use crate::node::memory::MemoryNode;
+use crate::node::memory::state::{Contents, NodeState, Record};
 use crate::node::recovery::{RecoveryClient, RecoveryOp, Response};
-use crate::node::redis::codec::values;
+use crate::node::redis::codec;
 use crate::node::redis::marker::SHORTEST_ALLOWANCE;
-use crate::node::redis::ops::commands;
+use crate::node::redis::ops::{self, field};
 use crate::node::{Node as _, Subscription};
-use crate::protocol::members::marker::stored::StoredMarker;
-use crate::protocol::node_state::NodeState;
-use crate::protocol::node_state::contents::Contents;
-use crate::protocol::node_state::ticket_queue::TICKET_LIFE;
-use crate::protocol::op::Op;
-use crate::protocol::quorum::replies::Details;
-use crate::protocol::rebuild::shares::StoredShare;
+use crate::protocol::healing::rebuild::StoredShare;
+use crate::protocol::members::marker::StoredMarker;
+use crate::protocol::op::{Op, TICKET_LIFE};
+use crate::protocol::quorum::Details;
+use crate::protocol::shared::PermitNumbers;
 use crate::protocol::token::FencingToken;
-use crate::protocol::vote::blocker::Blocker;
-use crate::protocol::vote::{Reply, Vote};
+use crate::protocol::vote::{Blocker, Reply, Vote};
 use crate::time::millis_ceil;
 
 const REMOVE_EXPIRED_TICKETS: &str = "
@@ -184,7 +181,7 @@ impl<'a> Pair<'a> {
 
     async fn compare_data(&mut self) -> Result<(), String> {
         self.contents = self.memory.read(NodeState::contents);
-        let mut expected = contents::lines(&self.contents, self.server.connection.keys.prefix());
+        let mut expected = lines(&self.contents, self.server.connection.keys.prefix());
         expected.append(&mut self.published.lock());
         let mut found = self.server.lines().await;
         expected.sort_unstable();
@@ -223,8 +220,7 @@ impl<'a> Pair<'a> {
             TestStep::Trim => {
                 self.remove_expired_tickets().await;
                 self.edit_memory(|state| state.trim_like_a_server(now));
-                let left =
-                    self.call_on_full_server(&commands::trim(&self.server.connection.keys)).await;
+                let left = self.call_on_full_server(&ops::trim(&self.server.connection.keys)).await;
                 return same(&Value::Int(0), &left);
             }
             TestStep::EvictExpiredEntries => {
@@ -313,7 +309,7 @@ impl<'a> Pair<'a> {
     ) -> Result<(), String> {
         let present = self.contents.marker.as_ref().map_or_default(ToString::to_string);
         let (before, after) = (if is_current { &present } else { "another" }, marker.to_string());
-        let call = commands::mark(&self.server.connection.keys, before, &after, latest);
+        let call = ops::mark(&self.server.connection.keys, before, &after, latest);
         let is_written = is_current && self.now() <= latest;
         if is_written {
             self.edit_memory(|state| state.set_marker(Some(marker)));
@@ -321,7 +317,7 @@ impl<'a> Pair<'a> {
         let answer = self.call_on_full_server(&call).await;
         let found = answer
             .as_sequence()
-            .and_then(|it| values::text(it.first()?).zip(values::time(it.last()?)));
+            .and_then(|it| codec::text(it.first()?).zip(codec::time(it.last()?)));
         same(&Some((if is_written { &*after } else { &present }, self.now())), &found)
     }
 
@@ -416,4 +412,47 @@ fn essence_of_response(mut response: Response) -> String {
         Response::Unsupported | Response::Done(_) => {}
     }
     format!("{response:?}")
+}
+
+//~ Describes the data of a node in memory in the words that `dump.lua` has for those of a server.
+
+pub(super) const fn millis(time: WallTime) -> u64 {
+    time.as_micros() / 1_000
+}
+
+/// One line for each fact. `prefix` is that of the node's keys, which the names in the set of tokens have, too.
+pub(super) fn lines(contents: &Contents, prefix: &str) -> Vec<String> {
+    let mut lines = Vec::from_iter(contents.marker.as_ref().map(|it| format!("marker: {it}")));
+    for key in contents.keys.iter().chain(&contents.tombstones) {
+        let (name, head, expiry) = (key.lock.as_str(), key.entry.head(), millis(key.expires));
+        lines.push(format!("key {name}: {head}{} until {expiry}", key.owner));
+    }
+    for (share, permits) in &contents.shares {
+        let (lock, field) = (share.lock.as_str(), field(&share.owner, permits.is_exclusive()));
+        let (head, expiry, numbers) =
+            (share.entry.head(), millis(share.expires), PermitNumbers::text(&permits.numbers));
+        lines.push(format!("entry {lock} {field}: {head}{expiry} {} {numbers}", permits.total));
+    }
+    for (lock, record, number) in &contents.records {
+        let (name, released) = (lock.as_str(), "token everlock~released:");
+        let subject = match record {
+            Record::Token => format!("token {prefix}{name}"),
+            Record::Ticket => format!("token {prefix}{}", lock.queue_key()),
+            Record::Cutoff => format!("{released}everlock~cutoff:{prefix}{name}"),
+            Record::Base => format!("base {name}"),
+            Record::Recent => format!("recent {name}"),
+        };
+        lines.push(format!("{subject}: {number}"));
+    }
+    for waiter in &contents.waiters {
+        let (request, ticket) = (waiter.request, waiter.ticket);
+        lines.push(if let Some(limit) = waiter.limit {
+            let (key, expiry) = (waiter.lock.companion("~marks"), millis(waiter.expires));
+            format!("reservation {key} {ticket} {limit} {request:016x}: until {expiry}")
+        } else {
+            let (key, expiry) = (waiter.lock.queue_key(), waiter.expires.as_micros());
+            format!("ticket {key} {request:016x}: {ticket} until {expiry}")
+        });
+    }
+    lines
 }

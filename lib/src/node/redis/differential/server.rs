@@ -19,18 +19,16 @@ use tokio::sync::mpsc;
 
 use crate::names::Resource;
 use crate::node::recovery::{RecoveryOp, Response};
-use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::codec::values;
+use crate::node::redis::codec::{self, Keys};
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::from_function;
 use crate::node::redis::marker;
-use crate::node::redis::ops::{KnownState, commands, replies, shares};
-use crate::node::redis::ops::{listing, rebuilding};
-use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
-use crate::protocol::node_state::Reading;
+use crate::node::redis::ops::{self, KnownState, listing, rebuilding};
+use crate::protocol::healing::rebuild::shared_value;
+use crate::protocol::members::marker::{ServerRun, StoredMarker};
 use crate::protocol::op::Op;
-use crate::protocol::quorum::replies::Details;
-use crate::protocol::rebuild::shared_value;
+use crate::protocol::quorum::Details;
+use crate::protocol::reading::Reading;
 use crate::protocol::vote::{Fault, Reply};
 use crate::time::WallTime;
 
@@ -170,7 +168,7 @@ impl TestServer {
         time: WallTime,
     ) -> (Reply, Details) {
         let mut write = Pipeline::new();
-        commands::add(&mut write, &self.connection.keys, op, known(marker));
+        ops::add(&mut write, &self.connection.keys, op, known(marker));
         let answers = self.connection.send(&write).await.unwrap();
         self.reply(op, &answers, marker, time)
     }
@@ -184,11 +182,11 @@ impl TestServer {
     ) -> Vec<(Reply, Details)> {
         let (mut write, keys) = (Pipeline::new(), &self.connection.keys);
         if matches!(ops[0], Op::Release { .. }) {
-            commands::release(&mut write, keys, ops.iter(), known(marker));
+            ops::release(&mut write, keys, ops.iter(), known(marker));
         } else {
-            commands::extend(&mut write, keys, ops.iter(), marker.unwrap().max_lease());
+            ops::extend(&mut write, keys, ops.iter(), marker.unwrap().max_lease());
         }
-        let answers = replies::for_each_lock(self.call(&write).await, ops.iter());
+        let answers = ops::for_each_lock(self.call(&write).await, ops.iter());
         ops.iter().zip(answers).map(|(op, it)| self.reply(op, &[it], marker, time)).collect()
     }
 
@@ -202,10 +200,10 @@ impl TestServer {
         let run = &ServerRun::new(&self.connection.run_id);
         let highest_time = marker.map_or(time, |stored| stored.marker.highest_time);
         let reading = op.needs_marker().then_some(Reading { time, marker, run, highest_time });
-        let reply = replies::reply(op, answers, reading.as_ref());
-        let permits = shares::permits(op, answers, &reply.vote).map(Arc::new);
-        let number = replies::number_of(op, answers, reading.as_ref());
-        (reply, Details { generations: None, permits, number, note: replies::note_of(op, answers) })
+        let reply = ops::reply(op, answers, reading.as_ref());
+        let permits = ops::permits(op, answers, &reply.vote).map(Arc::new);
+        let number = ops::number_of(op, answers, reading.as_ref());
+        (reply, Details { generations: None, permits, number, note: ops::note_of(op, answers) })
     }
 
     pub(super) async fn recover(&mut self, request: RecoveryOp) -> Result<Response, Fault> {
@@ -271,7 +269,7 @@ impl TestServer {
         let text = text.unwrap_or_else(|error| format!("broken: {error}"));
         let mut lines: Vec<_> = text.lines().map(ToOwned::to_owned).collect();
         while let Ok(PushInfo { data, .. }) = self.published.try_recv() {
-            let number = data.last().and_then(values::text).and_then(|it| it.parse::<u64>().ok());
+            let number = data.last().and_then(codec::text).and_then(|it| it.parse::<u64>().ok());
             lines.push(format!("published {number:?}"));
         }
         lines

@@ -7,9 +7,9 @@ use super::main_lock;
 use super::server::{ChannelKind, TestServer};
 use crate::node::recovery::{RecoveryOp, Response};
 use crate::node::redis::scripts::WAITING_LIST;
-use crate::node::redis::server::waiting_list;
-use crate::protocol::rebuild::shared_value;
-use crate::protocol::wait::list::{ListCall, Place, PlaceChange};
+use crate::node::redis::server;
+use crate::protocol::healing::rebuild::shared_value;
+use crate::protocol::waiting::list::{ListCall, Place, PlaceChange};
 use crate::time::WallTime;
 
 /// A number is a process, and also the order of its place.
@@ -154,8 +154,7 @@ impl Run<'_> {
             permits: self.permits,
             roll_call,
         };
-        let call =
-            waiting_list::call(&WAITING_LIST, &ChannelKind::Plain.keys(), &main_lock(), change);
+        let call = server::call(&WAITING_LIST, &ChannelKind::Plain.keys(), &main_lock(), change);
         self.server.call(&call).await;
     }
 }

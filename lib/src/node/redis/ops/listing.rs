@@ -8,15 +8,12 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 
 use super::rebuilding::{MAX_ENTRIES, page};
-use super::shares;
 use crate::names::Resource;
 use crate::node::recovery::Response;
-use crate::node::redis::codec::errors::unreadable;
-use crate::node::redis::codec::values;
-use crate::node::redis::codec::values::number;
+use crate::node::redis::codec::{self, number, unreadable};
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::scripts::{LACKING, SCAN, SHORTEN, SURVEY, script};
-use crate::protocol::inspect::survey::{Seen, SeenHolder};
+use crate::protocol::locks::inspect::{Seen, SeenHolder};
 use crate::protocol::vote::Fault;
 use crate::time::millis_ceil;
 
@@ -55,7 +52,7 @@ pub(crate) async fn shorten(
     most: Duration,
 ) -> Result<Response, Fault> {
     let mut write = Pipeline::new();
-    let call = shares::call(&mut write, &SHORTEN, (&connection.keys, lock));
+    let call = super::call(&mut write, &SHORTEN, (&connection.keys, lock));
     call.arg(owner).arg(millis_ceil(most));
     connection.call(&SHORTEN, &write).await.map(Response::Done)
 }
@@ -113,7 +110,7 @@ fn seen(lock: &Value) -> Option<Seen> {
         let [value, left, is_revoked, total, permits] = fields else { return None };
         let (remaining, is_revoked) =
             (number(left).map(Duration::from_millis), *is_revoked == Value::Int(1));
-        let holder = SeenHolder::of(&values::lock(value)?, remaining, is_revoked, number(total)?);
+        let holder = SeenHolder::of(&codec::lock(value)?, remaining, is_revoked, number(total)?);
         Some(SeenHolder { permits: number(permits)?, ..holder })
     };
     Some(Seen::new(holders.chunks(5).map(holder).collect::<Option<_>>()?, number(waiters)?))

@@ -7,18 +7,14 @@ use std::time::Duration;
 
 use redis::{Pipeline, Script};
 
-use super::shares;
 use crate::names::Resource;
 use crate::node::recovery::Response;
-use crate::node::redis::codec::errors::unreadable;
-use crate::node::redis::codec::values::decode;
+use crate::node::redis::codec::{decode, unreadable};
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::scripts;
-use crate::node::redis::scripts::{COPY_SHARES, READ, SCAN, STORE};
-use crate::protocol::rebuild::StoredLock;
-use crate::protocol::rebuild::shares::{EndedShare, StoredShare};
+use crate::node::redis::scripts::{self, COPY_SHARES, READ, SCAN, STORE};
+use crate::protocol::healing::rebuild::{EndedShare, StoredLock, StoredShare};
 use crate::protocol::shared::PermitNumbers;
-use crate::protocol::stored::entry::Entry;
+use crate::protocol::stored::Entry;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Fault;
 use crate::time::millis_ceil;
@@ -72,7 +68,7 @@ pub(crate) async fn read(
     let with_entries: Vec<_> = with_entries.filter(|(_, lock)| lock.may_have_shares()).collect();
     write.clear();
     for (name, _) in &with_entries {
-        shares::call(&mut write, &COPY_SHARES, (&connection.keys, name)).arg("read");
+        super::call(&mut write, &COPY_SHARES, (&connection.keys, name)).arg("read");
     }
     let all: Vec<(u64, Vec<String>)> = connection.call_all(&COPY_SHARES, &write).await?;
     for ((_, lock), (now, fields)) in with_entries.into_iter().zip(all) {
@@ -95,13 +91,13 @@ pub(crate) async fn store(
     for (name, lock) in shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?))) {
         let entries = lock.shares.as_deref().unwrap_or_default();
         for first in (0..entries.len().max(1)).step_by(MAX_ENTRIES) {
-            let call = shares::call(&mut write, &COPY_SHARES, (&connection.keys, name));
+            let call = super::call(&mut write, &COPY_SHARES, (&connection.keys, name));
             call.arg("store").arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
             call.arg(u8::from(lock.shares.is_some() && first == 0));
             for StoredShare { owner, entry, permits, lease } in
                 entries[first..].iter().take(MAX_ENTRIES)
             {
-                call.arg(shares::field(owner, permits.is_exclusive())).arg(entry.head());
+                call.arg(super::field(owner, permits.is_exclusive())).arg(entry.head());
                 call.arg(millis_ceil(*lease)).arg(permits.total);
                 call.arg(PermitNumbers::text(&permits.numbers));
             }
@@ -131,10 +127,10 @@ pub(crate) async fn delete_shares(
 ) -> Result<Response, Fault> {
     let mut write = Pipeline::new();
     for (name, ids) in ended {
-        let call = shares::call(&mut write, &COPY_SHARES, (&connection.keys, name));
+        let call = super::call(&mut write, &COPY_SHARES, (&connection.keys, name));
         call.arg("delete").arg(claim);
         for ((owner, is_exclusive), numbers) in ids {
-            call.arg(shares::field(owner, *is_exclusive)).arg(PermitNumbers::text(numbers));
+            call.arg(super::field(owner, *is_exclusive)).arg(PermitNumbers::text(numbers));
         }
     }
     write_shares(connection, &write).await.map(Response::Done)

@@ -1,7 +1,7 @@
 -- Acquires a lock that is contended or held by its owner already, or joins its queue.
 -- KEYS[1]  the lock   KEYS[2]  the highest token of each lock   KEYS[3]  the marker
 -- KEYS[4]  see unconverted.lua   KEYS[5]  the queue: requests by their tickets   KEYS[6]  the expiry of each ticket, in microseconds
--- ARGV[1]  the value that the lock would get (see protocol/stored/entry.rs)   ARGV[2]  the lease in milliseconds, or
+-- ARGV[1]  the value that the lock would get (see protocol/stored.rs)   ARGV[2]  the lease in milliseconds, or
 --          0 to wait only   ARGV[3]  the token   ARGV[4]  1 to adopt the value of another request of the owner
 -- ARGV[5]  the request that waits, if it does   ARGV[6]  its ticket   ARGV[7]  1 if the ticket is new
 -- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queue-full length |
@@ -18,7 +18,7 @@
 --   a revoked value of this owner              refuses: held
 --
 -- The reply is granted only if the token is also the highest so far, and otherwise unfenced. The client checks whether
--- the node votes. protocol/node_state.rs has the same rules. The examples have the nodes N1 to N3, and the owners A to C.
+-- the node votes. node/memory/state.rs has the same rules. The examples have the nodes N1 to N3, and the owners A to C.
 
 --include tickets.lua
 local call = redis.call

@@ -1,4 +1,4 @@
--- The check for cutoffs (see protocol/stored/stale.rs).
+-- The check for cutoffs (see protocol/stored.rs).
 
 -- Whether a round with this sequence number comes too late to count. `tokens` is the key of the highest tokens.
 local function is_cut_off(tokens, key, number)

@@ -1,4 +1,4 @@
--- Functions for the value of a lock's key (see protocol/stored/entry.rs):
+-- Functions for the value of a lock's key (see protocol/stored.rs):
 --
 --   1797546840123456:ca11ed0123456789 owner    an unpinned value: its sequence number and its request
 --   1797546850123456+1797546840123456 owner    a pinned value: its number and its `acquired_at`
@@ -32,7 +32,7 @@ end
 -- The `acquired_at` of a placeholder.
 local PLACEHOLDER = '0000000000000000'
 
--- The value of a placeholder's heir, once the other leases have ended (see protocol/stored/heir.rs).
+-- The value of a placeholder's heir, once the other leases have ended (see protocol/stored.rs).
 local function heir_of(placeholder, key)
   local time, value = string.match(placeholder.owner, 'HEIR_PATTERN')
   return time and redis.call('PTTL', key) < tonumber(time) and value

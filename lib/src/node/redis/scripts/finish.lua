@@ -1,4 +1,4 @@
--- Releases a lock that has a minimum hold. For the rest of that, the key stays as a finished entry (protocol/stored/minimum.rs).
+-- Releases a lock that has a minimum hold. For the rest of that, the key stays as a finished entry (protocol/stored.rs).
 -- KEYS[1]  the highest token of each lock   KEYS[2]  the lock
 -- ARGV[1]  the release's sequence number, 16 digits   ARGV[2]  the owner   ARGV[3]  the minimum in milliseconds
 -- ARGV[4]  the channel for releases, if this one is published

@@ -1,7 +1,7 @@
 -- Functions for the entries of a shared lock (see protocol/shared.rs). Scripts that include them have these first keys:
 -- KEYS[1]  the lock
 -- KEYS[2]  a hash of its entries. A field is `s`, or `x` for an upgrade, and the owner. Its value is the head of
---          an entry (protocol/stored/entry.rs), the expiry in milliseconds, the total, and the permits.
+--          an entry (protocol/stored.rs), the expiry in milliseconds, the total, and the permits.
 --          A holder that comes and goes while the others stay needs no change of KEYS[3]. For this, the release of the
 --          last entry leaves the field `newest`, with the last expiry of the others in 13 digits. join.lua stores a
 --          later entry there, and nowhere else: its head, its expiry, those digits, ` total permit`, and its field. Its
@@ -107,7 +107,7 @@ local function index_newest()
 end
 
 -- The value of the lock's key, and its state: free, shared, placeholder, exclusive or not-a-lock. A placeholder
--- becomes the shared value if that is its heir and the other leases have ended (protocol/stored/heir.rs). Scripts call this before
+-- becomes the shared value if that is its heir and the other leases have ended (protocol/stored.rs). Scripts call this before
 -- they look at any entry.
 local function state_of_key()
   local value = redis.pcall('GET', LOCK)

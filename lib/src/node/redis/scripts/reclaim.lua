@@ -1,4 +1,4 @@
--- Stores a holder's lock or entry on a single node that waits (see protocol/node_state/reclaiming.rs).
+-- Stores a holder's lock or entry on a single node that waits (see node/memory/state.rs).
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker
 -- ARGV[1]  the field: a letter for the kind of holder, and the owner
 -- ARGV[2]  the head of a pinned entry, whose `acquired_at` is the token

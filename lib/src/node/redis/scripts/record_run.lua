@@ -1,4 +1,4 @@
--- Stores the record of a job's last run, unless the node has a later one (see protocol/run.rs).
+-- Stores the record of a job's last run, unless the node has a later one (see protocol/locks/job.rs).
 -- KEYS[1]  the record   KEYS[2]  the highest token of each lock   KEYS[3]  the marker
 -- ARGV[1]  the record's value, which begins with its version   ARGV[2]  its life in milliseconds
 -- Replies  1 (stored) | 0 (the node is not in use) | -1 (it has this version, or a later one)

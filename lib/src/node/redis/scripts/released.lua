@@ -1,4 +1,4 @@
--- Reads a tombstone (see protocol/rebuild/tombstone.rs).
+-- Reads a tombstone (see protocol/healing/rebuild/tombstone.rs).
 
 -- The sequence number up to which a holder has released a lock, in 16 digits, or an empty text. `tokens` is the key of
 -- the highest tokens. `holder` is the field of an entry, or `w` and the owner.

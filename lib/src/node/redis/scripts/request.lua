@@ -1,4 +1,4 @@
--- Recognises the rounds of one request (see protocol/stored/entry.rs).
+-- Recognises the rounds of one request (see protocol/stored.rs).
 
 -- Whether only a round of the request that has `asked` has taken the lock, or this is a rebuild's copy of an earlier one.
 local function is_of_request(lock, asked)

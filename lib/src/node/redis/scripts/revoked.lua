@@ -1,4 +1,4 @@
--- The check for revocations (see protocol/stored/revocation.rs).
+-- The check for revocations (see protocol/stored.rs).
 
 -- A node that refuses a revoked owner answers that the lock has this value.
 local REFUSAL = '0000001000000000+0000001000000000 revoked'

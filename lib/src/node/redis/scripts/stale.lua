@@ -1,4 +1,4 @@
--- Sets a cutoff, or deletes the stale values that are in a holder's way (see protocol/stored/stale.rs).
+-- Sets a cutoff, or deletes the stale values that are in a holder's way (see protocol/stored.rs).
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation   ARGV[2]  the holder's field
 -- ARGV[3]  the head of a pinned entry, whose sequence number is the cutoff
 -- ARGV[4], ARGV[5]  the total and the permits, unless the holder has the whole lock
@@ -6,7 +6,7 @@
 -- lacking  The same, but sets the cutoff only if the field's owner has nothing of the lock.
 -- overtake The number is the token of a grant. Deletes only the key of an attempt with no higher token.
 -- delete   Both reply  undone 1 (something has changed) | undone 0
---          A reader or a permit gets `exists` for another owner's writer, which stays (protocol/heal/stale_writer.rs).
+--          A reader or a permit gets `exists` for another owner's writer, which stays (protocol/healing.rs).
 
 --include entry.lua
 --include released.lua

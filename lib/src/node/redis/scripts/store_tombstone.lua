@@ -1,4 +1,4 @@
--- Stores the tombstone for a release that another node has missed (see protocol/rebuild/tombstone.rs).
+-- Stores the tombstone for a release that another node has missed (see protocol/healing/rebuild/tombstone.rs).
 -- KEYS[1]  the tombstone
 -- ARGV[1]  its value, which begins with the release's sequence number   ARGV[2]  its least life in milliseconds
 -- Replies  1 (stored) | 0 (the number is too far ahead)

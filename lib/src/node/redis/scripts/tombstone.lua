@@ -1,4 +1,4 @@
--- Leaves the tombstone of a release (see protocol/rebuild/tombstone.rs). The script that includes this sets `tokens`, `key`,
+-- Leaves the tombstone of a release (see protocol/healing/rebuild/tombstone.rs). The script that includes this sets `tokens`, `key`,
 -- `holder`, `number`, `acquired_at`, and `life` in milliseconds.
 -- The key of the highest tokens shows the prefix of the node's keys.
 local time, prefix = call('TIME'), sub(tokens, 1, -#'everlock~tokens' - 1)

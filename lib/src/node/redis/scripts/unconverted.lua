@@ -1,2 +1,2 @@
--- Whether the value of the lock `~permits` shows holders without entries (see protocol/stored/unconverted.rs).
+-- Whether the value of the lock `~permits` shows holders without entries (see protocol/stored.rs).
 local function is_unconverted(sign) return type(sign) == 'string' and string.sub(sign, NUMBER_FIELD) ~= 'CONVERTED' end

@@ -1,4 +1,4 @@
--- Changes one process's place on a lock's waiting list, and calls those whose rank matters (see protocol/wait/list.rs).
+-- Changes one process's place on a lock's waiting list, and calls those whose rank matters (see protocol/waiting/list.rs).
 -- KEYS[1]  the lock   KEYS[2], KEYS[3]  its entries and their index (see holders.lua)
 -- KEYS[4]  the list: each place by its order, and behind all of these, `~` and the place by its expiry
 -- ARGV[1]  the place to remove, or an empty text   ARGV[2]  the place to add or renew, or an empty text

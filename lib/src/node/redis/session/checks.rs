@@ -19,24 +19,22 @@ use super::shared::{NodeContext, UnwrittenBaseline};
 use super::writes::{AnswerParts, is_release};
 use crate::clock::{Moment, WallTime};
 use crate::node::redis::client_context::Named;
-use crate::node::redis::codec::errors;
-use crate::node::redis::codec::values::text;
+use crate::node::redis::codec::{self, text};
 use crate::node::redis::connect::connection::{Connection, Facts, FirstAnswers, Sections};
-use crate::node::redis::inspect::check::{Check, Checker};
-use crate::node::redis::marker::CachedMarker;
-use crate::node::redis::{evidence, marker};
+use crate::node::redis::evidence;
+use crate::node::redis::inspect::{Check, Checker};
+use crate::node::redis::marker::{self, CachedMarker};
 use crate::node::{Admission, Checked};
 use crate::observer::Event;
 use crate::protocol::members::admission::ServerFacts;
-use crate::protocol::members::clock_watch::{ClockReading, ClockWatch, NOTICE};
+use crate::protocol::members::clock_monitor::{ClockReading, ClockWatch, NOTICE};
 use crate::protocol::members::init::{Init, unprotected};
-use crate::protocol::members::marker::NotVoting;
-use crate::protocol::members::marker::stored::{Marked, StoredMarker};
+use crate::protocol::members::marker::{Marked, NotVoting, StoredMarker};
 use crate::protocol::members::moving::{Stage, is_retired};
 use crate::protocol::members::settings::ClusterSettings;
 use crate::protocol::members::succession::{Fence, PAUSE_BESIDE_OLD_PRIMARY, SEEN_TO_MOVE};
-use crate::protocol::node_state::Reading;
 use crate::protocol::op::Op;
+use crate::protocol::reading::Reading;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 
 /// Unless the session is idle, the server is checked this often, since its persistence and other settings may change.
@@ -430,11 +428,11 @@ impl<'a> Checks<'a> {
     /// Notes answers that point to another server. Returns the fault if the slot moves: the next check treats its
     /// generation as lost.
     pub(super) fn note_redirection(&mut self, answers: &[Value]) -> Option<Fault> {
-        if answers.iter().any(errors::is_read_only) {
+        if answers.iter().any(codec::is_read_only) {
             self.is_due = true;
             self.node.moves.signal();
         }
-        let fault = answers.iter().find_map(errors::redirection)?;
+        let fault = answers.iter().find_map(codec::redirection)?;
         let generations = self.cached.marker.as_ref().and_then(StoredMarker::generations);
         let redirected = &mut self.node.marker_state.lock().redirected;
         *redirected = generations.map(|generations| generations.own).or(*redirected);

@@ -17,10 +17,10 @@ use super::writes::{LateReply, QueuedOp, asks_for_vote, is_release};
 use crate::clock::Moment;
 use crate::node::redis::connect::LOOK_UP_AGE;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::look_up::schedule::{Dns, LookUpProgress, LookUpSchedule};
+use crate::node::redis::look_up::{Dns, LookUpProgress, LookUpSchedule};
 use crate::protocol::confirmation::SuccessorTerms;
-use crate::protocol::members::marker::stored::StoredMarker;
-use crate::protocol::members::succession::visit::Visit;
+use crate::protocol::members::marker::StoredMarker;
+use crate::protocol::members::succession::Visit;
 use crate::protocol::op::Op;
 use crate::protocol::vote::{Fault, Vote};
 

@@ -12,19 +12,14 @@ use crate::names::NodeId;
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::data::DataNode;
-use crate::node::redis::dns::previous_answer::PreviousAnswer;
-use crate::node::redis::look_up::LookUp;
-use crate::node::redis::look_up::moves::Moves;
-use crate::node::redis::look_up::schedule::IDLE_INTERVAL;
-use crate::node::redis::look_up::waking::Waking;
+use crate::node::redis::dns::PreviousAnswer;
+use crate::node::redis::look_up::{IDLE_INTERVAL, LookUp, Moves, Waking};
 use crate::node::redis::marker;
 use crate::node::redis::server_history::ServerHistory;
-use crate::node::subscribers::Subscribers;
-use crate::node::{Admission, Checked};
+use crate::node::{Admission, Checked, Subscribers};
 use crate::protocol::clocks::{Baseline, ClockStep};
-use crate::protocol::members::marker::MarkerCommand;
 use crate::protocol::members::marker::change::Change;
-use crate::protocol::members::marker::stored::Marked;
+use crate::protocol::members::marker::{Marked, MarkerCommand};
 use crate::protocol::vote::Fault;
 
 /// The name of a node, and the task's handles to all that it shares. The parts of a session borrow it.

@@ -11,9 +11,9 @@ use redis::{Pipeline, RedisResult, Value};
 use tokio::sync::mpsc;
 
 use crate::names::Resource;
+use crate::node::Subscribers;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::pub_sub::Listener;
-use crate::node::subscribers::Subscribers;
 
 /// The subscriptions of one session.
 pub(super) struct Subscriptions<'a> {

@@ -19,19 +19,17 @@ use crate::entropy::roll;
 use crate::environment::Environment;
 use crate::names::Resource;
 use crate::node::Admission;
-use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::codec::Keys;
 use crate::node::redis::connect::Connector;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::login::LoginRenewal;
-use crate::node::redis::dns::delay::DnsDelay;
-use crate::node::redis::inspect::first;
-use crate::node::redis::look_up::moves::Signals;
-use crate::node::redis::look_up::schedule::{Dns, until_moved};
+use crate::node::redis::dns::DnsDelay;
+use crate::node::redis::inspect;
+use crate::node::redis::look_up::{Dns, Signals, until_moved};
 use crate::observer::Event;
-use crate::protocol::members::clock_watch::ClockWatch;
+use crate::protocol::members::clock_monitor::ClockWatch;
 use crate::protocol::op::Op;
-use crate::protocol::vote::look_up_faults::{is_slow_dns, slow_dns};
-use crate::protocol::vote::{Fault, FaultKind};
+use crate::protocol::vote::{Fault, FaultKind, is_slow_dns, slow_dns};
 
 /// The back-off between two attempts to connect. It is short, so that a node that is back is used soon.
 const SHORTEST_BACK_OFF: Duration = Duration::from_millis(25);
@@ -147,7 +145,7 @@ impl NodeTask {
         let (tls_back_off, is_urgent) = (self.back_off.time(), Notify::new());
         let (delay, time) = (DnsDelay::default(), self.connector.timeout());
         let questions =
-            last_fault.is_none().then(|| first::questions(&self.keys, self.node.client.sign()));
+            last_fault.is_none().then(|| inspect::questions(&self.keys, self.node.client.sign()));
         let connecting = async {
             let questions = questions.as_ref().map(|it| (it, &*self.node.environment().clock));
             let attempt = async {

@@ -25,20 +25,17 @@ use tokio::sync::mpsc;
 use super::WakeFilter;
 use crate::clock::Moment;
 use crate::names::note;
-use crate::node::redis::codec::arguments::is_renewal;
-use crate::node::redis::codec::errors;
-use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::codec::{self, Keys, is_renewal};
 use crate::node::redis::connect::connection::{Connection, Sections};
 use crate::node::redis::marker::CachedMarker;
-use crate::node::redis::ops::{KnownState, commands, replies, shares};
+use crate::node::redis::ops::{self, KnownState};
 use crate::node::redis::scripts::begin;
 use crate::node::{Purpose, ReplyReceiver, ReplySender};
-use crate::protocol::members::marker::MAX_MAX_LEASE;
-use crate::protocol::members::marker::stored::{ServerRun, StoredMarker};
+use crate::protocol::members::marker::{MAX_MAX_LEASE, ServerRun, StoredMarker};
 use crate::protocol::members::moving::TRUSTED_FOR;
-use crate::protocol::node_state::Reading;
 use crate::protocol::op::{AcquireMode, Op};
-use crate::protocol::quorum::replies::Details;
+use crate::protocol::quorum::Details;
+use crate::protocol::reading::Reading;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 use crate::time::WallTime;
 
@@ -394,11 +391,11 @@ impl Writes {
         let (mut answers, mut holders) = (parts.requests, parts.holders);
         let (mut repeated, mut late) = (Vec::new(), Vec::new());
         for (index, request) in requests.drain(..).enumerate() {
-            let count = commands::count(&request.op).min(answers.len());
+            let count = ops::count(&request.op).min(answers.len());
             let (own, others) = answers.split_at(count);
             answers = others;
             if request.is_repeated || !own.iter().any(|answer| batch.must_repeat(index, answer)) {
-                let mut reply = replies::reply(&request.op, own, reading);
+                let mut reply = ops::reply(&request.op, own, reading);
                 let note = self.holder_reads.read(&request, &mut reply.vote, &mut holders, now);
                 let must_wait = restrict(&request.op, &mut reply);
                 self.activity.answered(&request.op, &reply.vote, now);
@@ -473,7 +470,7 @@ fn may_be_retired(
 
 /// The fault of a request with these answers, if it is not sent again.
 fn not_repeated(answers: &[Value]) -> Fault {
-    if answers.iter().any(errors::lacks_script) {
+    if answers.iter().any(codec::lacks_script) {
         return Fault::unsent(FaultKind::Unexpected, "the server did not know the script");
     }
     Fault::maybe_executed(FaultKind::Unexpected, "a script for several locks has failed")
@@ -497,9 +494,9 @@ fn details(
     let generations = reading.and_then(|it| it.marker?.generations());
     Details {
         generations: generations.filter(|_| op.needs_marker()).cloned(),
-        permits: shares::permits(op, answers, vote).map(Arc::new),
-        number: replies::number_of(op, answers, reading),
-        note: note.or_else(|| replies::note_of(op, answers)),
+        permits: ops::permits(op, answers, vote).map(Arc::new),
+        number: ops::number_of(op, answers, reading),
+        note: note.or_else(|| ops::note_of(op, answers)),
     }
 }
 
@@ -764,7 +761,7 @@ fn ops(requests: &[QueuedOp]) -> impl ExactSizeIterator<Item = &Op> + Clone {
 /// Replaces the answer to a script call for several requests, which is at this `index`, by one for each.
 fn split_call(answers: &mut Vec<Value>, index: usize, requests: &[QueuedOp]) {
     if let Some(answer) = answers.get_mut(index).filter(|_| requests.len() > 1) {
-        let each = replies::for_each_lock(std::mem::replace(answer, Value::Nil), ops(requests));
+        let each = ops::for_each_lock(std::mem::replace(answer, Value::Nil), ops(requests));
         answers.splice(index..=index, each);
     }
 }
@@ -800,16 +797,16 @@ impl Batch {
         let (acquires, rest) = rest.split_at(self.acquires);
         let (renewals, others) = rest.split_at(self.renewals);
         if !releases.is_empty() {
-            commands::release(write, keys, ops(releases), known);
+            ops::release(write, keys, ops(releases), known);
         }
         if !acquires.is_empty() {
-            commands::acquire_plainly(write, keys, ops(acquires));
+            ops::acquire_plainly(write, keys, ops(acquires));
         }
         if !renewals.is_empty() {
-            commands::extend(write, keys, ops(renewals), known.max_lease);
+            ops::extend(write, keys, ops(renewals), known.max_lease);
         }
         for request in others {
-            commands::add(write, keys, &request.op, known);
+            ops::add(write, keys, &request.op, known);
         }
     }
 
@@ -848,7 +845,7 @@ impl Batch {
     fn must_repeat(self, index: usize, answer: &Value) -> bool {
         let shares_script = self.releases > 1 && index < self.releases
             || self.renewals > 1 && self.renewals().contains(&index);
-        matches!(answer, Value::ServerError(_)) && (shares_script || errors::lacks_script(answer))
+        matches!(answer, Value::ServerError(_)) && (shares_script || codec::lacks_script(answer))
     }
 }
 
@@ -888,7 +885,7 @@ impl HolderReads {
         let before = write.len();
         if self.free < FREE_IN_A_ROW || self.last_at + LONG_INTERVAL < now {
             for op in requests.iter().filter_map(holder_inspection) {
-                commands::add(write, keys, &op, KnownState::default());
+                ops::add(write, keys, &op, KnownState::default());
             }
         }
         write.len() - before
@@ -909,9 +906,9 @@ impl HolderReads {
         };
         let is_refused = *vote == Vote::Exists;
         (self.free, self.last_at) = (if is_refused { 0 } else { self.free.saturating_add(1) }, now);
-        if let Some(answers) = answers.split_off(..commands::count(&op)).filter(|_| is_refused)
+        if let Some(answers) = answers.split_off(..ops::count(&op)).filter(|_| is_refused)
             && let Vote::Holder { owner, remaining, since: acquired_at } =
-                replies::reply(&op, answers, None).vote
+                ops::reply(&op, answers, None).vote
             && *owner != *own.as_str()
         {
             *vote = Vote::Held { remaining, since: acquired_at };
@@ -966,7 +963,7 @@ mod tests {
     use super::*;
     use crate::names::{OwnerId, Resource};
     use crate::protocol::op::NewLease;
-    use crate::protocol::stored::entry::RoundId;
+    use crate::protocol::stored::RoundId;
     use crate::protocol::token::FencingToken;
 
     #[test]

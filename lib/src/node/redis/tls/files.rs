@@ -8,7 +8,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::settings::check_certificates;
+use super::check_certificates;
 use crate::config::NodeTls;
 use crate::config::text::{CUT_OFF, is_cut_off, read_file};
 use crate::error::ConfigError;

@@ -6,15 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::clock_behind::{allow_for_clock, shows_clock_behind};
-use super::evidence::{Evidence, conclude};
-use super::old_server::OldServer;
-use super::pause_record::{Gap, Outcome};
-use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
-use super::{Cause, ClusterInfo, DataLoss, HEADROOM, Marker, MarkerCommand, NotVoting};
+use super::pause_record::{Gap, Outcome, Proof, ServerId, Suspects};
+use super::{
+    AT_ONCE, Cause, Claim, ClusterInfo, DEFAULT_MAX_LEASE, DataLoss, HEADROOM, Marker,
+    MarkerCommand, NO_POSITION, NotVoting, Phase, Recovery, ServerRun, StoredMarker,
+};
 use crate::protocol::clocks::Baseline;
-use crate::protocol::members::generation::{Generations, generation_at};
-use crate::protocol::members::settings::{ClusterSettings, SHORT_DISCOVERY, TOKEN_LEAD};
+use crate::protocol::members::generation::{Generations, generation_at, time_of};
+use crate::protocol::members::settings::{
+    ClusterSettings, SHORT_DISCOVERY, TOKEN_LEAD, short_wait,
+};
 use crate::protocol::token::FencingToken;
 use crate::time::WallTime;
 
@@ -394,9 +395,186 @@ fn apply_command(
     });
 }
 
+//~ Lengthens a [short pause](crate::protocol::members::settings) if the new server's clock is behind that of the old one.
+
+/// Whether a marker that has survived a loss of data shows that the server's clock is behind the one that wrote it. A
+/// healthy marker is up to [`HEADROOM`] ahead.
+pub(super) fn shows_clock_behind(stored: &StoredMarker, run: &ServerRun, now: WallTime) -> bool {
+    stored.marker.highest_time > now.plus(HEADROOM)
+        && stored.not_voting(run, now).is_some_and(NotVoting::needs_guard)
+        && !stored.has_only_evicted(run, now)
+}
+
+/// Gives a node that has just lost data a full pause in place of a short one, if its clock `is_behind`.
+///
+/// Tokens follow the clock. If the old primary granted a token at 12:00:20, and its successor's clock shows 12:00:05, a
+/// pause of 5 s would end with lower tokens. The floor base would also be below that token, so its holder could not
+/// reclaim the lock.
+pub(super) fn allow_for_clock(stored: &mut StoredMarker, is_behind: bool, now: WallTime) {
+    let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
+    let settings = &mut recovery.settings;
+    if recovery.phase != Phase::Lost || short_wait(settings).is_none() {
+        return;
+    }
+    if is_behind {
+        // With a maximum lease of a day, a clock that is a second behind must not stop locks for a day.
+        let wait = settings.max_lease.min(DEFAULT_MAX_LEASE);
+        settings.protected_until = settings.protected_until.max(now.plus(wait));
+    }
+    // A second loss of data during the longer wait must not lower the floor base again.
+    let floor_base = FencingToken::new(settings.protected_until.as_micros());
+    marker.floor_base = marker.floor_base.max(floor_base);
+}
+
+//~ Lengthens the wait of a server whose predecessor may still grant locks.
+//~
+//~ A stale address leads clients to the old server for up to the stale time, and the leases that it grants then last for
+//~ up to the recovery wait. With a stale time of 150 s and a recovery wait of 30 s:
+//~
+//~ ```text
+//~ 0 s                                  150 s  152 s             182 s
+//~ ├─ look-ups may find the old server ─┼──────┼─ its leases end ─┼─▶ the successor votes
+//~ ```
+//~
+//~ That end is stored as `protected_until`, which delays each wait of any node. A new field would
+//~ avoid that, but 0.10.0 would drop it, whereas it obeys, keeps and restores this one. In format 5,
+//~ [evidence](self) may lower it again.
+//~
+//~ Invariant: the end of those leases is stored in the settings. Clients of each release compute all waits from these,
+//~ and restore them after a flush. So a further loss of data does not shorten the wait.
+
+/// A client's reason to believe that an old server may still grant locks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OldServer {
+    /// When the client first saw the present server without a vote, by that server's clock.
+    pub(crate) since: WallTime,
+    /// For how long look-ups may find the old server, also by a previous answer of DNS.
+    pub(crate) stale_time: Duration,
+    /// Whether the client has seen the change itself. Otherwise it only can't rule one out, and it leaves a wait alone
+    /// that another client has begun.
+    pub(crate) is_seen: bool,
+    /// For how long no reclaim may count. `None` if none may count at all.
+    pub(crate) reclaims_after: Option<Duration>,
+    /// What evidence must cover. `None` with Sentinels, where none counts.
+    pub(crate) suspects: Option<Suspects>,
+}
+
+impl OldServer {
+    /// Lengthens the wait of a node, unless it votes or its operator has chosen a short wait. `is_first` says whether
+    /// this client has just begun that wait.
+    pub(super) fn outwait(
+        mut self,
+        stored: &mut StoredMarker,
+        is_first: bool,
+        run: &ServerRun,
+        now: WallTime,
+    ) {
+        if !matches!(stored.not_voting(run, now), Some(NotVoting::Guarded(_))) {
+            return;
+        }
+        let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
+        if recovery.settings.is_opt_out() {
+            return;
+        }
+        if let (Some(suspects), Some(record)) = (&self.suspects, &mut recovery.pause) {
+            // A client that has seen the address move knows more than one that has just started.
+            self.is_seen |= suspects.has_moved && !suspects.servers.is_empty();
+            if record.answers(suspects) || !is_first && !self.is_seen {
+                return;
+            }
+            record.note(suspects);
+            self.reclaims_after = self.reclaims_after.filter(|_| !self.is_seen);
+        }
+        if !is_first && !self.is_seen {
+            return;
+        }
+        // The address had already moved when the generation began. So a client that notices the move late does not
+        // lengthen the wait further.
+        let since = recovery.numbered().map_or(self.since, |it| time_of(it.own).min(self.since));
+        let settings = &mut recovery.settings;
+        match self.reclaims_after {
+            None => recovery.reclaims_from = None,
+            Some(Duration::ZERO) => {}
+            Some(delay) => {
+                let from = since.plus(delay + SHORT_DISCOVERY);
+                settings.old_discovery_end = settings.old_discovery_end.map(|it| it.max(from));
+                recovery.reclaims_from = recovery.reclaims_from.map(|it| it.max(from));
+            }
+        }
+        let leases_end = since.plus(self.stale_time + settings.recovery_wait);
+        // An operator may have ended a wait that was long enough.
+        if leases_end <= settings.protected_until {
+            return;
+        }
+        settings.protected_until = leases_end;
+        let last_token = now.plus(settings.old_tokens_end(now));
+        if let Phase::VotesFrom { time, .. } = &mut recovery.phase {
+            let end = leases_end.plus(settings.discovery_left(now));
+            if end <= *time {
+                return;
+            }
+            *time = end;
+        }
+        marker.floor_base = marker.floor_base.max(FencingToken::new(last_token.as_micros()));
+    }
+}
+
+//~ Shortens the long wait of a single node once a client has evidence that the old server has stopped.
+//~
+//~ Invariant: evidence never shortens what remains of an earlier wait.
+
+/// A client's evidence that some servers have stopped granting locks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Evidence {
+    pub(crate) proof: Proof,
+    pub(crate) stopped: Vec<ServerId>,
+    /// The hashes of the addresses of the replicas that follow the present server.
+    pub(crate) followers: Vec<u32>,
+    /// The old server's tokens were not above this one. After a handover, it is the old server's floor base instead.
+    pub(crate) floor_base: FencingToken,
+    /// After a handover: the wait that makes up for the difference of the clocks.
+    pub(crate) settling: Duration,
+    /// An operator has ended the wait for leases that could last until then.
+    pub(crate) resumed_until: WallTime,
+}
+
+/// Records what a client has found out about the old server, and shortens a wait that has begun by its evidence.
+pub(super) fn conclude(stored: &mut StoredMarker, finding: Result<Evidence, Gap>, now: WallTime) {
+    let lead = stored.token_lead();
+    let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
+    let Phase::VotesFrom { time: long_end, .. } = recovery.phase else { return };
+    let Some(record) = recovery.pause.as_mut().filter(|_| now < long_end) else { return };
+    let Outcome::Missing(present) = record.outcome else { return };
+    let prove = |it: Evidence| record.prove(it.proof, &it.stopped, &it.followers).map(|()| it);
+    let evidence = match finding.and_then(prove) {
+        Ok(evidence) => evidence,
+        Err(gap) => return record.outcome = Outcome::Missing(gap.max(present)),
+    };
+    let earlier = Some(record.earlier).filter(|it| *it > evidence.resumed_until);
+    let (old, protected_until) = (&recovery.settings, earlier.unwrap_or_default());
+    // Clients keep the highest `protected_until` of a version, and would restore it after a flush.
+    let new = ClusterSettings { version: old.version + 1, protected_until, ..old.clone() };
+    recovery.settings = new.after(old, now);
+    let wait = if evidence.proof == Proof::Handover {
+        (marker.floor_base, recovery.reclaims_from) = (evidence.floor_base, None);
+        evidence.settling
+    } else {
+        let ahead = recovery.settings.old_tokens_end(now).max(SHORT_DISCOVERY + lead);
+        marker.floor_base = evidence.floor_base.max(FencingToken::new(now.plus(ahead).as_micros()));
+        // The earlier wait may be for a server that this evidence does not cover.
+        recovery.reclaims_from = (protected_until <= now).then(|| now.plus(SHORT_DISCOVERY));
+        recovery.settings.wait(now)
+    };
+    recovery.phase = Phase::VotesFrom { time: now.plus(wait).min(long_end), claim: None };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::members::generation::generation_at;
+    use crate::protocol::members::init::Init;
+    use crate::protocol::members::marker::{ClusterInfo, DataLoss};
+    use crate::protocol::members::settings::ClusterSettings;
 
     const NOW: WallTime = WallTime::from_micros(1 << 50);
     const SHORT: Duration = Duration::from_mins(5);
@@ -449,5 +627,289 @@ mod tests {
             let later = Change::Announce { known: vec![0], settings: lowered.clone(), were_lost };
             assert_eq!(waits_long(first.clone(), Some(later)), were_lost);
         }
+    }
+
+    const LEASE: Duration = Duration::from_secs(30);
+
+    fn at(seconds: u64) -> WallTime {
+        WallTime::from_micros(1_800_000_000_000_000).plus(Duration::from_secs(seconds))
+    }
+
+    fn old(since: u64, is_seen: bool) -> OldServer {
+        let reclaims_after = (!is_seen).then_some(Duration::ZERO);
+        OldServer {
+            since: at(since),
+            stale_time: Duration::from_secs(150),
+            is_seen,
+            reclaims_after,
+            suspects: None,
+        }
+    }
+
+    /// A single node whose server has this run id.
+    struct Node(Option<StoredMarker>, &'static str);
+
+    impl Node {
+        fn apply(&mut self, change: Change, old: Option<OldServer>, now: u64) {
+            change.outwaiting(old).apply(&mut self.0, &ServerRun::new(self.1), at(now));
+        }
+
+        /// Records a loss of data, and begins the wait.
+        fn lose(&mut self, settings: ClusterSettings, old: Option<OldServer>, now: u64) {
+            let cluster = ClusterInfo { id: "id".to_owned(), nodes: 1, max_lease: LEASE };
+            let loss = DataLoss { cluster, started: None, durable: false, nodes_time: None };
+            let (generation, floor_base) = (generation_at(at(now)), FencingToken::ZERO);
+            self.apply(Change::Guard(loss, settings), old, now);
+            self.apply(Change::Number { position: 0, generation }, None, now);
+            self.apply(Change::Wait { generation, wait: Duration::ZERO, floor_base }, None, now);
+        }
+
+        fn lost(old: Option<OldServer>) -> Self {
+            let mut node = Self(None, "first");
+            node.lose(ClusterSettings::new(LEASE, LEASE, vec![0]).in_format_4(), old, 0);
+            node
+        }
+
+        fn settings(&self) -> ClusterSettings {
+            self.0.as_ref().unwrap().settings().unwrap().clone()
+        }
+
+        /// The seconds at which it votes, and from which reclaims count.
+        fn times(&self) -> (u64, Option<u64>) {
+            let recovery = self.0.as_ref().unwrap().recovery.as_ref().unwrap();
+            let from = recovery.reclaims_from.map(|it| it.saturating_since(at(0)).as_secs());
+            (recovery.wait_left(at(0)).as_secs(), from)
+        }
+    }
+
+    #[test]
+    fn the_wait_and_the_floor_base_outlast_the_old_server() {
+        assert_eq!(Node::lost(None).times(), (32, Some(2)));
+        let node = Node::lost(Some(old(0, false)));
+        assert_eq!(node.times(), (182, Some(2)));
+        assert_eq!(node.0.unwrap().marker.floor_base.as_u64(), at(154).as_micros());
+    }
+
+    #[test]
+    fn only_a_client_that_has_seen_the_change_lengthens_a_wait_that_has_begun() {
+        let mut node = Node::lost(None);
+        node.apply(Change::READ, Some(old(10, false)), 10);
+        assert_eq!(node.times(), (32, Some(2)));
+        for late in [10, 100] {
+            node.apply(Change::READ, Some(old(late, true)), late);
+            assert_eq!(node.times(), (182, None));
+        }
+    }
+
+    #[test]
+    fn a_further_loss_of_data_does_not_shorten_the_wait() {
+        for is_emptied in [false, true] {
+            let first = Node::lost(Some(old(0, true)));
+            let settings = first.settings();
+            let mut second = Node(first.0.filter(|_| !is_emptied), "second");
+            second.lose(settings, None, 20);
+            assert_eq!(second.times().0, 182);
+        }
+    }
+
+    #[test]
+    fn an_operator_can_end_the_longer_wait() {
+        let mut node = Node::lost(Some(old(0, true)));
+        node.apply(Change::Resume { generation: generation_at(at(0)) }, None, 10);
+        node.apply(Change::READ, Some(old(0, true)), 11);
+        assert_eq!(node.times().0, 12);
+    }
+
+    #[test]
+    fn reclaims_wait_for_a_sentinel_that_was_cut_off() {
+        let reclaims_after = Some(Duration::from_secs(5));
+        assert_eq!(
+            Node::lost(Some(OldServer { reclaims_after, ..old(0, true) })).times().1,
+            Some(7)
+        );
+    }
+
+    #[test]
+    fn a_short_pause_stays_short() {
+        let mut node = Node(None, "first");
+        let init = Init::with_pause(LEASE, Duration::from_secs(5)).unwrap();
+        node.lose(init.settings(0, at(0)), Some(old(0, true)), 0);
+        assert_eq!(node.times(), (5, Some(2)));
+    }
+}
+
+#[cfg(test)]
+mod evidence_tests {
+    use super::*;
+    use crate::protocol::members::generation::generation_at;
+    use crate::protocol::members::marker::pause_record::Suspects;
+    use crate::protocol::members::marker::{ClusterInfo, DataLoss, Recovery, ServerRun};
+
+    const LEASE: Duration = Duration::from_secs(30);
+
+    fn at(seconds: u64) -> WallTime {
+        WallTime::from_micros(1_800_000_000_000_000).plus(Duration::from_secs(seconds))
+    }
+
+    fn ids(runs: &str) -> Vec<ServerId> {
+        runs.split_whitespace().map(|it| ServerId::new(it, None)).collect()
+    }
+
+    fn met(runs: &str) -> Suspects {
+        Suspects { servers: ids(runs), replicas: vec![2], has_moved: true }
+    }
+
+    fn evidence(proof: Proof, runs: &str) -> Evidence {
+        Evidence {
+            proof,
+            stopped: ids(runs),
+            followers: vec![1],
+            floor_base: FencingToken::ZERO,
+            settling: Duration::ZERO,
+            resumed_until: WallTime::default(),
+        }
+    }
+
+    /// A single node whose server has this run id.
+    struct Node(Option<StoredMarker>, &'static str);
+
+    impl Node {
+        /// The server `b` has succeeded `a` at 0 s.
+        fn failed_over() -> Self {
+            let mut node = Self(None, "b");
+            node.lose("b", met("a"), 0);
+            node
+        }
+
+        fn recovery(&self) -> &Recovery {
+            self.0.as_ref().unwrap().recovery.as_ref().unwrap()
+        }
+
+        fn apply(&mut self, change: Change, now: u64) {
+            change.apply(&mut self.0, &ServerRun::new(self.1), at(now));
+        }
+
+        fn doubt(&mut self, change: Change, suspects: Suspects, now: u64) {
+            let old = OldServer {
+                since: at(now),
+                stale_time: Duration::from_secs(150),
+                is_seen: true,
+                reclaims_after: Some(Duration::ZERO),
+                suspects: Some(suspects),
+            };
+            self.apply(change.outwaiting(Some(old)), now);
+        }
+
+        /// Lets another server begin the long wait.
+        fn lose(&mut self, run: &'static str, suspects: Suspects, now: u64) {
+            let cluster = ClusterInfo { id: "id".to_owned(), nodes: 1, max_lease: LEASE };
+            let loss = DataLoss { cluster, started: None, durable: false, nodes_time: None };
+            let settings = ClusterSettings::new(LEASE, LEASE, vec![0]).in_format_4();
+            let settings = ClusterSettings { records_pauses: true, ..settings };
+            let (generation, floor_base) = (generation_at(at(now)), FencingToken::ZERO);
+            self.1 = run;
+            self.doubt(Change::Guard(loss, settings), suspects.clone(), now);
+            self.apply(Change::Number { position: 0, generation }, now);
+            self.apply(Change::Wait { generation, wait: Duration::ZERO, floor_base }, now);
+            self.doubt(Change::READ, suspects, now);
+        }
+
+        fn conclude(&mut self, evidence: Evidence, now: u64) {
+            let generation = self.recovery().generations.own;
+            self.apply(Change::Conclude { generation, finding: Ok(evidence) }, now);
+        }
+
+        /// The outcome, and the seconds at which the node votes and from which reclaims count.
+        fn state(&self) -> (&'static str, u64, Option<u64>) {
+            let recovery = self.recovery();
+            let from = recovery.reclaims_from.map(|it| it.saturating_since(at(0)).as_secs());
+            let outcome = recovery.pause.as_ref().unwrap().outcome.texts().0;
+            (outcome, recovery.wait_left(at(0)).as_secs(), from)
+        }
+    }
+
+    #[test]
+    fn evidence_shortens_the_wait_from_its_own_time_on() {
+        assert_eq!(Node::failed_over().state(), ("no-client", 182, None));
+        for (proof, state, floor) in [
+            (Proof::Demotion, ("demotion", 37, Some(7)), at(9)),
+            (Proof::Handover, ("handover", 5, None), WallTime::default()),
+        ] {
+            let mut node = Node::failed_over();
+            node.conclude(evidence(proof, "a"), 5);
+            node.doubt(Change::READ, met("a"), 5);
+            assert_eq!(node.state(), state);
+            assert_eq!(node.0.unwrap().marker.floor_base.as_u64(), floor.as_micros());
+        }
+    }
+
+    #[test]
+    fn evidence_must_cover_the_doubts_of_all_clients() {
+        let mut node = Node::failed_over();
+        node.doubt(Change::READ, met("a x"), 1);
+        node.conclude(evidence(Proof::Handover, "a"), 5);
+        assert_eq!(node.state(), ("third-server", 182, None));
+
+        let mut node = Node::failed_over();
+        node.conclude(Evidence { followers: vec![2], ..evidence(Proof::Restart, "a") }, 5);
+        assert_eq!(node.state(), ("third-server", 182, None));
+    }
+
+    #[test]
+    fn a_later_client_that_knows_more_restores_the_long_wait_for_good() {
+        for suspects in [met("a x"), Suspects { replicas: vec![2, 3], ..met("a") }] {
+            let mut node = Node::failed_over();
+            node.conclude(evidence(Proof::Demotion, "a"), 5);
+            node.doubt(Change::READ, suspects, 6);
+            node.conclude(evidence(Proof::Demotion, "a x"), 7);
+            assert_eq!(node.state(), ("disputed", 182, None));
+        }
+    }
+
+    #[test]
+    fn evidence_has_no_effect_after_a_further_loss() {
+        let mut node = Node::failed_over();
+        let generation = node.recovery().generations.own;
+        node.lose("c", met("a"), 10);
+        let finding = Ok(evidence(Proof::Handover, "a"));
+        node.apply(Change::Conclude { generation, finding }, 11);
+        assert_eq!(node.state(), ("no-client", 192, None));
+    }
+
+    #[test]
+    fn a_later_pause_of_the_same_server_has_a_record_of_its_own() {
+        let mut node = Node::failed_over();
+        node.conclude(evidence(Proof::Handover, "a"), 1);
+        node.apply(Change::Renew { generation: node.recovery().generations.own }, 10);
+        assert_eq!(node.state().0, "no-doubt");
+    }
+
+    #[test]
+    fn what_remains_of_an_earlier_wait_stays_unless_an_operator_has_ended_it() {
+        for (resumed_until, votes, reclaims) in [(0, 182, None), (180, 52, Some(22))] {
+            let mut node = Node::failed_over();
+            node.lose("c", met("b"), 20);
+            let resumed_until = at(resumed_until);
+            node.conclude(Evidence { resumed_until, ..evidence(Proof::Demotion, "b") }, 20);
+            assert_eq!(node.state(), ("demotion", votes, reclaims));
+        }
+    }
+
+    #[test]
+    fn settings_from_another_server_do_not_shorten_the_protection() {
+        let (mut node, mut other) = (Node::failed_over(), Node::failed_over());
+        other.conclude(evidence(Proof::Handover, "a"), 1);
+        let settings = other.recovery().settings.clone();
+        node.apply(Change::Announce { known: vec![0], settings, were_lost: true }, 2);
+        assert_eq!(node.recovery().settings.protected_until, at(180));
+    }
+
+    #[test]
+    fn a_client_that_has_missed_a_quick_handover_adds_no_doubt() {
+        let mut node = Node::failed_over();
+        node.conclude(evidence(Proof::Handover, "a"), 1);
+        node.lose("c", met("a"), 3);
+        node.conclude(evidence(Proof::Handover, "b"), 4);
+        assert_eq!(node.state(), ("handover", 4, None));
     }
 }

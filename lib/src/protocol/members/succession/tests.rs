@@ -1,9 +1,8 @@
 //! Stories of the servers that a client sees, and what it concludes.
 
-use super::visit::Place;
-use super::*;
+use super::{Place, *};
 use crate::protocol::members::generation::generation_at;
-use crate::protocol::members::marker::stored::{Recovery, StoredMarker};
+use crate::protocol::members::marker::{Recovery, StoredMarker};
 
 const NOW: WallTime = WallTime::from_micros(1_000_000_000);
 const STALE_TIME: Duration = Duration::from_secs(150);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 use crate::clock::{Clock, Moment};
-use crate::node::redis::dns::delay::{DnsDelay, DnsWait, POLL_INTERVAL};
+use crate::node::redis::dns::{DnsDelay, DnsWait, POLL_INTERVAL};
 use crate::protocol::vote::Fault;
 
 /// The last result of a request, and when that request began.

@@ -4,6 +4,7 @@
 //! one have an old generation.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,16 +12,16 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use redis::Value;
 
-use super::map::{ClusterServer, SlotMap};
-use super::primary::{SharedPrimary, at};
 use super::recent::Recent;
 use crate::clock::Clock;
 use crate::node::redis::access::Address;
+use crate::node::redis::codec::{number, text};
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::dialer::Dialer;
-use crate::node::redis::look_up::LookUp;
-use crate::node::redis::look_up::moves::Moves;
-use crate::protocol::members::succession::deployment::Deployments;
+use crate::node::redis::connect::{Connect, Connector, Link};
+use crate::node::redis::look_up::{LookUp, Moves};
+use crate::protocol::members::layout::SLOTS;
+use crate::protocol::members::succession::Deployments;
 use crate::protocol::vote::{Fault, FaultKind};
 
 /// While nodes fail to connect, the map is read again after this time.
@@ -212,4 +213,222 @@ async fn read(mut connection: Connection, address: Address) -> Result<SlotMap, F
     };
     let named = |fault: Fault| format!("{address}: CLUSTER SLOTS: {}", fault.detail);
     map.map_err(|fault: Fault| Fault::unsent(fault.kind, named(fault)))
+}
+
+//~ The primary of each hash slot, by a server's answer to `CLUSTER SLOTS`.
+//~
+//~ The redis crate keeps its own map private, and its cluster client follows redirections within a pipeline.
+
+/// A server of a Redis Cluster. Another one may get its address.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{address}")]
+pub(crate) struct ClusterServer {
+    pub(super) address: Address,
+    id: String,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SlotMap {
+    /// In the order of their lowest slots.
+    primaries: Vec<ClusterServer>,
+    /// The slots, each range with the index of its primary.
+    ranges: Vec<(RangeInclusive<u16>, usize)>,
+    replicas: Vec<ClusterServer>,
+}
+
+impl SlotMap {
+    /// The map of a server that has all slots, or hides its shards.
+    pub(super) fn whole(address: &Address) -> Self {
+        let primary = ClusterServer { address: address.clone(), id: String::new() };
+        Self { primaries: vec![primary], ranges: vec![(0..=SLOTS - 1, 0)], replicas: Vec::new() }
+    }
+
+    /// Reads the answer of the server at this address. `None` if it can't be read.
+    pub(super) fn parse(answer: &Value, asked: &Address) -> Option<Self> {
+        let mut rows = Vec::new();
+        for row in answer.as_sequence()? {
+            let [first, last, primary, replicas @ ..] = row.as_sequence()? else { return None };
+            let slots = number::<u16>(first)?..=number(last).filter(|last| *last < SLOTS)?;
+            // The address of a server may not be known yet.
+            rows.extend(server(primary, asked).map(|primary| (slots, primary, replicas)));
+        }
+        rows.sort_by_key(|(slots, ..)| *slots.start());
+        let mut map = Self::default();
+        for (slots, primary, replicas) in rows {
+            let known = map.primaries.iter().position(|known| *known == primary);
+            map.ranges.push((slots, known.unwrap_or(map.primaries.len())));
+            if known.is_none() {
+                map.primaries.push(primary);
+                let replicas = replicas.iter().filter_map(|replica| server(replica, asked));
+                map.replicas.extend(replicas);
+            }
+        }
+        Some(map)
+    }
+
+    pub(crate) fn primaries(&self) -> &[ClusterServer] {
+        &self.primaries
+    }
+
+    /// The index of the slot's primary. `None` if it has none.
+    pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
+        self.ranges.iter().find(|(slots, _)| slots.contains(&slot)).map(|(_, primary)| *primary)
+    }
+
+    pub(super) fn server(&self, slot: u16) -> Option<&ClusterServer> {
+        self.owner(slot).map(|primary| &self.primaries[primary])
+    }
+
+    /// The slots of each primary, in ascending order.
+    pub(crate) fn slots(&self) -> Vec<Vec<u16>> {
+        let mut slots = vec![Vec::new(); self.primaries.len()];
+        for (range, primary) in &self.ranges {
+            slots[*primary].extend(range.clone());
+        }
+        slots
+    }
+
+    /// The addresses of all primaries and replicas.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.primaries.iter().chain(&self.replicas).map(|server| &server.address)
+    }
+
+    /// The ids of all primaries and replicas.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
+        self.primaries.iter().chain(&self.replicas).map(|server| server.id.as_str())
+    }
+
+    /// Whether both maps have the same primary for each slot.
+    pub(super) fn agrees_with(&self, other: &Self) -> bool {
+        self.primaries == other.primaries && self.ranges == other.ranges
+    }
+}
+
+/// A server without a host is on that of the server that was asked. `?` stands for an unknown one.
+fn server(fields: &Value, asked: &Address) -> Option<ClusterServer> {
+    let [host, port, rest @ ..] = fields.as_sequence()? else { return None };
+    let host = match (text(host).unwrap_or_default(), asked) {
+        ("", Address::Tcp(host, _)) => host,
+        ("" | "?", _) => return None,
+        (host, _) => host,
+    };
+    let id = rest.first().and_then(text).unwrap_or_default().to_owned();
+    Some(ClusterServer { address: Address::Tcp(host.to_owned(), number(port)?), id })
+}
+
+//~ One primary of a Redis Cluster. All of its nodes share one connection.
+
+/// The nodes of a primary that is down share each attempt to connect for this long.
+const ATTEMPT_AGE: Duration = Duration::from_millis(100);
+
+pub(super) struct SharedPrimary {
+    address: Address,
+    connect: Connect,
+    look_up: LookUp,
+    connector: tokio::sync::Mutex<Connector>,
+    attempt: Recent<()>,
+    connection: Mutex<Option<Connection>>,
+}
+
+/// The fault with the address of its server, since the name of a node does not show that.
+pub(super) fn at(address: &Address, fault: &Fault) -> Fault {
+    Fault { detail: format!("{address}: {}", fault.detail).into(), ..*fault }
+}
+
+impl SharedPrimary {
+    pub(super) fn new(
+        address: Address,
+        dialer: &Dialer,
+        clock: &Arc<dyn Clock>,
+        node_timeout: Duration,
+    ) -> Self {
+        let connect = dialer.connect_to(&address);
+        let connector = Connector::new(Arc::clone(&connect), node_timeout);
+        Self {
+            address,
+            look_up: LookUp::new(Arc::clone(&connect), None, node_timeout),
+            connect,
+            connector: connector.into(),
+            attempt: Recent::new(clock),
+            connection: Mutex::default(),
+        }
+    }
+
+    /// The shared connection, unless it has failed.
+    pub(super) fn present(&self) -> Option<Connection> {
+        self.connection.lock().clone().filter(|connection| !connection.has_failed())
+    }
+
+    /// The shared connection. After a failure it is a new one, and the server has closed the earlier one.
+    pub(super) async fn connection(&self) -> Result<Connection, Fault> {
+        loop {
+            if let Some(connection) = self.present() {
+                return Ok(connection);
+            }
+            let attempt = async {
+                if self.present().is_none() {
+                    let connection = self.connector.lock().await.connect().await?;
+                    *self.connection.lock() = Some(connection);
+                }
+                Ok(())
+            };
+            self.attempt
+                .get(ATTEMPT_AGE, attempt)
+                .await
+                .map_err(|fault| at(&self.address, &fault))?;
+            if self.present().is_none() {
+                // The connection has failed again at once.
+                tokio::time::sleep(ATTEMPT_AGE).await;
+            }
+        }
+    }
+
+    /// Gives up the shared connection if the address leads to another server now.
+    pub(super) async fn look_up(&self) -> Result<(), Fault> {
+        let run_id = self.look_up.server().await?.run_id;
+        self.connection.lock().take_if(|connection| connection.run_id != run_id);
+        Ok(())
+    }
+
+    /// A new connection that is not shared.
+    pub(super) async fn open(&self) -> Result<Link, Fault> {
+        (self.connect)().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(first: i64, last: i64, servers: &[(Option<&str>, i64)]) -> Value {
+        let server = |(host, port): &(Option<&str>, i64)| {
+            let host = host.map_or(Value::Nil, |host| Value::BulkString(host.into()));
+            Value::Array(vec![host, Value::Int(*port), Value::BulkString(port.to_string().into())])
+        };
+        let slots = [Value::Int(first), Value::Int(last)];
+        Value::Array(slots.into_iter().chain(servers.iter().map(server)).collect())
+    }
+
+    #[test]
+    fn ranges_are_joined_by_their_primaries() {
+        let answer = Value::Array(vec![
+            row(10, 11, &[(Some("b"), 2)]),
+            row(0, 1, &[(Some(""), 1), (None, 4)]),
+            row(20, 20, &[(None, 1)]),
+            row(30, 31, &[(Some("?"), 3)]),
+        ]);
+        let map = SlotMap::parse(&answer, &Address::Tcp("a".into(), 1)).unwrap();
+        assert_eq!(map.slots(), [vec![0, 1, 20], vec![10, 11]]);
+        let addresses: Vec<_> = map.addresses().map(ToString::to_string).collect();
+        assert_eq!(addresses, ["a:1", "b:2", "a:4"]);
+        assert_eq!([11, 12, 30].map(|slot| map.owner(slot)), [Some(1), None, None]);
+    }
+
+    #[test]
+    fn impossible_slots_are_refused() {
+        let asked = Address::Tcp("a".into(), 1);
+        for answer in [row(0, 16_384, &[(None, 1)]), row(-1, 5, &[(None, 1)]), row(0, 5, &[])] {
+            assert!(SlotMap::parse(&Value::Array(vec![answer]), &asked).is_none());
+        }
+    }
 }

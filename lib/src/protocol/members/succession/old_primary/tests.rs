@@ -1,7 +1,7 @@
 //! Each condition of each proof, as a change of answers that have the proof.
 
 use super::*;
-use crate::protocol::members::marker::stored::ServerRun;
+use crate::protocol::members::marker::ServerRun;
 use crate::protocol::members::settings::ClusterSettings;
 
 const NOW: WallTime = WallTime::from_micros(1_800_000_000_000_000);
