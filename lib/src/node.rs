@@ -341,7 +341,7 @@ impl ReplySender {
     }
 
     /// Whether the caller still waits for replies.
-    pub(crate) fn is_awaited(&self) -> bool {
+    fn is_awaited(&self) -> bool {
         let shared = self.shared.as_ref();
         shared.is_some_and(|shared| !shared.state.lock().closed)
     }
@@ -361,7 +361,7 @@ impl ReplySender {
 
     /// Delivers a reply with its details. If the node has generations, its grant or extension is safe only for a
     /// receiver that compares them, so any other receiver gets a fault instead.
-    pub(crate) fn reply_with(mut self, mut reply: Reply, details: Details) {
+    fn reply_with(mut self, mut reply: Reply, details: Details) {
         let counts = matches!(reply.vote, Vote::Granted | Vote::Extended { .. });
         if details.generations.is_some() && counts && !self.checks_generations {
             let why = "its vote does not count, since the caller does not compare generations";

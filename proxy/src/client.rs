@@ -111,7 +111,7 @@ pub(crate) struct RetryArgs {
 
 impl RetryArgs {
     /// The time after which an outage is reported. Without `--patience`, the wait continues after that.
-    pub(crate) fn patience(&self) -> Duration {
+    fn patience(&self) -> Duration {
         self.patience.unwrap_or(DEFAULT_PATIENCE)
     }
 
@@ -344,7 +344,7 @@ impl LockClient {
     }
 
     /// Releases a lock that may have been acquired by a future that was dropped, unless the user has given its uuid.
-    pub(crate) async fn abandon(&self) {
+    async fn abandon(&self) {
         match &self.backend {
             Backend::Nodes(redlock) => nodes::finish(redlock).await,
             Backend::Proxy(proxy) if self.lock.owner.is_own => proxy.abandon(&self.lock).await,
@@ -360,7 +360,7 @@ impl Lock {
     }
 
     /// Whether several owners can hold the lock.
-    pub(crate) fn is_shared(&self) -> bool {
+    fn is_shared(&self) -> bool {
         self.permits.is_some_and(|permits| permits > 1)
     }
 
@@ -554,7 +554,7 @@ pub(crate) fn with(lock: &Lock) -> String {
 }
 
 /// The key of this lock that an `everlock lock` around this process holds, unless both can hold it.
-pub(crate) fn conflict(lock: &Lock) -> Option<&str> {
+fn conflict(lock: &Lock) -> Option<&str> {
     let enclosing = enclosing();
     let is_held = |key, is_shared| enclosing.contains(&entry(key, is_shared));
     lock.keys().find(|key| is_held(key, false) || (!lock.is_shared() && is_held(key, true)))

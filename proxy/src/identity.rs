@@ -57,7 +57,7 @@ impl Identity {
 
     /// The identity with this name, if a licence may have it. The holder of a licence must not reach the locks of
     /// the operator's own clients.
-    pub(crate) fn of_licence(name: &str) -> Option<Self> {
+    fn of_licence(name: &str) -> Option<Self> {
         Self::new(name).filter(|identity| *identity != Self::anonymous())
     }
 

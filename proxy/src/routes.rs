@@ -204,7 +204,7 @@ const LOCK: &[Code] = &[Code::NotALock, Code::Unavailable];
 const HELD: &[Code] = &[Code::HeldByAnother, Code::NotHeld];
 const WAIT: &[Code] = &[Code::Contended, Code::QueueFull, Code::AllowanceUsed, Code::Draining];
 
-pub(crate) static ROUTES: [Route; 14] = [
+static ROUTES: [Route; 14] = [
     Route {
         operation: Operation::Acquire,
         method: Method::POST,

@@ -936,7 +936,7 @@ impl RedlockBuilder {
     }
 
     /// For a client that connects with the context of the library's thread.
-    pub(crate) fn on_library_thread(mut self, application: Option<Arc<Application>>) -> Self {
+    fn on_library_thread(mut self, application: Option<Arc<Application>>) -> Self {
         self.placement = RuntimeChoice::LibraryThread;
         if let Some(provider @ Provider::Function(_)) = self.credentials.clone() {
             let scope = Scope::current();

@@ -124,7 +124,7 @@ impl Handle {
         self
     }
 
-    pub(crate) fn add_name<R>(&mut self, name: R)
+    pub(super) fn add_name<R>(&mut self, name: R)
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {

@@ -518,7 +518,7 @@ impl LockRef {
     }
 
     /// Changes each of several locks.
-    pub(crate) fn map_parts(mut self, change: impl Fn(Self) -> Self) -> Self {
+    fn map_parts(mut self, change: impl Fn(Self) -> Self) -> Self {
         if let Keys::All(parts) = &mut self.keys {
             let changed = |part: &Part| Part { held: change(part.held.clone()), ..*part };
             *parts = parts.iter().map(changed).collect();
@@ -528,7 +528,7 @@ impl LockRef {
 
     /// Changes the one lock, or each of several. `change` also gets the lock's index in the order of the names, which
     /// is the order in a step and in a receipt.
-    pub(crate) fn map_in_order(self, change: impl Fn(Self, usize) -> Self) -> Self {
+    fn map_in_order(self, change: impl Fn(Self, usize) -> Self) -> Self {
         let Keys::All(parts) = self.keys.clone() else {
             return change(self, 0);
         };

@@ -408,7 +408,7 @@ impl Wait {
     }
 
     /// For a part of the request that waits for this time, with any number of retries.
-    pub(crate) fn only_within(self, time: Duration) -> Self {
+    fn only_within(self, time: Duration) -> Self {
         let reported_retries = self.reported_retries.or(Some(self.most_retries()));
         Self { time: Some(time), retries: None, reported_retries, ..self }
     }

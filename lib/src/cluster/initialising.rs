@@ -22,7 +22,7 @@ use crate::protocol::members::marker::{
 };
 use crate::protocol::members::recovery::Markers;
 use crate::protocol::members::settings::ClusterSettings;
-use crate::protocol::vote::{Fault, FaultKind, majority};
+use crate::protocol::vote::{Fault, majority};
 use crate::time::median;
 
 /// Another client has this long to finish. After that, nodes that are not active count as lost.
@@ -294,7 +294,7 @@ pub(crate) async fn rejoin(group: &Cluster, seen: &Admissions) -> bool {
 }
 
 /// Fails if a server that is no member has an address that the cluster has not recorded.
-pub(super) fn require_known_addresses(
+fn require_known_addresses(
     group: &Cluster,
     cluster: &ClusterInfo,
     markers: &[Option<Marked>],
@@ -333,7 +333,7 @@ pub(super) async fn guard(
 }
 
 /// Records the addresses of the members, after the operator has replaced or renamed some.
-pub(super) async fn record_addresses(group: &Cluster, markers: &mut [Option<Marked>]) {
+async fn record_addresses(group: &Cluster, markers: &mut [Option<Marked>]) {
     let all = Markers(markers);
     let Some(present) = all.settings() else { return };
     let mut settings = ClusterSettings { version: present.version + 1, ..present.clone() };

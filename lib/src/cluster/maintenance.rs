@@ -158,7 +158,7 @@ impl Maintenance {
     }
 
     /// A client for the server of a node that gave this answer.
-    pub(super) fn client_of<'a>(&'a self, node: usize, marked: &'a Marked) -> RecoveryClient<'a> {
+    fn client_of<'a>(&'a self, node: usize, marked: &'a Marked) -> RecoveryClient<'a> {
         RecoveryClient { run_id: Some(&marked.run.id), ..self.client(node) }
     }
 

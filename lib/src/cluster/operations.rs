@@ -26,10 +26,7 @@ const SOON: Duration = TOKEN_LEAD.saturating_add(INTERVAL);
 const MAX_FAILURES: u32 = 3;
 
 /// Rebuilds the nodes of one group that have lost data.
-pub(super) async fn repair_group(
-    group: &Cluster,
-    within: Duration,
-) -> Result<Overview, ConfigError> {
+async fn repair_group(group: &Cluster, within: Duration) -> Result<Overview, ConfigError> {
     let deadline = group.clock().now() + within;
     let (mut failures, mut failed) = (Vec::new(), 0);
     loop {

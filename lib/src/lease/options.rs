@@ -13,13 +13,13 @@ use crate::names::{MAX_RESOURCE_BYTES, bounded};
 /// The default ttl: long enough for two failed renewals, short enough to recover from a crash.
 pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(15);
 /// The shortest ttl of any backend.
-pub(crate) const MIN_TTL: Duration = Duration::from_millis(1);
+const MIN_TTL: Duration = Duration::from_millis(1);
 /// The longest ttl of any backend.
-pub(crate) const MAX_TTL: Duration = Duration::from_hours(24);
+const MAX_TTL: Duration = Duration::from_hours(24);
 /// The highest number of attempts.
 pub const MAX_ATTEMPTS: u32 = 100_000;
 /// The longest delay between attempts.
-pub(crate) const MAX_RETRY_DELAY: Duration = MAX_DELAY;
+const MAX_RETRY_DELAY: Duration = MAX_DELAY;
 
 /// The options of a lease; made by [`LeaseOptions::builder`].
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]

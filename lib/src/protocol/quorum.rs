@@ -241,7 +241,7 @@ impl Replies {
 
     /// Whether any node's clock disagrees with the others, or a grant or an extension does not count because
     /// the node has no baseline.
-    pub(crate) fn has_deviating_clocks(&self) -> bool {
+    fn has_deviating_clocks(&self) -> bool {
         let clocks = self.all.iter().flatten();
         let clocks = clocks.filter(|(reply, _)| reply.clock.is_some());
         let expected =
@@ -423,13 +423,13 @@ impl Replies {
     }
 
     /// The permits that the owner has on a node: those of this round, or of an earlier request.
-    pub(crate) fn permits_of_owner(&self, node: usize) -> Option<&PermitNumbers> {
+    fn permits_of_owner(&self, node: usize) -> Option<&PermitNumbers> {
         let mut all = self.permits.iter().chain(&self.earlier_permits);
         all.find(|(of, _)| *of == node).map(|(_, own)| &**own)
     }
 
     /// The votes of the nodes that have given the owner the agreed permits, whether or not they accept its token.
-    pub(crate) fn takers(&self) -> impl Iterator<Item = &Vote> {
+    fn takers(&self) -> impl Iterator<Item = &Vote> {
         self.agreed.iter().flat_map(|agreed| self.takers_of(agreed))
     }
 
@@ -983,7 +983,7 @@ impl Wanted {
 }
 
 /// The number of nodes whose earlier entry of the owner lacks [those permits](permits). No round can count on them.
-pub(crate) fn strays(replies: &Replies) -> usize {
+fn strays(replies: &Replies) -> usize {
     Support::of(replies).map_or(0, |support| count(replies, is_earlier, None) - support.earlier)
 }
 

@@ -21,7 +21,7 @@ use crate::time::micros;
 
 /// Tokio's timers stop while the machine is suspended, and the validity does not. So the clock is
 /// read at least this often.
-pub(crate) const READ_CLOCK_EVERY: Duration = Duration::from_millis(250);
+const READ_CLOCK_EVERY: Duration = Duration::from_millis(250);
 
 /// How a renewal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -71,7 +71,7 @@ impl<T> PerProcess<T> {
         Self(Mutex::new(None))
     }
 
-    pub(super) fn get_or_start(&self, start: impl FnOnce() -> Option<T>) -> Option<&'static T> {
+    fn get_or_start(&self, start: impl FnOnce() -> Option<T>) -> Option<&'static T> {
         let (process, mut present) = (std::process::id(), self.0.lock());
         if present.is_none_or(|(owner, _)| owner != process) {
             // No value is ever dropped: a fork may have copied it in the middle of an operation.
@@ -140,13 +140,13 @@ fn has_budget() -> bool {
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Makes a call on another thread, without waiting for any other call.
-pub(super) fn call_at_once(call: impl FnOnce() + Send + 'static) {
+fn call_at_once(call: impl FnOnce() + Send + 'static) {
     static HELPERS: PerProcess<Helpers> = PerProcess::new();
     Helpers::add(&HELPERS, false, Box::new(call));
 }
 
 /// Makes a call on another thread, after the earlier calls of this function.
-pub(super) fn call_in_turn(call: impl FnOnce() + Send + 'static) {
+fn call_in_turn(call: impl FnOnce() + Send + 'static) {
     static HELPERS: PerProcess<Helpers> = PerProcess::new();
     Helpers::add(&HELPERS, true, Box::new(call));
 }

@@ -113,7 +113,7 @@ impl Inspection {
     }
 
     /// The verdict, and the same as a sentence.
-    pub(super) fn verdict(&self) -> (&'static str, String) {
+    fn verdict(&self) -> (&'static str, String) {
         let (all, quorum) = (self.0.len(), self.quorum());
         if let Some(holder) = self.holder() {
             let own = self.holders().filter(|(other, _)| *other == holder);

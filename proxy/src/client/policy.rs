@@ -301,7 +301,7 @@ impl Place {
 
     /// Shortens the wait after a request that has ended without an answer. One broken connection may be the crash of a
     /// proxy, so it takes a timeout, or two of the same length.
-    pub(super) fn note_cut(&mut self, took: Duration, is_timeout: bool) -> Option<Duration> {
+    fn note_cut(&mut self, took: Duration, is_timeout: bool) -> Option<Duration> {
         let is_same = std::mem::replace(&mut self.last_cut, took).abs_diff(took) < SHORTEST_WAIT;
         (is_timeout || is_same).then(|| self.limit(took.max(SHORTEST_WAIT) / 2))
     }
@@ -319,7 +319,7 @@ impl Place {
     }
 
     /// Takes the place from the response to a request that failed.
-    pub(super) fn take_from(&mut self, failure: &mut Failure) {
+    fn take_from(&mut self, failure: &mut Failure) {
         self.has_waited |= failure.code() == "contended";
         if let Some(answer) = failure.0.as_object_mut() {
             self.kept =

@@ -175,7 +175,7 @@ impl Licence {
     }
 
     /// The time until the licence expires, if it has an expiry.
-    pub(crate) fn expires_in(&self) -> Option<Duration> {
+    fn expires_in(&self) -> Option<Duration> {
         let left = self.expires?.saturating_sub(SystemClock.wall().as_micros());
         Some(Duration::from_micros(left))
     }
@@ -247,7 +247,7 @@ impl UsageEvent {
 }
 
 /// A time of RFC 3339, in microseconds since 1970.
-pub(super) fn parse_time(text: &str) -> Option<u64> {
+fn parse_time(text: &str) -> Option<u64> {
     // jiff's `Timestamp` ends before 9999-12-31, which people write for a licence that never ends.
     let pieces = Pieces::parse(text).ok()?;
     let local = pieces.date().to_datetime(pieces.time()?).duration_since(date(1970, 1, 1).into());

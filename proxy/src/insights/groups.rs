@@ -259,7 +259,7 @@ const MAX_BYTES: usize = 96;
 const UUID_BYTES: usize = 36;
 const MIN_HEX_DIGITS: usize = 16;
 
-pub(super) fn group_name(key: &str) -> String {
+fn group_name(key: &str) -> String {
     let mut name = String::new();
     let (mut rest, mut is_in_word) = (key, false);
     while let Some(first) = rest.chars().next().filter(|_| name.len() <= MAX_BYTES) {

@@ -258,7 +258,7 @@ impl Broadcast {
     }
 
     /// Submits the command to every node, by this route.
-    pub(super) fn send_by(&mut self, nodes: &[Arc<dyn Node>], op: &Op, route: &Route) {
+    fn send_by(&mut self, nodes: &[Arc<dyn Node>], op: &Op, route: &Route) {
         self.purpose = if route.wants_holder { Purpose::Holder } else { Purpose::Vote };
         for node in (route.begin..nodes.len()).chain(0..route.begin) {
             let mut sender = self.sender(node);

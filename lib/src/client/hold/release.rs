@@ -379,7 +379,7 @@ impl Drop for Unchecked<'_> {
 
 impl Releaser {
     /// Releases a lock that was given by its token.
-    pub(crate) async fn release_under_token(
+    async fn release_under_token(
         &self,
         held: LockRef,
         age: Option<Duration>,
@@ -392,7 +392,7 @@ impl Releaser {
     }
 
     /// Like [`Self::release_under_token`], without waiting for the nodes.
-    pub(super) fn release_under_token_in_background(&self, held: &LockRef) {
+    fn release_under_token_in_background(&self, held: &LockRef) {
         drop(Unchecked(self, Some((held.clone(), self.number_for(held)))));
     }
 
@@ -525,7 +525,7 @@ impl Releaser {
     /// Removes the minimum hold from locks that are released together, if one of them is revoked. The nodes apply a
     /// revocation only to its own lock, so the client does it for the others. If the future is dropped, the locks are
     /// released in the background.
-    pub(crate) async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
+    async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
         let is_revoked = async |part: &LockRef| {
             let Ok(part) = part.clone().with_key(&self.resolver.first().namespace) else {
                 return false;

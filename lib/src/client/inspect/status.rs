@@ -242,7 +242,7 @@ async fn holders_of_shared(
 }
 
 /// The highest number of reservations of writers on any node. The lock must be a shared one.
-pub(crate) async fn writers_waiting(group: &Group, key: &Resource) -> u32 {
+async fn writers_waiting(group: &Group, key: &Resource) -> u32 {
     let replies = group.ask(&Op::CountReservations { lock: key.clone() }).await;
     let length = |reply: Reply| if let Vote::Queue { length } = reply.vote { length } else { 0 };
     replies.into_iter().map(length).max().unwrap_or_default()

@@ -162,7 +162,7 @@ impl LockQueue {
 
     /// Whether the queue must stay without waiters. After a dropped guard, the next request can come before the reply to the
     /// release, and only the queue knows that it must yield to others.
-    pub(super) fn has_holder_with_rivals(&self) -> bool {
+    fn has_holder_with_rivals(&self) -> bool {
         self.contested.lock().as_ref().is_some_and(Grant::is_valid)
     }
 
@@ -201,7 +201,7 @@ impl LockQueue {
     }
 
     /// Subscribes or unsubscribes, as the waiters need it. Returns when to call it again, at the latest.
-    pub(super) fn listen(self: &Arc<Self>, nodes: &[Arc<dyn Node>]) -> Option<Moment> {
+    fn listen(self: &Arc<Self>, nodes: &[Arc<dyn Node>]) -> Option<Moment> {
         let until = self.state.lock().listens_until();
         if until.is_some_and(|until| until <= self.clock.now()) {
             let last = std::mem::take(&mut self.subscriptions.lock().present);

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use foldhash::fast::RandomState;
 
-use self::records::{Holders, MAX_QUEUE, Queue, Reservation, ShareEntry, Tokens, count};
+use self::records::{Holders, Queue, Reservation, ShareEntry, Tokens, count};
 use crate::names::{OwnerId, Resource, note};
 use crate::protocol::healing::rebuild::tombstone::{self, HolderId, Tombstone};
 use crate::protocol::healing::rebuild::{EndedShare, ShareId, StoredLock, StoredShare};
@@ -26,7 +26,7 @@ use crate::protocol::members::marker::KEEP_TOKENS;
 use crate::protocol::members::marker::change::Change;
 use crate::protocol::members::marker::{HEADROOM, Marker, MarkerCommand, ServerRun, StoredMarker};
 use crate::protocol::members::settings::TOKEN_LEAD;
-use crate::protocol::op::{AcquireMode, NewLease, Op, Turn};
+use crate::protocol::op::{AcquireMode, MAX_QUEUE, NewLease, Op, Turn};
 use crate::protocol::reading::Reading;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::protocol::stored::{self, Entry, NextOwner, RoundId, StoredOwner, is_timely, rest};

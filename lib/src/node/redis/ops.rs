@@ -544,7 +544,7 @@ pub(crate) fn call<'a>(
 }
 
 /// Adds the script call for an operation that [opens the shares](Op::opens_shares) of a lock.
-pub(crate) fn add_shares(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState) {
+fn add_shares(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState) {
     let KnownState { max_lease, may_be_paused } = known;
     let Some(lock) = op.lock() else { return };
     let holder = |write, operation: &str, owner: &OwnerId, is_upgrade: bool| {
@@ -722,11 +722,7 @@ fn reclaimed(values: &[Value], reading: &Reading<'_>) -> Option<Vote> {
 }
 
 /// `None` if the answer can't be read.
-pub(crate) fn read_shares(
-    op: &Op,
-    values: &[Value],
-    reading: Option<&Reading<'_>>,
-) -> Option<Reply> {
+fn read_shares(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
     let entry = |head: &Value| Some(Entry::parse(text(head)?)?.0);
     // The usual answers are one text: a list costs the node as much as two commands.
     match (op, values) {

@@ -256,7 +256,7 @@ impl Witness {
 //~ Invariant: if an owner had a lock of either kind on a quorum all the time, the rebuilt node keeps writers out.
 
 /// Adds the readers that have had a quorum only together with the peers on which they are writers.
-pub(crate) fn add_converting(
+fn add_converting(
     witness: &[Option<&StoredLock>],
     nodes: usize,
     (owners, shares): (&mut Vec<Candidate>, &mut Vec<StoredShare>),
@@ -292,10 +292,7 @@ pub(crate) fn add_converting(
 }
 
 /// Whether an owner that had the whole lock `earlier` is only a reader in a later witness.
-pub(crate) fn has_downgraded(
-    earlier: &[Candidate],
-    (owners, shares): (&[Candidate], &[StoredShare]),
-) -> bool {
+fn has_downgraded(earlier: &[Candidate], (owners, shares): (&[Candidate], &[StoredShare])) -> bool {
     let is_gone = |one: &&Candidate| !owners.iter().any(|later| later.has_owner_of(one));
     earlier.iter().filter(is_gone).any(|one| shares.iter().any(|share| one.is_of(&share.owner)))
 }

@@ -689,7 +689,7 @@ impl TokenRule {
 //~ Makes the command of a round: its token, its permits, and the way in which it goes to the nodes.
 
 /// A node that is not among the first ones defers an acquire for at most this time.
-pub(crate) const LONGEST_DELAY: Duration = Duration::from_millis(10);
+const LONGEST_DELAY: Duration = Duration::from_millis(10);
 
 /// What a round asks for beyond the request's goal.
 #[derive(Clone, Debug, Default)]

@@ -193,7 +193,7 @@ impl Marker {
     }
 
     /// Whether the highest time should be raised soon.
-    pub(crate) fn needs_raise(&self, now: WallTime) -> bool {
+    fn needs_raise(&self, now: WallTime) -> bool {
         self.nonce.is_none() && self.highest_time < now.plus(ENOUGH_HEADROOM)
     }
 }

@@ -29,7 +29,7 @@ pub(crate) const ROLL_CALL: u32 = 8;
 /// The highest score that is the order of a place. Higher scores in the list's sorted set are times of expiry.
 pub(crate) const HIGHEST_ORDER: u64 = 8_000_000_000_000_000 - 1;
 /// Serial numbers have four digits.
-pub(crate) const SERIALS: u32 = 10_000;
+const SERIALS: u32 = 10_000;
 /// The time to answer a roll call is a multiple of this, so that it seldom changes.
 const ANSWER_STEP: Duration = Duration::from_millis(50);
 const MOST_ANSWER_STEPS: u32 = 30;
@@ -256,7 +256,7 @@ impl ListView {
         self.nodes > 0 && !self.is_deaf && (are_known || self.behind().is_some())
     }
 
-    pub(super) fn has_turn(&self, now: Moment) -> bool {
+    fn has_turn(&self, now: Moment) -> bool {
         now < self.turn_ends
     }
 

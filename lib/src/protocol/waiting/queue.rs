@@ -1147,12 +1147,12 @@ impl ReleaseQuorum {
     }
 
     /// Records a release of this client. It wakes no waiter, since this client knows of it.
-    pub(crate) fn record_own(&mut self, release: u64) {
+    fn record_own(&mut self, release: u64) {
         self.add(release, None);
     }
 
     /// Records that an attempt has failed. Own releases that a quorum publishes from now on are late, and wake a waiter.
-    pub(crate) fn count_own(&mut self) {
+    fn count_own(&mut self) {
         for (_, published) in &mut self.releases {
             published.get_or_insert_default();
         }

@@ -297,12 +297,12 @@ const QUESTION: &str = "These servers are empty. If they have lost their data, l
     locks must pause first.\nAre they new, so that no lock has ever been held on them? [y/N] ";
 
 /// Whether a person can read the question and answer it.
-pub(super) fn can_be_asked() -> bool {
+fn can_be_asked() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Any answer but yes means no.
-pub(super) async fn are_servers_new() -> bool {
+async fn are_servers_new() -> bool {
     let ask = || {
         write!(io::stderr(), "{QUESTION}").ok()?;
         io::stdin().lines().next()?.ok()

@@ -246,17 +246,17 @@ impl Schedule {
     }
 
     /// That time after a success with this validity.
-    pub(super) fn after_success(self, validity: Duration) -> Duration {
+    fn after_success(self, validity: Duration) -> Duration {
         self.interval().min(validity / 3)
     }
 
     /// That time without a response, if this much validity is left at the start.
-    pub(super) fn in_silence(self, left: Duration) -> Duration {
+    fn in_silence(self, left: Duration) -> Duration {
         self.interval().min((left / 3).max(SHORTEST_SLOW))
     }
 
     /// The longest pause after a failure. The library's rule applies, too.
-    pub(super) fn longest_retry(self) -> Duration {
+    fn longest_retry(self) -> Duration {
         self.usable / RETRIES
     }
 }

@@ -135,7 +135,7 @@ impl UsageStore {
     }
 
     /// Removes the entry of a record from the index.
-    pub(super) async fn remove_entry(&self, record: &UsageRecord) -> Result<(), Unavailable> {
+    async fn remove_entry(&self, record: &UsageRecord) -> Result<(), Unavailable> {
         let mut script = REMOVE.key(self.index());
         script.arg(record.entry());
         self.store.call::<u8>(script).await.map(drop)

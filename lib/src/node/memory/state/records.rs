@@ -11,7 +11,7 @@ use crate::protocol::healing::rebuild::tombstone::{HolderId, LIFE, Tombstone};
 use crate::protocol::healing::rebuild::{ShareId, StoredLock};
 use crate::protocol::members::marker::StoredMarker;
 use crate::protocol::members::settings::TOKEN_LEAD;
-use crate::protocol::op::{MAX_QUEUE, Op, TICKET_LIFE, Turn};
+use crate::protocol::op::{Op, TICKET_LIFE, Turn};
 use crate::protocol::shared::{Access, PermitNumbers, is_recorded};
 use crate::protocol::stored::Entry;
 use crate::protocol::token::FencingToken;

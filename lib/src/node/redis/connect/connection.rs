@@ -495,7 +495,7 @@ impl Sections {
         }
     }
 
-    pub(crate) const fn has_statistics(self) -> bool {
+    const fn has_statistics(self) -> bool {
         !matches!(self, Self::Some { statistics: false, .. })
     }
 

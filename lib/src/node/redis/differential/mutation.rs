@@ -173,7 +173,7 @@ impl Mutant {
 }
 
 /// The text with the probes of these mutants. A script with such a text needs `probes.lua` around it.
-pub(super) fn with_probes(text: &str, mutants: &[Mutant]) -> String {
+fn with_probes(text: &str, mutants: &[Mutant]) -> String {
     edited(text, mutants.iter().flat_map(|mutant| &mutant.probe).collect())
 }
 
@@ -188,7 +188,7 @@ fn edited(text: &str, mut edits: Vec<&Edit>) -> String {
 }
 
 /// The mutants of a file. Their probes are numbered from `first` on.
-pub(super) fn of_file(file: &str, text: &str, first: usize) -> Vec<Mutant> {
+fn of_file(file: &str, text: &str, first: usize) -> Vec<Mutant> {
     let (code, mut mutants) = (Code::new(text), Vec::<Mutant>::new());
     for at in 0..code.words.len() {
         let (number, line) = (first + mutants.len(), code.line(at));

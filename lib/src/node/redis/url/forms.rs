@@ -6,11 +6,10 @@ use crate::config::mistakes::masked;
 
 const ENCODED: &str =
     "special characters of a password are percent-encoded, # as %23, / as %2F and a comma as %2C";
-pub(super) const AFTER_FRAGMENT: &str = "the URL has a parameter after #insecure, which must be its end: put the \
+const AFTER_FRAGMENT: &str = "the URL has a parameter after #insecure, which must be its end: put the \
      parameters before it, as in `rediss://:PASSWORD@HOST:PORT?init=30s#insecure`";
-pub(super) const SECOND_QUERY: &str = "the URL has a second ?: join further parameters with &";
-pub(super) const NO_QUERY: &str =
-    "the URL has & before its first parameter: begin the parameters with ?";
+const SECOND_QUERY: &str = "the URL has a second ?: join further parameters with &";
+const NO_QUERY: &str = "the URL has & before its first parameter: begin the parameters with ?";
 
 fn not_a_url(cause: &str, remedy: &str) -> String {
     format!("not the URL of a Redis server, since {cause}: {remedy}")

@@ -20,7 +20,7 @@ pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that 
      sentinel_username=, sentinel_password= and sentinel_tls=; with TLS, which is rediss://, also \
      ssl_ca_certs=, ssl_certfile=, ssl_keyfile= and #insecure; a #, ? or & \
      of a password is percent-encoded, as %23, %3F or %26";
-pub(super) const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
+const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
      100ms to 7d, such as 30s; join further parameters with &";
 const PAUSE: &str = "the URL's pause can't be used: it takes a time of at least 5s that is shorter than \
      init, as in ?init=30s&pause=5s";
@@ -186,7 +186,7 @@ pub(super) fn is_zero(time: &str) -> bool {
 
 /// The problem of an invalid time that has a known mistake. It offers the forms that fit, or else the `bounds`, which
 /// follow the colon of a problem.
-pub(super) fn mistyped(
+fn mistyped(
     (name, value): (&str, &str),
     fits: impl Fn(&str) -> bool,
     bounds: &str,
@@ -217,16 +217,15 @@ pub(super) fn decoded(text: &str) -> Option<String> {
 
 //~ The parameters with which a URL states what no client can check.
 
-pub(super) const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
+const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
      the old primary after a failover (DNS does not ensure that)";
 pub(super) const STALE: &str = "the URL's stale can't be used: it takes the time for which the address may still lead to an old \
      server, with a unit and up to 24h, such as 45s; join further parameters with &";
-pub(super) const AOF: &str = "the URL's aof is not known: it takes trusted, if the server syncs every write, and never starts \
+const AOF: &str = "the URL's aof is not known: it takes trusted, if the server syncs every write, and never starts \
      from an old copy of its disk";
-pub(super) const REPLICA: &str = "the URL's replica is not known: it takes unchecked, if you have tested that everlock notices \
+const REPLICA: &str = "the URL's replica is not known: it takes unchecked, if you have tested that everlock notices \
      a failover of this server";
-pub(super) const IN_A_CLUSTER: &str =
-    "aof has no effect in a Redis Cluster: remove it from the URL";
+const IN_A_CLUSTER: &str = "aof has no effect in a Redis Cluster: remove it from the URL";
 
 pub(super) fn read_statements(all: &HashMap<String, String>) -> Result<Statements, String> {
     let has = |name: &str, word: &str, problem| match all.get(name) {

@@ -637,7 +637,7 @@ impl CopyRetry {
     }
 
     /// Counts a further try, and returns its time. Until then, the silent nodes may still answer.
-    pub(crate) fn next_try(&mut self, now: Moment) -> Moment {
+    fn next_try(&mut self, now: Moment) -> Moment {
         let back_off = BACK_OFFS_MS.get(self.tries).copied().unwrap_or_default();
         self.tries += 1;
         self.until.min(now + Duration::from_millis(back_off))
@@ -645,7 +645,7 @@ impl CopyRetry {
 }
 
 /// The nodes that have replied without the lock; `None` unless they make a quorum with those that have it.
-pub(crate) fn to_fill(replies: &Replies) -> Option<Vec<usize>> {
+fn to_fill(replies: &Replies) -> Option<Vec<usize>> {
     // A rival's attempt may be undone by now. `Unfenced` stands for an entry with other permits.
     let lacks =
         |vote: &Vote| matches!(vote, Vote::Absent | Vote::Held { .. } | Vote::Unfenced { .. });

@@ -565,7 +565,7 @@ pub(crate) fn slow_after(node_timeout: Duration) -> Duration {
 ///
 /// So once any node has deleted the lock, a slow N2 counts as if it had, too. But if N2's holder is more than a second
 /// older than the release, that holder did not follow the release, and N2 counts against A.
-pub(crate) fn may_have_had_it(vote: &Vote, present: u64) -> bool {
+fn may_have_had_it(vote: &Vote, present: u64) -> bool {
     match vote.blocker() {
         Some(Blocker::Holder(acquired_at)) => acquired_at.saturating_add(MOST_APART) > present,
         Some(_) => true,
@@ -600,7 +600,7 @@ pub(crate) struct Deletion {
 ///
 /// N2 has restarted empty. Its reply to the release does not show that, so the client pings all nodes. N2 does not vote,
 /// and so counts as unknown instead of absent. With N1's deletion, A may have had a quorum, and the release succeeds.
-pub(crate) fn on_voters(
+fn on_voters(
     (replies, up_to): (&Replies, u64),
     found: impl Iterator<Item = Deletion>,
     pings: &Replies,

@@ -399,7 +399,7 @@ fn apply_command(
 
 /// Whether a marker that has survived a loss of data shows that the server's clock is behind the one that wrote it. A
 /// healthy marker is up to [`HEADROOM`] ahead.
-pub(super) fn shows_clock_behind(stored: &StoredMarker, run: &ServerRun, now: WallTime) -> bool {
+fn shows_clock_behind(stored: &StoredMarker, run: &ServerRun, now: WallTime) -> bool {
     stored.marker.highest_time > now.plus(HEADROOM)
         && stored.not_voting(run, now).is_some_and(NotVoting::needs_guard)
         && !stored.has_only_evicted(run, now)
@@ -410,7 +410,7 @@ pub(super) fn shows_clock_behind(stored: &StoredMarker, run: &ServerRun, now: Wa
 /// Tokens follow the clock. If the old primary granted a token at 12:00:20, and its successor's clock shows 12:00:05, a
 /// pause of 5 s would end with lower tokens. The floor base would also be below that token, so its holder could not
 /// reclaim the lock.
-pub(super) fn allow_for_clock(stored: &mut StoredMarker, is_behind: bool, now: WallTime) {
+fn allow_for_clock(stored: &mut StoredMarker, is_behind: bool, now: WallTime) {
     let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
     let settings = &mut recovery.settings;
     if recovery.phase != Phase::Lost || short_wait(settings).is_none() {
@@ -462,7 +462,7 @@ pub(crate) struct OldServer {
 impl OldServer {
     /// Lengthens the wait of a node, unless it votes or its operator has chosen a short wait. `is_first` says whether
     /// this client has just begun that wait.
-    pub(super) fn outwait(
+    fn outwait(
         mut self,
         stored: &mut StoredMarker,
         is_first: bool,

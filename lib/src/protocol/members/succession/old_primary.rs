@@ -499,7 +499,7 @@ impl ReplicationHistory {
     }
 
     /// Its replicas, apart from those that have left before this moment.
-    pub(super) fn replicas_since(&self, moment: Moment) -> impl Iterator<Item = Replica> {
+    fn replicas_since(&self, moment: Moment) -> impl Iterator<Item = Replica> {
         self.replicas.iter().copied().filter(move |it| moment <= it.heard_at)
     }
 }

@@ -299,7 +299,7 @@ impl SlotMap {
     }
 
     /// Whether both maps have the same primary for each slot.
-    pub(super) fn agrees_with(&self, other: &Self) -> bool {
+    fn agrees_with(&self, other: &Self) -> bool {
         self.primaries == other.primaries && self.ranges == other.ranges
     }
 }
