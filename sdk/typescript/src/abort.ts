@@ -24,6 +24,22 @@ export function onAbort(signal: AbortSignal, callback: () => void): () => void {
   };
 }
 
+/** Calls the listeners that an aborted signal gets before the present code yields. Otherwise they would never run. */
+export function callLateListeners(signal: AbortSignal): void {
+  const late = new EventTarget();
+  const remove = signal.removeEventListener.bind(signal);
+  signal.addEventListener = late.addEventListener.bind(late);
+  signal.removeEventListener = (...args: Parameters<typeof remove>): void => {
+    late.removeEventListener(...args);
+    remove(...args);
+  };
+  void Promise.resolve().then(() => {
+    Reflect.deleteProperty(signal, "addEventListener");
+    Reflect.deleteProperty(signal, "removeEventListener");
+    return late.dispatchEvent(Object.defineProperty(new Event("abort"), "target", { value: signal }));
+  });
+}
+
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 export class Abort {
   #controller: AbortController | undefined;

@@ -2,6 +2,7 @@
 
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
 
+import { callLateListeners } from "./abort.js";
 import { brand } from "./brand.js";
 import { signalOf } from "./call-options.js";
 import type { Acquisition, Granted } from "./service.js";
@@ -33,6 +34,7 @@ export class Lock implements AsyncDisposable {
 
   readonly #hold: Acquisition;
   readonly #term: Granted;
+  #hasShownLoss = false;
   static { holdOf = (lock) => (#hold in lock ? lock.#hold : undefined); }
 
   /** @internal */
@@ -54,7 +56,13 @@ export class Lock implements AsyncDisposable {
    * downgrades.
    */
   get signal(): AbortSignal {
-    return this.#hold.signal;
+    const { signal } = this.#hold;
+    // This read may have aborted the signal, after an earlier check in the same code has found the lock held.
+    if (signal.aborted && !this.#hasShownLoss) {
+      this.#hasShownLoss = true;
+      callLateListeners(signal);
+    }
+    return signal;
   }
 
   /** The milliseconds for which the lock is still valid unless it is renewed. */

@@ -1,6 +1,8 @@
 /** Saves work with signals. In Node.js, a signal is costly to make and to abort, and each new listener searches all others. */
 /** Calls back when the signal is aborted, and returns a function that cancels this. The callback must not throw. */
 export declare function onAbort(signal: AbortSignal, callback: () => void): () => void;
+/** Calls the listeners that an aborted signal gets before the present code yields. Otherwise they would never run. */
+export declare function callLateListeners(signal: AbortSignal): void;
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 export declare class Abort {
     #private;

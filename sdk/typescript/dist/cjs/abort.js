@@ -3,6 +3,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Abort = void 0;
 exports.onAbort = onAbort;
+exports.callLateListeners = callLateListeners;
 /** The calls that wait for one signal. They share one listener. */
 class Waiting {
     callbacks = new Set();
@@ -23,6 +24,21 @@ function onAbort(signal, callback) {
             signal.removeEventListener("abort", listener);
         }
     };
+}
+/** Calls the listeners that an aborted signal gets before the present code yields. Otherwise they would never run. */
+function callLateListeners(signal) {
+    const late = new EventTarget();
+    const remove = signal.removeEventListener.bind(signal);
+    signal.addEventListener = late.addEventListener.bind(late);
+    signal.removeEventListener = (...args) => {
+        late.removeEventListener(...args);
+        remove(...args);
+    };
+    void Promise.resolve().then(() => {
+        Reflect.deleteProperty(signal, "addEventListener");
+        Reflect.deleteProperty(signal, "removeEventListener");
+        return late.dispatchEvent(Object.defineProperty(new Event("abort"), "target", { value: signal }));
+    });
 }
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 class Abort {

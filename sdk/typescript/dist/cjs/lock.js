@@ -5,6 +5,7 @@ exports.Lock = void 0;
 exports.disposeAcquisition = disposeAcquisition;
 exports.releaseAcquisition = releaseAcquisition;
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
+const abort_js_1 = require("./abort.js");
 const brand_js_1 = require("./brand.js");
 const call_options_js_1 = require("./call-options.js");
 /** Undefined for the `Lock` of a subclass that has made its own. */
@@ -31,6 +32,7 @@ class Lock {
     attempts;
     #hold;
     #term;
+    #hasShownLoss = false;
     static { holdOf = (lock) => (#hold in lock ? lock.#hold : undefined); }
     /** @internal */
     constructor(hold, term) {
@@ -50,7 +52,13 @@ class Lock {
      * downgrades.
      */
     get signal() {
-        return this.#hold.signal;
+        const { signal } = this.#hold;
+        // This read may have aborted the signal, after an earlier check in the same code has found the lock held.
+        if (signal.aborted && !this.#hasShownLoss) {
+            this.#hasShownLoss = true;
+            (0, abort_js_1.callLateListeners)(signal);
+        }
+        return signal;
     }
     /** The milliseconds for which the lock is still valid unless it is renewed. */
     get remainingMs() {

@@ -20,6 +20,21 @@ export function onAbort(signal, callback) {
         }
     };
 }
+/** Calls the listeners that an aborted signal gets before the present code yields. Otherwise they would never run. */
+export function callLateListeners(signal) {
+    const late = new EventTarget();
+    const remove = signal.removeEventListener.bind(signal);
+    signal.addEventListener = late.addEventListener.bind(late);
+    signal.removeEventListener = (...args) => {
+        late.removeEventListener(...args);
+        remove(...args);
+    };
+    void Promise.resolve().then(() => {
+        Reflect.deleteProperty(signal, "addEventListener");
+        Reflect.deleteProperty(signal, "removeEventListener");
+        return late.dispatchEvent(Object.defineProperty(new Event("abort"), "target", { value: signal }));
+    });
+}
 /** Like an `AbortController`, whose signal is made when it is first read. Most locks end before that. */
 export class Abort {
     #controller;

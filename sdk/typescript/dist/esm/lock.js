@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /** A held lock, as programs see it: one term of an {@link Acquisition}. */
+import { callLateListeners } from "./abort.js";
 import { brand } from "./brand.js";
 import { signalOf } from "./call-options.js";
 /** Undefined for the `Lock` of a subclass that has made its own. */
@@ -26,6 +27,7 @@ export class Lock {
     attempts;
     #hold;
     #term;
+    #hasShownLoss = false;
     static { holdOf = (lock) => (#hold in lock ? lock.#hold : undefined); }
     /** @internal */
     constructor(hold, term) {
@@ -45,7 +47,13 @@ export class Lock {
      * downgrades.
      */
     get signal() {
-        return this.#hold.signal;
+        const { signal } = this.#hold;
+        // This read may have aborted the signal, after an earlier check in the same code has found the lock held.
+        if (signal.aborted && !this.#hasShownLoss) {
+            this.#hasShownLoss = true;
+            callLateListeners(signal);
+        }
+        return signal;
     }
     /** The milliseconds for which the lock is still valid unless it is renewed. */
     get remainingMs() {
