@@ -69,7 +69,7 @@ pub enum Op {
         acquired_at: u64,
         lease: Duration,
     },
-    /// Stores a lock that its holder has on other nodes, unless a tombstone covers `number`: `repair.lua`.
+    /// Stores a lock that its holder has on other nodes, unless a tombstone covers `number`: `copy.lua`.
     Copy {
         lock: Resource,
         owner: OwnerId,
@@ -91,7 +91,7 @@ pub enum Op {
     Inspect { lock: Resource },
     /// Records a sequence number as the highest one of the lock, and deletes nothing: `release.lua`.
     RecordStep { lock: Resource, number: u64 },
-    /// Stores a revocation under its `key`: `repair.lua`. `revoked.lua` reads it.
+    /// Stores a revocation under its `key`: `copy.lua`. `revoked.lua` reads it.
     Revoke { key: Resource, number: u64, acquired_at: u64, life: Duration },
     /// Stores the record of a job's last run under its `key`, unless the node has a later version: `record_run.lua`.
     RecordRun { key: Resource, version: u64, started: u64, text: Arc<str>, life: Duration },

@@ -55,12 +55,22 @@ fn the_code_after_an_item_for_tests_is_checked() {
     assert_eq!(code(text), "impl A {\n    fn h() {}\n}");
 }
 
-/// Fails if a file of `folder` uses one of these words in its code, except for files whose path begins with one
+/// The Rust files of a folder, and the file that has its name.
+fn module_files(module: &str) -> Vec<(PathBuf, String)> {
+    let (module, root) = (Path::new(module), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let file = module.with_extension("rs");
+    let own = fs::read_to_string(root.join(&file)).ok().map(|text| (file, text));
+    let is_alone = own.is_some() && !root.join(module).exists();
+    let inner = if is_alone { Vec::new() } else { files(module.to_str().unwrap(), "rs") };
+    own.into_iter().chain(inner).collect()
+}
+
+/// Fails if a file of `module` uses one of these words in its code, except for files whose path begins with one
 /// of the excepted paths. Spaces separate words and paths.
 #[track_caller]
-fn absent(folder: &str, words: &str, excepted: &str) {
+fn absent(module: &str, words: &str, excepted: &str) {
     let mut found = Vec::new();
-    for (path, text) in files(folder, "rs") {
+    for (path, text) in module_files(module) {
         // `node::redis` is our own module, not the crate.
         let code = code(&text).replace("node::redis::", "");
         let path = path.to_string_lossy();
@@ -74,12 +84,15 @@ fn absent(folder: &str, words: &str, excepted: &str) {
 #[test]
 fn the_protocol_has_no_dependencies() {
     let crates = "tokio redis:: deadpool rustix rand:: futures uuid";
-    absent("src/protocol", crates, "");
     let layers = "crate::node crate::client crate::api crate::runtime crate::clock crate::entropy crate::config crate::error \
         crate::cluster crate::observer";
-    absent("src/protocol", layers, "");
     let system = "Instant SystemTime fresh( .await std::env std::net std::fs std::thread";
-    absent("src/protocol", system, "");
+    // The models execute the rules of a node in memory, too.
+    for module in ["src/protocol", "src/node/memory/state"] {
+        for words in [crates, layers, system] {
+            absent(module, words, "");
+        }
+    }
 }
 
 #[test]
@@ -103,10 +116,10 @@ fn each_dependency_is_used_only_where_it_belongs() {
 /// Below the public methods, a request is a `Spec`. A lease is a caller like any other.
 #[test]
 fn only_one_file_below_the_public_methods_reads_the_options() {
-    let defined = "src/config.rs src/config.rs src/lib.rs";
-    let passed_on = "src/api/methods/";
+    let defined = "src/config.rs src/lib.rs";
+    let passed_on = "src/api.rs";
     absent("src", "AcquireOptions", &format!("{defined} {passed_on} src/client/spec.rs"));
-    absent("src", "Spec::of(", "src/api/methods/");
+    absent("src", "Spec::of(", "src/api.rs");
     absent("../http-api/src", "AcquireOptions Spec::of(", "");
     absent("../proxy/src/routes", "AcquireOptions Spec::of(", "");
     absent("../sdk/binding/src", "AcquireOptions Spec::of(", "");
@@ -117,7 +130,7 @@ fn only_one_file_below_the_public_methods_reads_the_options() {
 /// `Want::permits` alone knows which numbers stand for a reader. The other files use the highest number as a bound.
 #[test]
 fn no_code_guesses_the_kind_of_a_lock_from_its_numbers() {
-    let bounds = "src/config.rs src/config.rs src/api.rs";
+    let bounds = "src/config.rs src/api.rs";
     absent("src", "MAX_PERMITS", &format!("{bounds} src/internal.rs"));
     for folder in ["src/client", "src/api"] {
         absent(folder, "MOST_PERMITS UPGRADABLE_PERMIT", "src/client/attempt/request.rs");
@@ -129,7 +142,7 @@ fn all_requests_go_through_one_entrance() {
     let entrance = "src/client/acquire.rs";
     absent("src", "Reported::begin( .acquire_several( .acquire_entry(", entrance);
     absent("src/client", ").acquire(", entrance);
-    absent("src/client", "Request::new(", "src/client/wait/");
+    absent("src/client", "Request::new(", "src/client/wait");
 }
 
 /// All other code asks the `Runner` that the builder or the lease has chosen.
@@ -172,13 +185,13 @@ fn each_part_of_the_client_uses_only_those_below_it() {
     let order = "spec grant group heal attempt wait hold acquire job guard inspect";
     let wrong = imports::out_of_order(&files("src", "rs"), "client", order);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    absent("src/client", "Redlock", "");
+    absent("src/client", "Redlock", "src/client.rs");
     absent("src/api/sync", "Redlock Client", "");
 }
 
-/// So the imports of a file show whose methods it can call, and the check for circles sees these calls.
+/// So a reader can follow a type in one file, and the check for circles sees the calls of its methods.
 #[test]
-fn the_methods_of_each_type_are_in_its_folder() {
+fn the_methods_of_each_type_are_in_its_file() {
     for root in ["", "../http-api", "../proxy", "../sdk/binding", "../sdk/node", "../sdk/python"] {
         let strays = imports::stray_methods(&sources(root));
         assert!(strays.is_empty(), "{}", strays.join("\n"));

@@ -393,14 +393,14 @@ mod tests {
             for other in UNDATED.into_iter().filter(|other| *other != field) {
                 node.command(&["HSET", KEY, other, "10"]);
             }
-            node.command(&["HSET", KEY, &field(today - 5, "a"), "5", "reported", "34"]);
+            node.command(&["HSET", KEY, &super::field(today - 5, "a"), "5", "reported", "34"]);
         }
         let nodes_store = Store::at(&nodes.urls()).await;
         let counters = UsageCounters::start("test", nodes_store);
         let record = counters.counter(&licence()).record.clone();
         let merge = async |written| counters.store.merge(&record, written).await.unwrap();
         let before = merge(Fields::new()).await;
-        assert_eq!((attempts(&before), today(&before)), (35, today));
+        assert_eq!((attempts(&before), super::today(&before)), (35, today));
 
         let sum = sum_of_earlier_days(&before).unwrap();
         assert_eq!(sum.1, 5);

@@ -364,7 +364,7 @@ impl NodeState {
         reading.guarded(false).unwrap_or(vote)
     }
 
-    /// Stores the copy of a lock by the rules of `repair.lua`.
+    /// Stores the copy of a lock by the rules of `copy.lua`.
     fn copy(&mut self, reading: &Reading<'_>, resource: &Resource, mut copy: Lock) -> Vote {
         let is_active = reading.marker.is_some_and(|stored| stored.recovery.is_some());
         let holder = tombstone::HolderId::of_lock(copy.owner.as_str());
@@ -1821,10 +1821,10 @@ mod tests {
     #[test]
     fn a_placeholder_stays_if_the_extension_of_its_next_owner_is_cut_off() {
         let (now, time) = (WallTime::from_micros(1_000), Duration::from_mins(1));
-        let (name, owner) = (Resource::new("r").unwrap(), OwnerId::new("heir").unwrap());
+        let (name, owner) = (Resource::new("r").unwrap(), OwnerId::new("next").unwrap());
         let entry = Entry::Pinned { number: 8, since: 5 };
         let placeholder =
-            OwnerId::unchecked(&NextOwner { entry, owner: "heir", time }.placeholder());
+            OwnerId::unchecked(&NextOwner { entry, owner: "next", time }.placeholder());
         let mut node = NodeState::default();
         node.set(&name, entry, &placeholder, now.plus(time / 2));
         node.stale.cutoffs.raise(&name, FencingToken::new(10));

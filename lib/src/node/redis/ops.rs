@@ -15,9 +15,8 @@ use crate::node::redis::codec::{
     text,
 };
 use crate::node::redis::scripts::{
-    ACQUIRE, EXTEND, FINISH, HOLDER, LEAVE_QUEUE, MARK, RECLAIM, RECORD_RUN, RELEASE,
-    RELEASE_SHARE, REPAIR, SHARE, STALE, STORE_TOMBSTONE, TRIM, UNDO, WAITER, begin, script,
-    variant,
+    ACQUIRE, COPY, EXTEND, FINISH, HOLDER, LEAVE_QUEUE, MARK, RECLAIM, RECORD_RUN, RELEASE,
+    RELEASE_SHARE, SHARE, STALE, STORE_TOMBSTONE, TRIM, UNDO, WAITER, begin, script, variant,
 };
 use crate::protocol::healing::rebuild::tombstone::{self, Tombstone};
 use crate::protocol::members::marker::KEEP_TOKENS;
@@ -137,7 +136,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
 }
 
 fn copy(write: &mut Pipeline, keys: &Keys, lock: &Resource, value: &str, lease: Duration) {
-    let copy = script(write, &REPAIR, &[&*keys.of(lock.as_str()), keys.tokens(), keys.marker()]);
+    let copy = script(write, &COPY, &[&*keys.of(lock.as_str()), keys.tokens(), keys.marker()]);
     copy.arg(value).arg(millis_ceil(lease));
 }
 

@@ -104,7 +104,7 @@ static CONSTANTS: LazyLock<[(&str, String); 25]> = LazyLock::new(|| {
         ("UPGRADABLE_PERMIT", UPGRADABLE_PERMIT.to_string()),
         ("BEHIND_WAITER", Blocker::EarlierWaiter.acquired_at().to_string()),
         ("BEYOND_TOTAL", Blocker::HigherPermit.acquired_at().to_string()),
-        ("HEIR_PATTERN", stored::lua_pattern()),
+        ("NEXT_OWNER_PATTERN", stored::lua_pattern()),
     ]
 });
 
@@ -132,7 +132,7 @@ scripts! {
     ACQUIRE = "acquire.lua";
     EXTEND = "extend.lua";
     RECLAIM = "reclaim.lua";
-    REPAIR = "repair.lua";
+    COPY = "copy.lua";
     RECORD_RUN = "record_run.lua";
     RELEASE = "release.lua";
     STORE_TOMBSTONE = "store_tombstone.lua";
@@ -164,7 +164,7 @@ pub(super) static ALL: [&LazyLock<Script>; 18] = [
     &ACQUIRE,
     &EXTEND,
     &RECLAIM,
-    &REPAIR,
+    &COPY,
     &RECORD_RUN,
     &RELEASE,
     &STORE_TOMBSTONE,

@@ -61,20 +61,14 @@ pub(super) fn out_of_order(files: &[(PathBuf, String)], parent: &str, order: &st
     wrong
 }
 
-/// Describes each `impl` block without a trait whose type is defined neither in its file nor in a module that contains it.
+/// Describes each `impl` block without a trait whose type is not defined in its file.
 pub(super) fn stray_methods(files: &[(PathBuf, String)]) -> Vec<String> {
     let (modules, mut strays) = (read_all(files), Vec::new());
     for (name, module) in &modules {
         for extended in module.extended.iter().filter(|it| !module.defined.contains(it)) {
-            let path = module.declared.iter().find(|path| path.last() == Some(extended));
-            if path.is_none() && !extended.contains("::") && !module.aliases.contains(extended) {
-                // A macro of this file defines it.
-                continue;
-            }
-            let home = path.and_then(|path| resolve(&modules, name, path));
-            let is_home =
-                |home: Path| name.starts_with(&home) && modules[&home].defined.contains(extended);
-            if !home.is_some_and(is_home) {
+            let is_imported = module.declared.iter().any(|path| path.last() == Some(extended));
+            // Otherwise a macro of this file defines it.
+            if is_imported || extended.contains("::") || module.aliases.contains(extended) {
                 strays.push(format!("{} has methods of {extended}", name.join("::")));
             }
         }
@@ -125,7 +119,9 @@ fn resolve(modules: &BTreeMap<Path, Module>, from: &Path, path: &[String]) -> Op
             _ if modules.contains_key(&child) => module = child,
             _ if index == 0 => return None,
             _ => {
-                let declared = modules[&module].declared.iter().find(|it| it.last() == Some(word));
+                let Module { declared, defined, .. } = &modules[&module];
+                let is_import = |it: &&Path| it.last() == Some(word) && !defined.contains(word);
+                let declared = declared.iter().find(is_import);
                 return declared.map_or(Some(module.clone()), |it| resolve(modules, &module, it));
             }
         }
@@ -141,7 +137,7 @@ fn read(file: &std::path::Path, text: &str) -> Option<(Path, Module)> {
     if name.iter().any(|part| part == "tests" || part == "differential") {
         return None;
     }
-    let own = text.split("mod tests {").next().unwrap_or_default();
+    let own = text.split("tests {").next().unwrap_or_default();
     let mut words = own.lines().flat_map(|line| split(line.split("//").next().unwrap())).peekable();
     let mut module = Module {
         used: Vec::new(),
@@ -232,19 +228,14 @@ fn a_part_may_use_neither_a_later_one_nor_its_parent() {
 }
 
 #[test]
-fn methods_are_found_outside_the_folder_of_their_type() {
+fn methods_are_found_outside_the_file_of_their_type() {
     let count = |[child, b]: [&str; 2]| {
         let files = [("lib", ""), ("a", "struct A<T>(T);"), ("a/child", child), ("b", b)];
         stray_methods(&files.map(|(name, text)| (format!("src/{name}.rs").into(), text.to_owned())))
             .len()
     };
-    assert_eq!(
-        count([
-            "use super::A;\nimpl<T: Into<u8>> A<T> {}",
-            "use crate::a::A;\nimpl Drop for A<u8> {}"
-        ]),
-        0
-    );
+    assert_eq!(count(["", "use crate::a::A;\nimpl Drop for A<u8> {}"]), 0);
+    assert_eq!(count(["use super::A;\nimpl<T: Into<u8>> A<T> {}", ""]), 1);
     assert_eq!(count(["", "use crate::a::A;\nimpl A<u8> {}"]), 1);
     assert_eq!(count(["", "impl crate::a::A<u8> {}"]), 1);
     assert_eq!(count(["", "type B = crate::a::A<u8>;\nimpl B {}"]), 1);

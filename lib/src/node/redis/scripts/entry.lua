@@ -32,8 +32,8 @@ end
 -- The `acquired_at` of a placeholder.
 local PLACEHOLDER = '0000000000000000'
 
--- The value of a placeholder's heir, once the other leases have ended (see protocol/stored.rs).
-local function heir_of(placeholder, key)
-  local time, value = string.match(placeholder.owner, 'HEIR_PATTERN')
+-- The value of a placeholder's next owner, once the other leases have ended (see protocol/stored.rs).
+local function next_owner_of(placeholder, key)
+  local time, value = string.match(placeholder.owner, 'NEXT_OWNER_PATTERN')
   return time and redis.call('PTTL', key) < tonumber(time) and value
 end

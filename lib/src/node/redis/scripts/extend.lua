@@ -39,11 +39,11 @@ local function extend(lock_key, holder_id, asked_at, began_by, lease)
   if stored.err then return stored end
   local left, lock = call('PTTL', lock_key), entry(stored)
   local function is_released(own) return released_up_to(tokens_key, lock_key, 'w' .. holder_id) >= own.number end
-  -- A placeholder becomes the lock of its heir.
+  -- A placeholder becomes the lock of its next owner.
   if lock and lock.acquired_at == PLACEHOLDER then
-    local value = heir_of(lock, lock_key)
-    local heir = value and entry(value)
-    if heir and heir.owner == holder_id and not is_released(heir) then stored, lock = value, heir end
+    local value = next_owner_of(lock, lock_key)
+    local next_owner = value and entry(value)
+    if next_owner and next_owner.owner == holder_id and not is_released(next_owner) then stored, lock = value, next_owner end
   end
   -- The value of another Redlock client is only the owner.
   if (lock and lock.owner or stored) ~= holder_id then return {'held', left, stored} end

@@ -107,7 +107,7 @@ local function index_newest()
 end
 
 -- The value of the lock's key, and its state: free, shared, placeholder, exclusive or not-a-lock. A placeholder
--- becomes the shared value if that is its heir and the other leases have ended (protocol/stored.rs). Scripts call this before
+-- becomes the shared value if that is its next owner and the other leases have ended (protocol/stored.rs). Scripts call this before
 -- they look at any entry.
 local function state_of_key()
   local value = redis.pcall('GET', LOCK)
@@ -125,7 +125,7 @@ local function state_of_key()
   local lock = entry(value)
   if not lock or lock.acquired_at ~= PLACEHOLDER then return 'exclusive', value end
   index_newest()
-  if heir_of(lock, LOCK) == 'SHARED_VALUE' then return 'shared', 'SHARED_VALUE' end
+  if next_owner_of(lock, LOCK) == 'SHARED_VALUE' then return 'shared', 'SHARED_VALUE' end
   return 'placeholder', value
 end
 
