@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { FakeEverlock } from "@everlock/client";
 
 test("a listener runs once if the lock ends between the check of the signal and its addition", async () => {
-  const lock = await new FakeEverlock().acquire("key", { lease: 200, renew: false });
+  const lock = await new FakeEverlock().lock({ key: "key", lease: 200, renew: false });
   const calls: string[] = [];
   const removed = (): number => calls.push("removed");
   lock.signal.addEventListener("abort", () => calls.push("early"));
