@@ -1,4 +1,7 @@
-//! Options with their defaults and bounds.
+//! Options of acquires and settings of clients, with their defaults and bounds.
+//!
+//! [`AcquireOptions`] and [`KindOptions`] describe one request, and a [`QueuePlace`] links it to the next. [`Settings`]
+//! apply to a whole client, and [`ProcessNote`] names the holder of a lock.
 //!
 //! Each operation checks the options that it is given. An error names the option and its bounds.
 
@@ -57,9 +60,12 @@ pub const DEFAULT_NODE_TIMEOUT: Duration = Duration::from_millis(300);
 pub const MIN_NODE_TIMEOUT: Duration = Duration::from_millis(1);
 /// The longest timeout of a node.
 pub const MAX_NODE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The default of [`RedlockBuilder::patience`](crate::RedlockBuilder::patience). Nodes that restart or reconnect are available again within this
-/// time.
+/// The default of [`RedlockBuilder::patience`](crate::RedlockBuilder::patience). Nodes that restart or reconnect are
+/// available again within this time.
 pub const DEFAULT_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The rest of an owner id after a UUID and the separator.
+pub(crate) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
 
 /// How long to hold a lock, and how long to wait for it.
 ///
@@ -118,8 +124,8 @@ impl AcquireOptions {
     }
 
     /// How long the lock is held unless it is extended or released: 10 ms to the cluster's
-    /// maximum lease. A guard has [the default of the handles](crate::sync::Mutex::lease). For a lock that nothing renews,
-    /// it is 10 s, or the maximum if that is shorter.
+    /// maximum lease. A guard has [the default of the handles](crate::sync::Mutex::lease). For a lock that nothing
+    /// renews, it is 10 s, or the maximum if that is shorter.
     #[must_use]
     pub fn lease(mut self, value: Duration) -> Self {
         self.lease = Some(value);
@@ -246,8 +252,8 @@ impl AcquireOptions {
     }
 
     /// Acquires the lock as a writer: waits until no owner holds it with [`shared`](Self::shared) or
-    /// [`permits`](Self::permits). New requests of others wait until the lock is released. A plain lock does the same, but
-    /// ignores permits that `everlock cluster upgrade` has not converted.
+    /// [`permits`](Self::permits). New requests of others wait until the lock is released. A plain lock does the same,
+    /// but ignores permits that `everlock cluster upgrade` has not converted.
     ///
     /// ```
     /// # async fn example(redlock: everlock::Redlock) -> Result<(), everlock::Error> {
@@ -264,71 +270,55 @@ impl AcquireOptions {
     }
 }
 
-/// Who makes a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Caller {
-    /// An application, through a low-level method.
-    Application,
-    /// A handle, in Rust or in Python. Its guard gets the note of the process by default.
-    Handle,
-    /// The proxy or a lease, which goes on after an outage by itself.
-    Repeater,
-}
+// The options for readers, writers, permits and conversions.
+impl AcquireOptions {
+    /// For readers: up to 10,000 owners with this option hold the lock at the same time. It is the same as
+    /// that number of [`permits`](Self::permits).
+    #[must_use]
+    pub fn shared(self) -> Self {
+        self.permits(MAX_PERMITS)
+    }
 
-impl Caller {
-    /// What its requests wait for besides a busy lock.
-    pub(crate) const fn outlasts(self) -> Outlasts {
-        match self {
-            Self::Application => Outlasts::Outages,
-            Self::Handle => Outlasts::Everything,
-            Self::Repeater => Outlasts::Nothing,
+    /// For a reader that may [upgrade](crate::Guard::upgrade). It shares the lock with other readers, but not with
+    /// another one that has this option.
+    #[must_use]
+    pub fn upgradable(self) -> Self {
+        Self { upgradable: true, ..self.shared() }
+    }
+
+    /// Makes the [owner](Self::owner), an [upgradable](Self::upgradable) reader, the writer. The caller must renew the
+    /// read lock while this waits. The error is [`NotHeld`](crate::Error::NotHeld) if the owner does not have it.
+    /// Guards have [`Guard::upgrade`](crate::Guard::upgrade).
+    #[must_use]
+    pub fn upgrade(self) -> Self {
+        Self { upgrade: true, ..self.exclusive() }
+    }
+
+    /// Makes the [owner](Self::owner), who holds the lock alone, a reader. It must stop writing first, and repeat a
+    /// request that finds no quorum. The error is [`NotHeld`](crate::Error::NotHeld) if the owner does not have the
+    /// lock. No other writer gets in between if it succeeds within the write lock's validity. Guards have
+    /// [`Guard::downgrade`](crate::Guard::downgrade).
+    #[must_use]
+    pub fn downgrade(self) -> Self {
+        Self { downgrade: true, ..self.shared() }
+    }
+
+    /// Its options for the kind of lock. A reader is stored as the highest number of permits, so that the later setter
+    /// wins.
+    pub(crate) fn kind(&self) -> KindOptions {
+        let &Self { permits, take, exclusive, upgradable, upgrade, downgrade, .. } = self;
+        let shared = permits == Some(MAX_PERMITS);
+        KindOptions {
+            permits: permits.filter(|_| !shared),
+            take,
+            shared,
+            exclusive,
+            upgradable,
+            upgrade,
+            downgrade,
         }
     }
 }
-
-/// The number of attempts that an acquire has made so far. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub struct AttemptCounter(Arc<AtomicU32>);
-
-impl AttemptCounter {
-    /// The number of attempts; at most 1 + retries.
-    pub fn made(&self) -> u32 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn raise(&self, made: u32) {
-        self.0.fetch_max(made, Ordering::Relaxed);
-    }
-}
-
-/// The settings of a client, which apply to all of its operations.
-#[derive(Clone, Copy, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
-pub(crate) struct Settings {
-    pub(crate) node_timeout: Duration,
-    /// The part of each lease that is reserved for the drift of clocks.
-    pub(crate) drift: Drift,
-    /// How long an acquire goes on without a quorum of nodes before it fails.
-    pub(crate) patience: Duration,
-    /// The patience, if the user has set it.
-    pub(crate) given_patience: Option<Duration>,
-    /// A maximum lease below that of the cluster; `None` for the cluster's.
-    pub(crate) max_lease: Option<Duration>,
-    pub(crate) allow_eviction: bool,
-    /// Whether the application states for all nodes that clients can't write to an old server.
-    pub(crate) is_fenced: bool,
-    /// Whether the client's own URL or options ask for a recovery wait of zero.
-    pub(crate) allows_no_pause: bool,
-    /// The parameters `init` and `pause` of a single node's URL.
-    pub(crate) init: Option<Init>,
-    pub(crate) prefix_mistake: Option<PrefixMistake>,
-    /// The warning for a setting that has no effect on these nodes.
-    pub(crate) ignored: Option<&'static str>,
-    /// Whether a proxy keeps deleted API keys and usage on the nodes.
-    pub(crate) stores_identities: bool,
-}
-
-//~ The options for readers, writers, permits and conversions, and their valid combinations.
 
 /// The kind of lock as a caller names it, in [`AcquireOptions`] or in the fields of an HTTP request.
 #[derive(Clone, Copy, Debug)]
@@ -347,6 +337,7 @@ pub struct KindOptions {
     pub downgrade: bool,
 }
 
+// Decides which combinations of these options are valid.
 impl KindOptions {
     /// What a request with these options asks for. Fails if they contradict each other, its owner id or `fifo`.
     pub(crate) fn want(self, has_owner: bool, fifo: bool) -> Result<Want, ConfigError> {
@@ -407,68 +398,48 @@ fn check_count(count: u32, total: u32) -> Result<(), ConfigError> {
     Err(ConfigError::out_of_bounds("take", &count, bounds))
 }
 
-impl AcquireOptions {
-    /// For readers: up to 10,000 owners with this option hold the lock at the same time. It is the same as
-    /// that number of [`permits`](Self::permits).
-    #[must_use]
-    pub fn shared(self) -> Self {
-        self.permits(MAX_PERMITS)
-    }
+/// Who makes a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// An application, through a low-level method.
+    Application,
+    /// A handle, in Rust or in Python. Its guard gets the note of the process by default.
+    Handle,
+    /// The proxy or a lease, which goes on after an outage by itself.
+    Repeater,
+}
 
-    /// For a reader that may [upgrade](crate::Guard::upgrade). It shares the lock with other readers, but not with
-    /// another one that has this option.
-    #[must_use]
-    pub fn upgradable(self) -> Self {
-        Self { upgradable: true, ..self.shared() }
-    }
-
-    /// Makes the [owner](Self::owner), an [upgradable](Self::upgradable) reader, the writer. The caller must renew the
-    /// read lock while this waits. The error is [`NotHeld`](crate::Error::NotHeld) if the owner does not have it.
-    /// Guards have [`Guard::upgrade`](crate::Guard::upgrade).
-    #[must_use]
-    pub fn upgrade(self) -> Self {
-        Self { upgrade: true, ..self.exclusive() }
-    }
-
-    /// Makes the [owner](Self::owner), who holds the lock alone, a reader. It must stop writing first, and repeat a
-    /// request that finds no quorum. The error is [`NotHeld`](crate::Error::NotHeld) if the owner does not have the lock.
-    /// No other writer gets in between if it succeeds within the write lock's validity.
-    /// Guards have [`Guard::downgrade`](crate::Guard::downgrade).
-    #[must_use]
-    pub fn downgrade(self) -> Self {
-        Self { downgrade: true, ..self.shared() }
-    }
-
-    /// Its options for the kind of lock. A reader is stored as the highest number of permits, so that the later setter wins.
-    pub(crate) fn kind(&self) -> KindOptions {
-        let &Self { permits, take, exclusive, upgradable, upgrade, downgrade, .. } = self;
-        let shared = permits == Some(MAX_PERMITS);
-        KindOptions {
-            permits: permits.filter(|_| !shared),
-            take,
-            shared,
-            exclusive,
-            upgradable,
-            upgrade,
-            downgrade,
+impl Caller {
+    /// What its requests wait for besides a busy lock.
+    pub(crate) const fn outlasts(self) -> Outlasts {
+        match self {
+            Self::Application => Outlasts::Outages,
+            Self::Handle => Outlasts::Everything,
+            Self::Repeater => Outlasts::Nothing,
         }
     }
 }
 
-//~ A place in a lock's queue that outlasts one request. The proxy gives it to its clients as text.
+/// The number of attempts that an acquire has made so far. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct AttemptCounter(Arc<AtomicU32>);
+
+impl AttemptCounter {
+    /// The number of attempts; at most 1 + retries.
+    pub fn made(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn raise(&self, made: u32) {
+        self.0.fetch_max(made, Ordering::Relaxed);
+    }
+}
 
 /// The ticket or the priority of a waiter, from one request to the next. Clones share it.
+///
+/// It is a place in a lock's queue that outlasts one request. The proxy gives it to its clients as text.
 #[derive(Clone, Debug, Default)]
 pub struct QueuePlace(Arc<Mutex<State>>);
-
-#[derive(Debug, Default)]
-struct State {
-    /// A ticket that a quorum has accepted. Without FIFO, the priority and the id of the first request.
-    turn: Option<Turn>,
-    /// Whether another request will follow if the wait ends.
-    continues: bool,
-    has_timed_out: bool,
-}
 
 impl QueuePlace {
     /// The place with this [text](Self::text), or a new one. If the waiter `continues`, its ticket stays on the nodes
@@ -518,6 +489,15 @@ impl QueuePlace {
     }
 }
 
+#[derive(Debug, Default)]
+struct State {
+    /// A ticket that a quorum has accepted. Without FIFO, the priority and the id of the first request.
+    turn: Option<Turn>,
+    /// Whether another request will follow if the wait ends.
+    continues: bool,
+    has_timed_out: bool,
+}
+
 fn parse(text: &str) -> Option<Turn> {
     if text.len() != 32 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
@@ -529,11 +509,34 @@ fn parse(text: &str) -> Option<Turn> {
     Some(Turn { request, ticket: FencingToken::new(ticket), accepted: true })
 }
 
-//~ The note that lets an operator find the holder of a lock: its host and its process id.
+/// The settings of a client, which apply to all of its operations.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
+pub(crate) struct Settings {
+    pub(crate) node_timeout: Duration,
+    /// The part of each lease that is reserved for the drift of clocks.
+    pub(crate) drift: Drift,
+    /// How long an acquire goes on without a quorum of nodes before it fails.
+    pub(crate) patience: Duration,
+    /// The patience, if the user has set it.
+    pub(crate) given_patience: Option<Duration>,
+    /// A maximum lease below that of the cluster; `None` for the cluster's.
+    pub(crate) max_lease: Option<Duration>,
+    pub(crate) allow_eviction: bool,
+    /// Whether the application states for all nodes that clients can't write to an old server.
+    pub(crate) is_fenced: bool,
+    /// Whether the client's own URL or options ask for a recovery wait of zero.
+    pub(crate) allows_no_pause: bool,
+    /// The parameters `init` and `pause` of a single node's URL.
+    pub(crate) init: Option<Init>,
+    pub(crate) prefix_mistake: Option<PrefixMistake>,
+    /// The warning for a setting that has no effect on these nodes.
+    pub(crate) ignored: Option<&'static str>,
+    /// Whether a proxy keeps deleted API keys and usage on the nodes.
+    pub(crate) stores_identities: bool,
+}
 
-/// The rest of an owner id after a UUID and the separator.
-pub(crate) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
-
+/// The note that lets an operator find the holder of a lock: its host and its process id.
 #[derive(Clone)]
 pub(crate) struct ProcessNote {
     text: Arc<str>,

@@ -1,5 +1,7 @@
-//! The public errors. There is a variant for each reaction of a caller: retry if the lock is
-//! contended, alert if the nodes are unavailable, stop working if the lock was lost.
+//! The public errors, and the messages that users read.
+//!
+//! [`Error`] has a variant for each reaction of a caller: retry if the lock is contended, alert if the nodes are
+//! unavailable, stop working if the lock was lost. [`ConfigError`] says why options or nodes can't be used.
 //!
 //! `Debug` shows the message, since Rust prints an error that `main` returns by `Debug`.
 
@@ -73,8 +75,8 @@ pub enum Error {
         /// The response of each node.
         report: Report,
     },
-    /// The lock was [revoked](crate::Redlock::revoke), so its holder can't extend it or acquire it again. It is valid as
-    /// before: end the work within that time, and then release it.
+    /// The lock was [revoked](crate::Redlock::revoke), so its holder can't extend it or acquire it again. It is valid
+    /// as before: end the work within that time, and then release it.
     #[display("the lock was revoked: end the work, and then release it")]
     #[non_exhaustive]
     Revoked {
@@ -94,64 +96,6 @@ pub enum Error {
     /// An option is out of its bounds, or the nodes don't support it.
     #[display("{_0}")]
     Config(ConfigError),
-}
-
-impl std::error::Error for Error {}
-
-impl From<ConfigError> for Error {
-    fn from(error: ConfigError) -> Self {
-        Self::Config(error)
-    }
-}
-
-fn unavailable(report: &Report) -> String {
-    if is_backlog(report) {
-        return "overloaded: this client has more requests than it can send to the nodes in time. \
-                Make fewer at once, or let them wait longer"
-            .to_owned();
-    }
-    let granted = report.nodes.iter().filter(|(_, vote)| *vote == Some(Vote::Granted));
-    if granted.count() >= majority(report.nodes.len()) {
-        return format!(
-            "the lock was granted, but too late to use it: the nodes were slow, the process was paused, or \
-             the future was not polled. Try again, or take a longer lease ({report})"
-        );
-    }
-    of_outage(report)
-}
-
-/// Whether no node was asked, since too many commands wait for each.
-fn is_backlog(report: &Report) -> bool {
-    let mut votes = report.nodes.iter().map(|(_, vote)| vote);
-    !report.nodes.is_empty()
-        && votes.all(|vote| matches!(vote, Some(Vote::Failed(it)) if it.kind == FaultKind::Backlog))
-}
-
-/// The note is another program's text, so it is quoted and escaped.
-fn holder_in(report: &Report) -> String {
-    report.holder.as_ref().map_or_else(|| "others".to_owned(), |note| format!("{note:?}"))
-}
-
-fn cause_of_loss() -> String {
-    advice_for_loss().map_or_else(String::new, |advice| format!(", since {advice}"))
-}
-
-fn try_again(retry_after: Option<Duration>) -> String {
-    retry_after.map_or_else(String::new, |after| {
-        format!(": its lease ends in {} ms at the latest, unless it is renewed", after.as_millis())
-    })
-}
-
-impl fmt::Debug for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)?;
-        match self.report() {
-            // The message has it already.
-            _ if matches!(self, Self::Unavailable { .. }) => Ok(()),
-            Some(report) if !report.nodes.is_empty() => write!(f, " ({report})"),
-            _ => Ok(()),
-        }
-    }
 }
 
 impl Error {
@@ -196,12 +140,12 @@ impl Error {
         }
     }
 
-    /// The [note](crate::Mutex::note) of the holder that the last attempt has found, such as `web-1 pid 977`, if the error is
-    /// [`Error::Contended`]. Of the holders of a full semaphore, it is the one whose lease ends first.
+    /// The [note](crate::Mutex::note) of the holder that the last attempt has found, such as `web-1 pid 977`, if the
+    /// error is [`Error::Contended`]. Of the holders of a full semaphore, it is the one whose lease ends first.
     ///
-    /// It is `None` if the holder has no note, or if the attempt has not seen one holder, as with a writer that waits for
-    /// readers: [`status`](crate::Redlock::status) shows those. The note is another program's text, so escape it before
-    /// you print it.
+    /// It is `None` if the holder has no note, or if the attempt has not seen one holder, as with a writer that waits
+    /// for readers: [`status`](crate::Redlock::status) shows those. The note is another program's text, so escape it
+    /// before you print it.
     pub fn holder(&self) -> Option<&str> {
         self.report()?.holder.as_deref()
     }
@@ -239,6 +183,26 @@ impl Error {
     }
 }
 
+impl std::error::Error for Error {}
+
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)?;
+        match self.report() {
+            // The message has it already.
+            _ if matches!(self, Self::Unavailable { .. }) => Ok(()),
+            Some(report) if !report.nodes.is_empty() => write!(f, " ({report})"),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Self {
+        Self::Config(error)
+    }
+}
+
 impl From<InvalidName> for Error {
     fn from(error: InvalidName) -> Self {
         Self::Config(error.into())
@@ -248,6 +212,12 @@ impl From<InvalidName> for Error {
 impl From<std::convert::Infallible> for Error {
     fn from(never: std::convert::Infallible) -> Self {
         match never {}
+    }
+}
+
+impl From<CannotBlock> for Error {
+    fn from(refusal: CannotBlock) -> Self {
+        Self::Config(refusal.into())
     }
 }
 
@@ -372,20 +342,6 @@ pub enum ConfigError {
     },
 }
 
-impl std::error::Error for ConfigError {}
-
-impl From<InvalidName> for ConfigError {
-    fn from(error: InvalidName) -> Self {
-        Self::Name(error)
-    }
-}
-
-impl fmt::Debug for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
 impl ConfigError {
     /// The error as the reason why a node can't be used.
     pub(crate) fn to_fault(&self) -> Fault {
@@ -437,8 +393,8 @@ impl ConfigError {
         checked
     }
 
-    /// The end of the error for a time above the maximum lease. It does not advise a higher maximum, which would shut out
-    /// the clients whose URL has the present one. This is for the proxy.
+    /// The end of the error for a time above the maximum lease. It does not advise a higher maximum, which would shut
+    /// out the clients whose URL has the present one. This is for the proxy.
     pub(crate) fn remedy_for_too_long(field: &str) -> &'static str {
         if field.starts_with("min") {
             "; only a plain lock can have a longer minimum hold"
@@ -470,24 +426,73 @@ impl ConfigError {
     }
 }
 
+impl std::error::Error for ConfigError {}
+
+impl fmt::Debug for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl From<InvalidName> for ConfigError {
+    fn from(error: InvalidName) -> Self {
+        Self::Name(error)
+    }
+}
+
 impl From<CannotBlock> for ConfigError {
     fn from(CannotBlock(problem): CannotBlock) -> Self {
         Self::CannotBlock { problem }
     }
 }
 
-impl From<CannotBlock> for Error {
-    fn from(refusal: CannotBlock) -> Self {
-        Self::Config(refusal.into())
+fn unavailable(report: &Report) -> String {
+    if is_backlog(report) {
+        return "overloaded: this client has more requests than it can send to the nodes in time. \
+                Make fewer at once, or let them wait longer"
+            .to_owned();
     }
+    let granted = report.nodes.iter().filter(|(_, vote)| *vote == Some(Vote::Granted));
+    if granted.count() >= majority(report.nodes.len()) {
+        return format!(
+            "the lock was granted, but too late to use it: the nodes were slow, the process was paused, or \
+             the future was not polled. Try again, or take a longer lease ({report})"
+        );
+    }
+    of_outage(report)
 }
 
-//~ What users read if Redis can't be used. A message names its cause first, and then one remedy.
-//~
-//~ `proxy/tests/it/messages/messages.txt` shows the messages, and the tests beside it follow their advice.
+/// Whether no node was asked, since too many commands wait for each.
+fn is_backlog(report: &Report) -> bool {
+    let mut votes = report.nodes.iter().map(|(_, vote)| vote);
+    !report.nodes.is_empty()
+        && votes.all(|vote| matches!(vote, Some(Vote::Failed(it)) if it.kind == FaultKind::Backlog))
+}
+
+/// The note is another program's text, so it is quoted and escaped.
+fn holder_in(report: &Report) -> String {
+    report.holder.as_ref().map_or_else(|| "others".to_owned(), |note| format!("{note:?}"))
+}
+
+fn cause_of_loss() -> String {
+    advice_for_loss().map_or_else(String::new, |advice| format!(", since {advice}"))
+}
+
+fn try_again(retry_after: Option<Duration>) -> String {
+    retry_after.map_or_else(String::new, |after| {
+        format!(": its lease ends in {} ms at the latest, unless it is renewed", after.as_millis())
+    })
+}
+
+// These are the messages that users read if Redis can't be used. A message names its cause first, and then one remedy.
+//
+// `proxy/tests/it/messages/messages.txt` shows the messages, and the tests beside it follow their advice.
 
 /// The `need` of nodes that a client needs for its locks. It goes without saying.
 pub(crate) const FOR_LOCKS: &str = "no quorum of the nodes can be used";
+
+/// What a message says after the name of a server that does not vote yet.
+pub const MAY_HAVE_LOST: &str = "is new or may have lost data";
 
 /// Why too few nodes grant locks.
 fn of_outage(report: &Report) -> String {
@@ -523,9 +528,6 @@ fn pem_remedy(problem: &str) -> &'static str {
         ""
     }
 }
-
-/// What a message says after the name of a server that does not vote yet.
-pub const MAY_HAVE_LOST: &str = "is new or may have lost data";
 
 /// Such as `new locks are paused for 40 s`.
 pub(crate) fn paused(left: Option<Duration>) -> String {

@@ -1,7 +1,12 @@
-//! The interface of a node.
+//! The interface of a node, and the ways in which its replies and releases reach the client.
 //!
-//! Invariant: each submitted command gets exactly one reply, even if the caller stops waiting, or if the command
-//! can't be sent. Late replies are still handled.
+//! A [`Node`] answers each command through a [`ReplySender`], and a [`ReplyReceiver`] collects the replies of all
+//! nodes. [`Subscribers`] hear of released locks, and [`Unanswered`] reports each answer to the observer.
+//!
+//! Invariants:
+//! - Each submitted command gets exactly one reply, even if the caller stops waiting, or if the command can't be sent.
+//!   Late replies are still handled.
+//! - Each sender delivers exactly one reply: to the receiver, or to its handler of late replies.
 
 mod client_node;
 pub(crate) mod memory;
@@ -72,8 +77,8 @@ pub trait Node: Send + Sync + fmt::Debug {
     /// Reads the server's description of itself.
     fn facts(&self) -> NodeFuture<'_, ServerFacts>;
 
-    /// Whether the server is used as a node, by the last check. `None` before the first one. An in-memory node is checked
-    /// by each call.
+    /// Whether the server is used as a node, by the last check. `None` before the first one. An in-memory node is
+    /// checked by each call.
     fn admission(&self) -> Option<Admission>;
 
     /// Whether the client uses the node, by its [admission](Self::admission). It may still be guarded.
@@ -164,63 +169,6 @@ pub(crate) async fn within<T>(
     done.unwrap_or_else(|_| Err(Fault::maybe_executed(FaultKind::Timeout, "")))
 }
 
-//~ The receiver that collects the nodes' replies to one command, and its senders.
-//~
-//~ Invariant: each sender delivers exactly one reply: to the receiver, or to its handler of late replies.
-
-/// A reply with the number of its node, and its details.
-type Arrived = (usize, Reply, Details);
-
-/// Passes a reply on to a sender.
-#[cfg(feature = "test-util")]
-type PassOn = Box<dyn FnOnce(ReplySender, Reply) + Send>;
-
-/// The state that a receiver shares with its senders.
-#[derive(derive_more::Debug)]
-#[debug("Shared")]
-struct Shared<Late: ?Sized = dyn Fn(Arrived) + Send + Sync> {
-    state: Mutex<State>,
-    /// Handles replies after the receiver was dropped.
-    late: Late,
-}
-
-#[derive(Default)]
-struct State {
-    /// The replies so far. Those before the index `read` were already taken out.
-    arrived: SmallVec<Option<Arrived>, 3>,
-    read: usize,
-    closed: bool,
-    waker: Option<Waker>,
-}
-
-impl State {
-    fn take(&mut self) -> Option<Arrived> {
-        let arrived = self.arrived.get_mut(self.read)?.take();
-        self.read += 1;
-        if self.read == self.arrived.len() {
-            self.arrived.clear();
-            self.read = 0;
-        }
-        arrived
-    }
-}
-
-impl Shared {
-    fn deliver(&self, arrived: Arrived) {
-        let mut state = self.state.lock();
-        if state.closed {
-            drop(state);
-            return (self.late)(arrived);
-        }
-        state.arrived.push(Some(arrived));
-        let waker = state.waker.take();
-        drop(state);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
-    }
-}
-
 /// Receives the replies of several nodes to one command. Once it is dropped, unread and further replies are
 /// late.
 #[derive(Debug)]
@@ -228,12 +176,6 @@ pub struct ReplyReceiver {
     shared: Arc<Shared>,
     /// Traces the operation.
     trace: Option<Arc<dyn Trace>>,
-}
-
-impl Default for ReplyReceiver {
-    fn default() -> Self {
-        Self::with_late_details(drop)
-    }
 }
 
 impl ReplyReceiver {
@@ -292,6 +234,12 @@ impl ReplyReceiver {
     }
 }
 
+impl Default for ReplyReceiver {
+    fn default() -> Self {
+        Self::with_late_details(drop)
+    }
+}
+
 impl Drop for ReplyReceiver {
     fn drop(&mut self) {
         let mut state = self.shared.state.lock();
@@ -319,16 +267,6 @@ pub struct ReplySender {
     /// Whether the token of an acquire may be refused because of another one in the same write.
     may_share_token: bool,
     pub(crate) purpose: Purpose,
-}
-
-/// What the caller wants to learn. A Redis node uses it to save a round trip, and other nodes may ignore it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    Vote,
-    /// For a plain acquire: also the holder, if the key exists.
-    Holder,
-    /// For a ping: only that all earlier commands have been answered.
-    Barrier,
 }
 
 impl ReplySender {
@@ -414,15 +352,76 @@ impl Drop for ReplySender {
     }
 }
 
-//~ Callbacks for released locks on one node.
-//~
-//~ They only shorten the wait. Messages can be lost, so waiters also try again after their retry delays.
+/// What the caller wants to learn. A Redis node uses it to save a round trip, and other nodes may ignore it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Vote,
+    /// For a plain acquire: also the holder, if the key exists.
+    Holder,
+    /// For a ping: only that all earlier commands have been answered.
+    Barrier,
+}
+
+/// A reply with the number of its node, and its details.
+type Arrived = (usize, Reply, Details);
+
+/// Passes a reply on to a sender.
+#[cfg(feature = "test-util")]
+type PassOn = Box<dyn FnOnce(ReplySender, Reply) + Send>;
+
+/// The state that a receiver shares with its senders.
+#[derive(derive_more::Debug)]
+#[debug("Shared")]
+struct Shared<Late: ?Sized = dyn Fn(Arrived) + Send + Sync> {
+    state: Mutex<State>,
+    /// Handles replies after the receiver was dropped.
+    late: Late,
+}
+
+impl Shared {
+    fn deliver(&self, arrived: Arrived) {
+        let mut state = self.state.lock();
+        if state.closed {
+            drop(state);
+            return (self.late)(arrived);
+        }
+        state.arrived.push(Some(arrived));
+        let waker = state.waker.take();
+        drop(state);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// The replies so far. Those before the index `read` were already taken out.
+    arrived: SmallVec<Option<Arrived>, 3>,
+    read: usize,
+    closed: bool,
+    waker: Option<Waker>,
+}
+
+impl State {
+    fn take(&mut self) -> Option<Arrived> {
+        let arrived = self.arrived.get_mut(self.read)?.take();
+        self.read += 1;
+        if self.read == self.arrived.len() {
+            self.arrived.clear();
+            self.read = 0;
+        }
+        arrived
+    }
+}
 
 /// Called with the sequence number of each release of a lock on a node, and with `None` if a release may have been
 /// missed. It must not block.
 pub type OnRelease = Arc<dyn Fn(Option<u64>) + Send + Sync>;
 
-/// The callbacks for each lock. Clones share them.
+/// The callbacks for released locks on one node, for each lock. Clones share them.
+///
+/// They only shorten the wait. Messages can be lost, so waiters also try again after their retry delays.
 #[derive(Clone, Default)]
 pub(crate) struct Subscribers(Arc<Mutex<HashMap<Resource, Vec<OnRelease>>>>);
 
@@ -476,8 +475,6 @@ impl Subscribers {
     }
 }
 
-//~ Reports the answer to a command to the observer, also if there is none.
-
 /// The node whose answers are reported, and the environment with the observer.
 struct Reporter {
     node: NodeId,
@@ -485,6 +482,8 @@ struct Reporter {
 }
 
 /// A command that was submitted. If this is dropped without a report, the command has timed out.
+///
+/// It reports the answer to the observer, also if there is none.
 #[derive(derive_more::Debug)]
 #[debug("Unanswered({operation})")]
 struct Unanswered {

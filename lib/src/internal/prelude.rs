@@ -1,4 +1,6 @@
 //! Private methods of public types, as traits. Each is documented where its type defines it.
+//!
+//! The traits let other crates call these methods, without showing them in the documentation of their types.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,6 +31,31 @@ use crate::protocol::locks::job::{AskAgain, RunOutcome, Schedule};
 use crate::protocol::step::Step;
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
+
+/// Declares a trait whose methods call the type's own methods of the same names. Generic parameters are in square
+/// brackets.
+macro_rules! methods {
+    (
+        $name:ident for $type:ty;
+        $(fn $method:ident $([$($generics:tt)+])? ($($argument:ident: $of:ty),* $(,)?) $(-> $result:ty)?;)+
+    ) => {
+        #[allow(missing_docs, reason = "the type's own methods are documented")]
+        #[allow(clippy::return_self_not_must_use, reason = "the macro can't tell which these are")]
+        pub trait $name: Sized {
+            $(fn $method $(<$($generics)+>)? ($($argument: $of),*) $(-> $result)?;)+
+        }
+
+        // A method that the type does not have would call itself.
+        #[deny(unconditional_recursion)]
+        impl $name for $type {
+            $(fn $method $(<$($generics)+>)? ($($argument: $of),*) $(-> $result)? {
+                Self::$method($($argument),*)
+            })+
+        }
+    };
+}
+
+pub(crate) use methods;
 
 methods! {
     ClusterInternal for Cluster;
@@ -193,30 +220,3 @@ methods! {
     fn join(halves: [&Self; 2], count: usize) -> Self;
     fn split(self: &Self, count: usize) -> [Self; 2];
 }
-
-//~ Lets other crates call private methods, without showing these in the documentation of their types.
-
-/// Declares a trait whose methods call the type's own methods of the same names. Generic parameters are in square
-/// brackets.
-macro_rules! methods {
-    (
-        $name:ident for $type:ty;
-        $(fn $method:ident $([$($generics:tt)+])? ($($argument:ident: $of:ty),* $(,)?) $(-> $result:ty)?;)+
-    ) => {
-        #[allow(missing_docs, reason = "the type's own methods are documented")]
-        #[allow(clippy::return_self_not_must_use, reason = "the macro can't tell which these are")]
-        pub trait $name: Sized {
-            $(fn $method $(<$($generics)+>)? ($($argument: $of),*) $(-> $result)?;)+
-        }
-
-        // A method that the type does not have would call itself.
-        #[deny(unconditional_recursion)]
-        impl $name for $type {
-            $(fn $method $(<$($generics)+>)? ($($argument: $of),*) $(-> $result)? {
-                Self::$method($($argument),*)
-            })+
-        }
-    };
-}
-
-pub(crate) use methods;

@@ -54,70 +54,6 @@ pub struct MemoryNode {
     subscribers: Subscribers,
 }
 
-struct State {
-    node: NodeState,
-    run: ServerRun,
-}
-
-impl State {
-    /// The details of the reply to a command that was just executed.
-    fn details(&self, op: &Op, vote: &Vote) -> Details {
-        let marker = self.node.stored_marker().filter(|_| op.needs_marker());
-        Details {
-            generations: marker.and_then(|stored| stored.generations().cloned()),
-            permits: self.node.permits_of(op, vote).map(Arc::new),
-            number: self.node.number_of(op),
-            note: self.node.note_of(op, vote).map(Arc::from),
-        }
-    }
-
-    fn mark(&mut self, change: Change, time: WallTime) -> Marked {
-        let stored = self.node.change(time, &self.run, change).cloned();
-        Marked { time, run: self.run.clone(), stored }
-    }
-
-    fn recover(
-        &mut self,
-        request: RecoveryOp,
-        subscribers: &Subscribers,
-        now: WallTime,
-    ) -> Response {
-        match request {
-            RecoveryOp::Mark(change) => Response::Marked(Box::new(self.mark(change, now))),
-            RecoveryOp::Scan(_) => Response::Page { names: self.node.held_names(now), next: 0 },
-            RecoveryOp::Read(names) => {
-                Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
-            }
-            RecoveryOp::Find { start, cursor } => {
-                let (names, next) = self.node.find(&start, cursor, now);
-                Response::Page { names, next }
-            }
-            RecoveryOp::Lacking(names) => {
-                let lacking = names.iter().filter(|name| self.node.holder(name, now).is_none());
-                Response::Page { names: lacking.cloned().collect(), next: 0 }
-            }
-            RecoveryOp::Shorten { lock, owner, most } => {
-                Response::Done(self.node.shorten(&lock, &owner, most, now))
-            }
-            RecoveryOp::Survey(names) => {
-                let survey = |name| {
-                    let seen = self.node.survey(name, now);
-                    Seen { waiters: seen.waiters.max(subscribers.count(name)), ..seen }
-                };
-                Response::Surveyed(names.iter().map(survey).collect())
-            }
-            RecoveryOp::Store { claim, locks } => {
-                Response::Done(self.node.store(claim, &locks, now))
-            }
-            RecoveryOp::DeleteShares { claim, ended } => {
-                Response::Done(self.node.delete_shares(claim, &ended, now))
-            }
-            RecoveryOp::HighestToken(up_to) => Response::Token(self.node.highest_token(up_to)),
-            RecoveryOp::LookUp | RecoveryOp::Confirm(_) => Response::Done(true),
-        }
-    }
-}
-
 impl MemoryNode {
     /// A new node that uses `clock`'s wall clock. It is not initialised.
     pub fn new(name: &str, clock: Arc<dyn Clock>) -> Self {
@@ -183,27 +119,36 @@ impl MemoryNode {
     }
 }
 
-/// The lock and the sequence number of the release that a command publishes. `None` if it publishes none.
-fn published<'a>(op: &'a Op, vote: &Vote) -> Option<(&'a Resource, u64)> {
-    let number = match (op, vote) {
-        (
-            Op::Release { up_to, publish: true, .. }
-            | Op::Finish { up_to, publish: true, .. }
-            | Op::ReleaseShare { up_to, publish: true, .. },
-            Vote::Released { .. } | Vote::Absent,
-        ) => *up_to,
-        (
-            Op::Undo { round_id, publish: true, .. }
-            | Op::UndoShare { round_id, publish: true, .. },
-            Vote::Undone { deleted: true },
-        ) => round_id.number(),
-        (
-            Op::LeaveQueue { turn, .. } | Op::RemoveReservation { turn, .. },
-            Vote::LeftQueue { wakes: true },
-        ) => turn.ticket.as_u64(),
-        _ => return None,
-    };
-    Some((op.lock()?, number))
+// The simulation needs these methods to act as a server or as a client's connection. They are no part of the public
+// API.
+#[cfg(feature = "test-util")]
+impl MemoryNode {
+    /// Replaces the data of the running server. With a `promotion`, the server was a replica until now.
+    pub fn load(&self, data: NodeState, promotion: Option<&str>) {
+        let mut state = self.state.lock();
+        state.node = data;
+        state.run.promotion = promotion.map(Arc::from).or(state.run.promotion.take());
+    }
+
+    /// Exchanges the servers of two different nodes. The subscribers stay.
+    pub fn swap(&self, other: &Self) {
+        std::mem::swap(&mut *self.state.lock(), &mut *other.state.lock());
+    }
+
+    /// Guards the node, like a client that knows the settings in the data of a `peer`.
+    pub fn guard(&self, loss: DataLoss, peer: &NodeState) {
+        self.mark_now(match peer.stored_marker().and_then(StoredMarker::settings) {
+            Some(settings) => Change::Guard(loss, settings.clone()),
+            None => Change::Command(MarkerCommand::Guard(loss)),
+        });
+    }
+
+    /// Whether the votes of each node of a cluster count.
+    pub fn voting<'a>(nodes: impl IntoIterator<Item = &'a Self>) -> Vec<bool> {
+        let read = |node: &Self| Some(node.mark_now(Change::READ));
+        let markers: Vec<_> = nodes.into_iter().map(read).collect();
+        (0..markers.len()).map(|node| Markers(&markers).votes(node)).collect()
+    }
 }
 
 impl Node for MemoryNode {
@@ -249,36 +194,89 @@ impl Node for MemoryNode {
     }
 }
 
-//~ The parts of a node that the simulation needs, to act as a server or as a client's connection.
-//~
-//~ They are no part of the public API.
+struct State {
+    node: NodeState,
+    run: ServerRun,
+}
 
-#[cfg(feature = "test-util")]
-impl MemoryNode {
-    /// Replaces the data of the running server. With a `promotion`, the server was a replica until now.
-    pub fn load(&self, data: NodeState, promotion: Option<&str>) {
-        let mut state = self.state.lock();
-        state.node = data;
-        state.run.promotion = promotion.map(Arc::from).or(state.run.promotion.take());
+impl State {
+    /// The details of the reply to a command that was just executed.
+    fn details(&self, op: &Op, vote: &Vote) -> Details {
+        let marker = self.node.stored_marker().filter(|_| op.needs_marker());
+        Details {
+            generations: marker.and_then(|stored| stored.generations().cloned()),
+            permits: self.node.permits_of(op, vote).map(Arc::new),
+            number: self.node.number_of(op),
+            note: self.node.note_of(op, vote).map(Arc::from),
+        }
     }
 
-    /// Exchanges the servers of two different nodes. The subscribers stay.
-    pub fn swap(&self, other: &Self) {
-        std::mem::swap(&mut *self.state.lock(), &mut *other.state.lock());
+    fn mark(&mut self, change: Change, time: WallTime) -> Marked {
+        let stored = self.node.change(time, &self.run, change).cloned();
+        Marked { time, run: self.run.clone(), stored }
     }
 
-    /// Guards the node, like a client that knows the settings in the data of a `peer`.
-    pub fn guard(&self, loss: DataLoss, peer: &NodeState) {
-        self.mark_now(match peer.stored_marker().and_then(StoredMarker::settings) {
-            Some(settings) => Change::Guard(loss, settings.clone()),
-            None => Change::Command(MarkerCommand::Guard(loss)),
-        });
+    fn recover(
+        &mut self,
+        request: RecoveryOp,
+        subscribers: &Subscribers,
+        now: WallTime,
+    ) -> Response {
+        match request {
+            RecoveryOp::Mark(change) => Response::Marked(Box::new(self.mark(change, now))),
+            RecoveryOp::Scan(_) => Response::Page { names: self.node.held_names(now), next: 0 },
+            RecoveryOp::Read(names) => {
+                Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
+            }
+            RecoveryOp::Find { start, cursor } => {
+                let (names, next) = self.node.find(&start, cursor, now);
+                Response::Page { names, next }
+            }
+            RecoveryOp::Lacking(names) => {
+                let lacking = names.iter().filter(|name| self.node.holder(name, now).is_none());
+                Response::Page { names: lacking.cloned().collect(), next: 0 }
+            }
+            RecoveryOp::Shorten { lock, owner, most } => {
+                Response::Done(self.node.shorten(&lock, &owner, most, now))
+            }
+            RecoveryOp::Survey(names) => {
+                let survey = |name| {
+                    let seen = self.node.survey(name, now);
+                    Seen { waiters: seen.waiters.max(subscribers.count(name)), ..seen }
+                };
+                Response::Surveyed(names.iter().map(survey).collect())
+            }
+            RecoveryOp::Store { claim, locks } => {
+                Response::Done(self.node.store(claim, &locks, now))
+            }
+            RecoveryOp::DeleteShares { claim, ended } => {
+                Response::Done(self.node.delete_shares(claim, &ended, now))
+            }
+            RecoveryOp::HighestToken(up_to) => Response::Token(self.node.highest_token(up_to)),
+            RecoveryOp::LookUp | RecoveryOp::Confirm(_) => Response::Done(true),
+        }
     }
+}
 
-    /// Whether the votes of each node of a cluster count.
-    pub fn voting<'a>(nodes: impl IntoIterator<Item = &'a Self>) -> Vec<bool> {
-        let read = |node: &Self| Some(node.mark_now(Change::READ));
-        let markers: Vec<_> = nodes.into_iter().map(read).collect();
-        (0..markers.len()).map(|node| Markers(&markers).votes(node)).collect()
-    }
+/// The lock and the sequence number of the release that a command publishes. `None` if it publishes none.
+fn published<'a>(op: &'a Op, vote: &Vote) -> Option<(&'a Resource, u64)> {
+    let number = match (op, vote) {
+        (
+            Op::Release { up_to, publish: true, .. }
+            | Op::Finish { up_to, publish: true, .. }
+            | Op::ReleaseShare { up_to, publish: true, .. },
+            Vote::Released { .. } | Vote::Absent,
+        ) => *up_to,
+        (
+            Op::Undo { round_id, publish: true, .. }
+            | Op::UndoShare { round_id, publish: true, .. },
+            Vote::Undone { deleted: true },
+        ) => round_id.number(),
+        (
+            Op::LeaveQueue { turn, .. } | Op::RemoveReservation { turn, .. },
+            Vote::LeftQueue { wakes: true },
+        ) => turn.ticket.as_u64(),
+        _ => return None,
+    };
+    Some((op.lock()?, number))
 }

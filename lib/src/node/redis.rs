@@ -6,8 +6,8 @@
 //! Invariant: each new connection is checked before a command for a lock is sent on it. The redis crate never
 //! reconnects by itself.
 //!
-//! Each folder uses only those before it: `codec/` and `dns/`, then `tls/` and `connect/`, then `ops/` and `look_up/`, then
-//! `inspect/`, and last `session/`, which is that task.
+//! Each module uses only those before it: `codec` and `dns`, then `tls` and `connect`, then `ops` and `look_up`, then
+//! `inspect`, and last `session`, which is that task.
 
 mod access;
 mod client_context;

@@ -18,8 +18,8 @@
 //! # }
 //! ```
 //!
-//! Invariant: labels are names of nodes, numbers of their groups, or constants of this crate; never names of locks or owners.
-//! Metrics are registered in advance, so that an event only updates them.
+//! Invariant: labels are names of nodes, numbers of their groups, or constants of this crate; never names of locks or
+//! owners. Metrics are registered in advance, so that an event only updates them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -55,6 +55,65 @@ pub const HISTOGRAMS: &[(&str, &[f64])] = &[
     (HOLD_DURATION, WAIT_BUCKETS),
     (NODE_REQUEST_DURATION, REQUEST_BUCKETS),
 ];
+
+/// The kind of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// It only rises.
+    Counter,
+    /// It rises and falls.
+    Gauge,
+    /// It counts values in buckets.
+    Histogram,
+}
+
+/// Defines a constant for each name, and the table of all of them.
+macro_rules! metrics {
+    ($($constant:ident = $kind:ident $name:literal $help:literal;)*) => {
+        $(pub(super) const $constant: &str = $name;)*
+
+        /// All metrics, each with its kind and its description.
+        pub const NAMES: &[(&str, Kind, &str)] = &[$(($name, Kind::$kind, $help)),*];
+    };
+}
+
+// The name, the kind and the description of each metric.
+metrics! {
+    ATTEMPTS = Counter "everlock_lock_attempts_total" "Rounds of requests to acquire, by outcome.";
+    ACQUIRES = Counter "everlock_lock_acquires_total" "Finished acquires, by outcome.";
+    ACQUIRE_DURATION = Histogram "everlock_lock_acquire_duration_seconds"
+        "Duration of acquires, with waiting.";
+    ATTEMPTS_PER_ACQUIRE = Histogram "everlock_lock_attempts_per_acquire"
+        "Attempts of each acquire.";
+    WAITERS = Gauge "everlock_lock_waiters" "Acquires that wait for a lock.";
+    OVERLOADED = Counter "everlock_lock_overloaded_total" "Acquires that were refused for overload.";
+    HOLD_DURATION = Histogram "everlock_lock_hold_duration_seconds"
+        "Time from acquire to release or loss.";
+    EXPIRED = Counter "everlock_lock_expired_before_release_total"
+        "Releases of locks that were not held any more, and guards that lost their lock.";
+    RELEASES = Counter "everlock_lock_releases_total" "Releases, by outcome.";
+    EXTENDS = Counter "everlock_lock_extends_total" "Extensions, by outcome.";
+    UNDOS = Counter "everlock_undo_total" "Undos and repeated releases, by result.";
+    NODE_UP = Gauge "everlock_node_up" "Whether the node responds and accepts writes.";
+    NODE_GUARDED = Gauge "everlock_node_guarded" "Whether the node waits before it votes.";
+    NODE_LOOK_UPS_FAIL = Gauge "everlock_node_lookups_failing"
+        "Whether look-ups of the node's address fail, although its connection works.";
+    NODE_REBUILDS = Counter "everlock_node_rebuilds_total"
+        "Rebuilds of the node by this client, by outcome.";
+    NODE_REBUILDING = Gauge "everlock_node_rebuilding" "Whether this client rebuilds the node.";
+    NODE_REBUILD_LOCKS = Gauge "everlock_node_rebuild_locks"
+        "Locks that this client has copied to the node in its present or last rebuild.";
+    NODE_CLOCK_OFFSET = Gauge "everlock_node_clock_offset_seconds"
+        "Clock of the node relative to the median of all nodes.";
+    NODE_REQUEST_DURATION = Histogram "everlock_node_request_duration_seconds"
+        "Response time of the node, including the time until the request is sent.";
+    NODE_ERRORS = Counter "everlock_node_errors_total" "Failed commands of the node, by kind.";
+    CLOCKS_DISAGREE = Gauge "everlock_clocks_disagree"
+        "Whether too many clocks jumped, so that no lock can be acquired.";
+    QUORUM_AVAILABLE = Gauge "everlock_quorum_available"
+        "Whether a quorum of nodes can grant locks.";
+}
 
 /// Exports the metrics of one client. If there are several clients, each needs an observer with a
 /// [label](MetricsObserver::labelled) of its own.
@@ -169,141 +228,7 @@ impl Observer for MetricsObserver {
     }
 }
 
-/// A counter for each value of one label.
-struct CountersByLabel<V>(Vec<(V, Counter)>);
-
-impl<V: Copy + PartialEq> CountersByLabel<V> {
-    fn increment(&self, value: V) {
-        if let Some((_, counter)) = self.0.iter().find(|(it, _)| *it == value) {
-            counter.increment(1);
-        }
-    }
-}
-
-/// Registers metrics with some labels.
-#[derive(Clone)]
-struct Registrar {
-    /// `None` for the installed recorder.
-    recorder: Option<Arc<dyn Recorder + Send + Sync>>,
-    labels: Vec<Label>,
-}
-
-impl Registrar {
-    fn with_recorder<T>(&self, work: impl FnOnce(&dyn Recorder) -> T) -> T {
-        match &self.recorder {
-            Some(recorder) => work(&**recorder),
-            None => ::metrics::with_recorder(work),
-        }
-    }
-
-    fn describe(&self) {
-        self.with_recorder(|recorder| {
-            for &(name, kind, help) in NAMES {
-                let (name, help) = (name.into(), help.into());
-                match kind {
-                    Kind::Counter => recorder.describe_counter(name, None, help),
-                    Kind::Gauge => recorder.describe_gauge(name, None, help),
-                    Kind::Histogram => recorder.describe_histogram(name, None, help),
-                }
-            }
-        });
-    }
-
-    /// A copy of this source with one more label.
-    fn label(&self, name: &'static str, value: impl Into<SharedString>) -> Self {
-        let mut source = self.clone();
-        source.labels.push(Label::new(name, value));
-        source
-    }
-
-    fn key(&self, name: &'static str) -> Key {
-        Key::from_parts(name, self.labels.clone())
-    }
-
-    fn counter(&self, name: &'static str) -> Counter {
-        self.with_recorder(|recorder| recorder.register_counter(&self.key(name), &METADATA))
-    }
-
-    /// Registers a counter for each value of this label.
-    fn counters<V>(&self, name: &'static str, label: &'static str) -> CountersByLabel<V>
-    where
-        V: VariantArray + Copy + Into<&'static str>,
-    {
-        let counter = |value: &V| (*value, self.label(label, (*value).into()).counter(name));
-        CountersByLabel(V::VARIANTS.iter().map(counter).collect())
-    }
-
-    fn gauge(&self, name: &'static str) -> Gauge {
-        self.with_recorder(|recorder| recorder.register_gauge(&self.key(name), &METADATA))
-    }
-
-    fn histogram(&self, name: &'static str) -> Histogram {
-        self.with_recorder(|recorder| recorder.register_histogram(&self.key(name), &METADATA))
-    }
-}
-
-//~ The name, the kind and the description of each metric.
-
-/// The kind of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Kind {
-    /// It only rises.
-    Counter,
-    /// It rises and falls.
-    Gauge,
-    /// It counts values in buckets.
-    Histogram,
-}
-
-/// Defines a constant for each name, and the table of all of them.
-macro_rules! metrics {
-    ($($constant:ident = $kind:ident $name:literal $help:literal;)*) => {
-        $(pub(super) const $constant: &str = $name;)*
-
-        /// All metrics, each with its kind and its description.
-        pub const NAMES: &[(&str, Kind, &str)] = &[$(($name, Kind::$kind, $help)),*];
-    };
-}
-
-metrics! {
-    ATTEMPTS = Counter "everlock_lock_attempts_total" "Rounds of requests to acquire, by outcome.";
-    ACQUIRES = Counter "everlock_lock_acquires_total" "Finished acquires, by outcome.";
-    ACQUIRE_DURATION = Histogram "everlock_lock_acquire_duration_seconds"
-        "Duration of acquires, with waiting.";
-    ATTEMPTS_PER_ACQUIRE = Histogram "everlock_lock_attempts_per_acquire"
-        "Attempts of each acquire.";
-    WAITERS = Gauge "everlock_lock_waiters" "Acquires that wait for a lock.";
-    OVERLOADED = Counter "everlock_lock_overloaded_total" "Acquires that were refused for overload.";
-    HOLD_DURATION = Histogram "everlock_lock_hold_duration_seconds"
-        "Time from acquire to release or loss.";
-    EXPIRED = Counter "everlock_lock_expired_before_release_total"
-        "Releases of locks that were not held any more, and guards that lost their lock.";
-    RELEASES = Counter "everlock_lock_releases_total" "Releases, by outcome.";
-    EXTENDS = Counter "everlock_lock_extends_total" "Extensions, by outcome.";
-    UNDOS = Counter "everlock_undo_total" "Undos and repeated releases, by result.";
-    NODE_UP = Gauge "everlock_node_up" "Whether the node responds and accepts writes.";
-    NODE_GUARDED = Gauge "everlock_node_guarded" "Whether the node waits before it votes.";
-    NODE_LOOK_UPS_FAIL = Gauge "everlock_node_lookups_failing"
-        "Whether look-ups of the node's address fail, although its connection works.";
-    NODE_REBUILDS = Counter "everlock_node_rebuilds_total"
-        "Rebuilds of the node by this client, by outcome.";
-    NODE_REBUILDING = Gauge "everlock_node_rebuilding" "Whether this client rebuilds the node.";
-    NODE_REBUILD_LOCKS = Gauge "everlock_node_rebuild_locks"
-        "Locks that this client has copied to the node in its present or last rebuild.";
-    NODE_CLOCK_OFFSET = Gauge "everlock_node_clock_offset_seconds"
-        "Clock of the node relative to the median of all nodes.";
-    NODE_REQUEST_DURATION = Histogram "everlock_node_request_duration_seconds"
-        "Response time of the node, including the time until the request is sent.";
-    NODE_ERRORS = Counter "everlock_node_errors_total" "Failed commands of the node, by kind.";
-    CLOCKS_DISAGREE = Gauge "everlock_clocks_disagree"
-        "Whether too many clocks jumped, so that no lock can be acquired.";
-    QUORUM_AVAILABLE = Gauge "everlock_quorum_available"
-        "Whether a quorum of nodes can grant locks.";
-}
-
-//~ The metrics of each node, and whether a quorum of them is available.
-
+/// The metrics of each node, and whether a quorum of them is available.
 struct MetricsByNode {
     source: Registrar,
     monitor: ClusterMonitor,
@@ -313,23 +238,6 @@ struct MetricsByNode {
     quorum_available: Gauge,
     /// Held while gauges are set, so that they show the last change.
     setting: Mutex<()>,
-}
-
-struct NodeMetrics {
-    id: NodeId,
-    /// It has the label of the node.
-    source: Registrar,
-    up: Gauge,
-    guarded: Gauge,
-    look_ups_fail: Gauge,
-    rebuilding: Gauge,
-    rebuild_locks: Gauge,
-    rebuilds_done: Counter,
-    rebuilds_failed: Counter,
-    clock_offset: Gauge,
-    errors: CountersByLabel<FaultKind>,
-    /// By operation.
-    durations: Mutex<HashMap<&'static str, Histogram>>,
 }
 
 impl MetricsByNode {
@@ -422,8 +330,21 @@ impl MetricsByNode {
     }
 }
 
-fn set(gauge: &Gauge, value: bool) {
-    gauge.set(f64::from(u8::from(value)));
+struct NodeMetrics {
+    id: NodeId,
+    /// It has the label of the node.
+    source: Registrar,
+    up: Gauge,
+    guarded: Gauge,
+    look_ups_fail: Gauge,
+    rebuilding: Gauge,
+    rebuild_locks: Gauge,
+    rebuilds_done: Counter,
+    rebuilds_failed: Counter,
+    clock_offset: Gauge,
+    errors: CountersByLabel<FaultKind>,
+    /// By operation.
+    durations: Mutex<HashMap<&'static str, Histogram>>,
 }
 
 impl NodeMetrics {
@@ -473,5 +394,82 @@ impl NodeMetrics {
         if let Vote::Failed(fault) = vote {
             self.errors.increment(fault.kind);
         }
+    }
+}
+
+fn set(gauge: &Gauge, value: bool) {
+    gauge.set(f64::from(u8::from(value)));
+}
+
+/// A counter for each value of one label.
+struct CountersByLabel<V>(Vec<(V, Counter)>);
+
+impl<V: Copy + PartialEq> CountersByLabel<V> {
+    fn increment(&self, value: V) {
+        if let Some((_, counter)) = self.0.iter().find(|(it, _)| *it == value) {
+            counter.increment(1);
+        }
+    }
+}
+
+/// Registers metrics with some labels.
+#[derive(Clone)]
+struct Registrar {
+    /// `None` for the installed recorder.
+    recorder: Option<Arc<dyn Recorder + Send + Sync>>,
+    labels: Vec<Label>,
+}
+
+impl Registrar {
+    fn with_recorder<T>(&self, work: impl FnOnce(&dyn Recorder) -> T) -> T {
+        match &self.recorder {
+            Some(recorder) => work(&**recorder),
+            None => ::metrics::with_recorder(work),
+        }
+    }
+
+    fn describe(&self) {
+        self.with_recorder(|recorder| {
+            for &(name, kind, help) in NAMES {
+                let (name, help) = (name.into(), help.into());
+                match kind {
+                    Kind::Counter => recorder.describe_counter(name, None, help),
+                    Kind::Gauge => recorder.describe_gauge(name, None, help),
+                    Kind::Histogram => recorder.describe_histogram(name, None, help),
+                }
+            }
+        });
+    }
+
+    /// A copy of this source with one more label.
+    fn label(&self, name: &'static str, value: impl Into<SharedString>) -> Self {
+        let mut source = self.clone();
+        source.labels.push(Label::new(name, value));
+        source
+    }
+
+    fn key(&self, name: &'static str) -> Key {
+        Key::from_parts(name, self.labels.clone())
+    }
+
+    fn counter(&self, name: &'static str) -> Counter {
+        self.with_recorder(|recorder| recorder.register_counter(&self.key(name), &METADATA))
+    }
+
+    /// Registers a counter for each value of this label.
+    fn counters<V>(&self, name: &'static str, label: &'static str) -> CountersByLabel<V>
+    where
+        V: VariantArray + Copy + Into<&'static str>,
+    {
+        let counter = |value: &V| (*value, self.label(label, (*value).into()).counter(name));
+        CountersByLabel(V::VARIANTS.iter().map(counter).collect())
+    }
+
+    fn gauge(&self, name: &'static str) -> Gauge {
+        self.with_recorder(|recorder| recorder.register_gauge(&self.key(name), &METADATA))
+    }
+
+    fn histogram(&self, name: &'static str) -> Histogram {
+        self.with_recorder(|recorder| recorder.register_histogram(&self.key(name), &METADATA))
     }
 }

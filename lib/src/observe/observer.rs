@@ -213,7 +213,8 @@ pub enum Event<'a> {
         /// The effect and its remedy, for the log.
         notice: &'a str,
     },
-    /// The servers have shown that the old primary of the only node has stopped, so its pause ends sooner than reported.
+    /// The servers have shown that the old primary of the only node has stopped, so its pause ends sooner than
+    /// reported.
     #[non_exhaustive]
     PauseShortened {
         /// The node.
@@ -335,11 +336,11 @@ pub trait CommandTrace: Send {
     fn answered(self: Box<Self>, vote: &Vote);
 }
 
-//~ Calls the application's observer and its traces.
-//~
-//~ Invariants:
-//~ - Their panics end nothing. The panic hook reports them.
-//~ - On the library's threads, they have the application's runtime and subscriber.
+// The rest of this file calls the application's observer and its traces.
+//
+// Invariants:
+// - Their panics end nothing. The panic hook reports them.
+// - On the library's threads, they have the application's runtime and subscriber.
 
 /// The observer that a client calls in place of this one. `scope` is that of the thread that has called `connect`.
 pub(crate) fn contained(
@@ -348,10 +349,6 @@ pub(crate) fn contained(
     scope: Scope,
 ) -> Arc<dyn Observer> {
     Arc::new(Contained { observer, application, scope })
-}
-
-fn caught<T>(call: impl FnOnce() -> T) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(call)).ok()
 }
 
 struct Contained {
@@ -426,4 +423,8 @@ impl<T> Drop for Traced<T> {
     fn drop(&mut self) {
         self.end(drop);
     }
+}
+
+fn caught<T>(call: impl FnOnce() -> T) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(call)).ok()
 }

@@ -1,7 +1,10 @@
 //! The rules of one node, as functions over its state.
 //!
-//! The in-memory node and the simulation run this code. A Redis node keeps the same rules with plain
-//! commands and scripts. `node/redis/differential.rs` checks that both have the same replies and data.
+//! [`NodeState`] has one `impl` block for each subject: the operations on whole locks, their ends, readers and permits,
+//! stale values, reclaims, rebuilds and lists. Their helpers follow, and then the data that tests compare.
+//!
+//! The in-memory node and the simulation run this code. A Redis node keeps the same rules with plain commands and
+//! scripts. `node/redis/differential.rs` checks that both have the same replies and data.
 //!
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
@@ -37,6 +40,12 @@ use crate::time::WallTime;
 /// Expired entries are deleted after this many commands. Until then they are ignored.
 const CLEAN_UP_AFTER: u32 = 1_024;
 
+/// The vote on an extension that is cut off. It shows no more than a placeholder whether the owner has the lock.
+const CUT_OFF: Vote = Vote::blocked_by(Blocker::Placeholder, Duration::ZERO);
+
+/// The number of names in a page.
+const PAGE: usize = 500;
+
 /// Each command looks up its key several times, so the hash is a fast one.
 type ByKey<T> = HashMap<Resource, T, RandomState>;
 
@@ -61,13 +70,6 @@ pub struct NodeState {
     commands: u32,
     /// The server run of the last call of [`NodeState::apply`]. The next call reuses it, and so needs no allocation.
     last_run: Option<Box<ServerRun>>,
-}
-
-#[derive(Clone, Debug)]
-struct Lock {
-    entry: Entry,
-    owner: OwnerId,
-    expires: WallTime,
 }
 
 impl NodeState {
@@ -433,30 +435,7 @@ impl NodeState {
     }
 }
 
-/// The vote on an operation that was passed to the wrong rule.
-fn unexpected() -> Vote {
-    Vote::Failed(Fault::unsent(FaultKind::Unexpected, "no rule for this operation"))
-}
-
-impl Lock {
-    fn held(&self, now: WallTime) -> Vote {
-        Vote::Held {
-            remaining: Some(self.expires.saturating_since(now)),
-            since: Some(self.entry.since()),
-        }
-    }
-}
-
-//~ The rules of one node that end a whole lock: the same as in `release.lua`, `finish.lua` and `undo.lua`.
-
-impl Lock {
-    /// Whether this owner holds the lock, or has finished its job under it.
-    fn belongs_to(&self, owner: &OwnerId) -> bool {
-        self.owner == *owner
-            || StoredOwner::of(self.owner.as_str()) == StoredOwner::Finished(owner.as_str())
-    }
-}
-
+// These rules end a whole lock. They are the same as in `release.lua`, `finish.lua` and `undo.lua`.
 impl NodeState {
     /// Whether the value is that of a round that has come after its owner's release. Its undo must still delete it.
     fn is_late_round(&self, resource: &Resource, lock: &Lock, now: WallTime) -> bool {
@@ -568,40 +547,14 @@ impl NodeState {
     }
 }
 
-//~ The rules of one node for readers and permits: the same as in `share.lua`. `THIS.rs` has those for
-//~ extensions, copies and releases.
-//~
-//~ Invariant: entries count only while the lock's key has the shared value or a placeholder. The shared value lasts
-//~ exactly as long as the last entry.
-
-/// The state of a lock's key.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum KeyState {
-    Free,
-    Shared,
-    Placeholder,
-    Exclusive,
-}
-
-/// The arguments of an acquire.
-struct Asked<'a> {
-    take: &'a Take,
-    id: ShareId,
-    round_id: RoundId,
-    token: FencingToken,
-    expires: WallTime,
-    /// The vote if other waiters are ahead in the queue.
-    queued: Option<Vote>,
-}
-
-fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
-    (owner.as_str().into(), is_upgrade)
-}
-
+// These rules let readers and permits acquire a lock. They are the same as in `share.lua`.
+//
+// Invariant: entries count only while the lock's key has the shared value or a placeholder. The shared value lasts
+// exactly as long as the last entry.
 impl NodeState {
-    /// The permits that go with the reply to an operation that was just executed. A refusal has none: the owner's earlier
-    /// entry may have fewer permits than the request, and clients would count other votes for these. But a request learns
-    /// the permits of an entry that it may adopt.
+    /// The permits that go with the reply to an operation that was just executed. A refusal has none: the owner's
+    /// earlier entry may have fewer permits than the request, and clients would count other votes for these. But a
+    /// request learns the permits of an entry that it may adopt.
     pub(crate) fn permits_of(&self, op: &Op, vote: &Vote) -> Option<PermitNumbers> {
         let id = match op {
             Op::AcquireShare { owner, take, .. } if vote.may_be_taken() => {
@@ -641,7 +594,8 @@ impl NodeState {
         note(first).filter(|_| !is_own)
     }
 
-    /// The sequence number of the value that an extension or an inspection has just found. For a ping, it is the floor base.
+    /// The sequence number of the value that an extension or an inspection has just found. For a ping, it is the floor
+    /// base.
     pub(crate) fn number_of(&self, op: &Op) -> Option<u64> {
         let entry = match op {
             Op::Ping => return Some(self.marker()?.floor_base.as_u64()),
@@ -879,7 +833,8 @@ impl NodeState {
         }
         let highest = of_entries.into_iter().chain([of_key]).flatten().map(Entry::number).max();
         if let Some(number) = highest.filter(|number| converts && *number > round_id.number()) {
-            // The owner may have acquired the lock again. Otherwise the client's next round has a higher sequence number.
+            // The owner may have acquired the lock again. Otherwise the client's next round has a higher sequence
+            // number.
             return Err(Vote::Newer { number });
         }
         if own.is_some() || take.is_downgrade || take.access == Access::Upgrade {
@@ -1011,9 +966,8 @@ impl NodeState {
     }
 }
 
-//~ The rules of one node for the entry of a reader or a permit that has acquired its lock: the same as in `holder.lua`
-//~ and `release_share.lua`.
-
+// These rules extend, copy and release the entry of a reader or a permit that has acquired its lock. They are the same
+// as in `holder.lua` and `release_share.lua`.
 impl NodeState {
     fn extend_entry(
         &mut self,
@@ -1120,35 +1074,7 @@ impl NodeState {
     }
 }
 
-//~ The rules of one node for cutoffs and stale values: the same as in `stale.lua` and `cutoff.lua`.
-
-/// The vote on an extension that is cut off. It shows no more than a placeholder whether the owner has the lock.
-const CUT_OFF: Vote = Vote::blocked_by(Blocker::Placeholder, Duration::ZERO);
-
-fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
-    let marker = reading.marker.filter(|stored| stored.recovery.is_some());
-    let behind = marker.map(|stored| stored.token_lead().saturating_sub(TOKEN_LEAD));
-    behind.is_some_and(|behind| is_timely(cutoff, reading.time.plus(behind)))
-}
-
-/// The records of a node that allow holders to delete stale values.
-#[derive(Clone, Debug, Default)]
-struct Records {
-    cutoffs: Tokens,
-}
-
-impl Records {
-    /// Whether a round with this sequence number comes too late to count.
-    fn is_cut_off(&self, lock: &Resource, number: u64) -> bool {
-        let cutoff = self.cutoffs.highest(lock).as_u64();
-        cutoff > 0 && cutoff >= number
-    }
-
-    fn trim(&mut self, oldest: Option<FencingToken>) {
-        self.cutoffs.trim(oldest);
-    }
-}
-
+// The rules for cutoffs and stale values are the same as in `stale.lua` and `cutoff.lua`.
 impl NodeState {
     /// Deletes the key of another owner's attempt, if its token can't be above this one. Returns whether it has.
     fn delete_overtaken(
@@ -1221,7 +1147,8 @@ impl NodeState {
         Vote::Extended { remaining: Duration::ZERO, since: None }
     }
 
-    /// Deletes what is in the way of these permits, or else of the whole lock. The sequence number of `entry` is the cutoff.
+    /// Deletes what is in the way of these permits, or else of the whole lock. The sequence number of `entry` is the
+    /// cutoff.
     fn delete_stale(
         &mut self,
         reading: &Reading<'_>,
@@ -1268,29 +1195,13 @@ impl NodeState {
     }
 }
 
-//~ The rules of a single node for a holder that reclaims its lock during the wait: the same as in `reclaim.lua`.
-//~
-//~ Of two acquisitions that exclude each other, the earlier one has ended. An unpinned value may be an attempt during
-//~ the wait, whatever its sequence number.
-//~
-//~ Invariant: a value that was reclaimed is pinned, and its `acquired_at` is not below its token. So only the reclaim of a
-//~ later acquisition replaces it.
-
-/// The whole lock or an entry, in the way of a reclaim.
-struct Occupant {
-    owner: Arc<str>,
-    permits: Option<PermitNumbers>,
-    entry: Entry,
-    expires: WallTime,
-}
-
-/// Whether the node waits with reclaims, and may have forgotten this token.
-fn is_open(reading: &Reading<'_>, token: u64) -> bool {
-    reading.marker.is_some_and(|stored| {
-        stored.is_paused(reading.time) && token <= stored.marker.floor_base.as_u64()
-    })
-}
-
+// These rules let a holder reclaim its lock on a single node during the wait. They are the same as in `reclaim.lua`.
+//
+// Of two acquisitions that exclude each other, the earlier one has ended. An unpinned value may be an attempt during
+// the wait, whatever its sequence number.
+//
+// Invariant: a value that was reclaimed is pinned, and its `acquired_at` is not below its token. So only the reclaim of
+// a later acquisition replaces it.
 impl NodeState {
     /// `None` if the node takes no such reclaim now.
     fn reclaim(
@@ -1406,8 +1317,7 @@ impl NodeState {
     }
 }
 
-//~ The rules of one node for rebuilds: the same as in `scan.lua`, `read.lua` and `store.lua`.
-
+// The rules for rebuilds are the same as in `scan.lua`, `read.lua` and `store.lua`.
 impl NodeState {
     /// The names of all held locks, in their order.
     pub(crate) fn held_names(&self, now: WallTime) -> Vec<Resource> {
@@ -1434,7 +1344,8 @@ impl NodeState {
         Some(stored)
     }
 
-    /// The lock that an extension makes of a placeholder, if this owner is its next owner. The same rules as in `extend.lua`.
+    /// The lock that an extension makes of a placeholder, if this owner is its next owner. The same rules as in
+    /// `extend.lua`.
     fn inherited(&self, name: &Resource, owner: &OwnerId, now: WallTime) -> Option<Lock> {
         let lock = self.lock(name, now)?;
         let next_owner = NextOwner::of(lock.owner.as_str())?;
@@ -1511,7 +1422,8 @@ impl NodeState {
         true
     }
 
-    /// Deletes entries of shared locks or some of their permits, if this claim rebuilds the node. Returns whether it does.
+    /// Deletes entries of shared locks or some of their permits, if this claim rebuilds the node. Returns whether it
+    /// does.
     pub(crate) fn delete_shares(
         &mut self,
         claim: u64,
@@ -1539,11 +1451,7 @@ impl NodeState {
     }
 }
 
-//~ The rules of one node for lists and revocations: the same as in `revoked.lua`, `shorten.lua` and `survey.lua`.
-
-/// The number of names in a page.
-const PAGE: usize = 500;
-
+// The rules for lists and revocations are the same as in `revoked.lua`, `shorten.lua` and `survey.lua`.
 impl NodeState {
     /// The vote for an owner with this entry, if that is revoked.
     fn if_revoked(
@@ -1647,53 +1555,7 @@ impl NodeState {
     }
 }
 
-//~ Lets the test that compares a node with a real server read and arrange its data.
-
-/// All data of a node that has not expired. Each list is in an order that is the same in each process.
-#[cfg(test)]
-#[derive(Debug, Default)]
-pub(crate) struct Contents {
-    pub(crate) marker: Option<StoredMarker>,
-    pub(crate) keys: Vec<StoredValue>,
-    pub(crate) tombstones: Vec<StoredValue>,
-    pub(crate) shares: Vec<(StoredValue, PermitNumbers)>,
-    pub(crate) records: Vec<(Resource, Record, u64)>,
-    pub(crate) waiters: Vec<Waiter>,
-}
-
-#[cfg(test)]
-#[derive(Clone, Debug)]
-pub(crate) struct StoredValue {
-    pub(crate) lock: Resource,
-    pub(crate) owner: Arc<str>,
-    pub(crate) entry: Entry,
-    pub(crate) expires: WallTime,
-}
-
-/// The meaning of a number that a node keeps for a lock.
-#[cfg(test)]
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Record {
-    Token,
-    Ticket,
-    Cutoff,
-    /// A shared lock accepts no token up to this one, unless it is the highest.
-    Base,
-    /// A token above the base that a shared lock has accepted.
-    Recent,
-}
-
-/// A ticket in a queue, or a reservation if it has a limit.
-#[cfg(test)]
-#[derive(Debug)]
-pub(crate) struct Waiter {
-    pub(crate) lock: Resource,
-    pub(crate) request: u64,
-    pub(crate) ticket: FencingToken,
-    pub(crate) limit: Option<u16>,
-    pub(crate) expires: WallTime,
-}
-
+// These methods let the test that compares a node with a real server read and arrange its data.
 #[cfg(test)]
 impl NodeState {
     pub(crate) fn contents(&self, now: WallTime) -> Contents {
@@ -1808,6 +1670,141 @@ impl NodeState {
             |request| records::Waiter { ticket: FencingToken::new(request), request, expires };
         self.queues.entry(lock.clone()).or_default().waiters.splice(..0, numbers.map(waiter));
     }
+}
+
+#[derive(Clone, Debug)]
+struct Lock {
+    entry: Entry,
+    owner: OwnerId,
+    expires: WallTime,
+}
+
+impl Lock {
+    fn held(&self, now: WallTime) -> Vote {
+        Vote::Held {
+            remaining: Some(self.expires.saturating_since(now)),
+            since: Some(self.entry.since()),
+        }
+    }
+
+    /// Whether this owner holds the lock, or has finished its job under it.
+    fn belongs_to(&self, owner: &OwnerId) -> bool {
+        self.owner == *owner
+            || StoredOwner::of(self.owner.as_str()) == StoredOwner::Finished(owner.as_str())
+    }
+}
+
+/// The state of a lock's key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyState {
+    Free,
+    Shared,
+    Placeholder,
+    Exclusive,
+}
+
+/// The arguments of an acquire.
+struct Asked<'a> {
+    take: &'a Take,
+    id: ShareId,
+    round_id: RoundId,
+    token: FencingToken,
+    expires: WallTime,
+    /// The vote if other waiters are ahead in the queue.
+    queued: Option<Vote>,
+}
+
+/// The records of a node that allow holders to delete stale values.
+#[derive(Clone, Debug, Default)]
+struct Records {
+    cutoffs: Tokens,
+}
+
+impl Records {
+    /// Whether a round with this sequence number comes too late to count.
+    fn is_cut_off(&self, lock: &Resource, number: u64) -> bool {
+        let cutoff = self.cutoffs.highest(lock).as_u64();
+        cutoff > 0 && cutoff >= number
+    }
+
+    fn trim(&mut self, oldest: Option<FencingToken>) {
+        self.cutoffs.trim(oldest);
+    }
+}
+
+/// The whole lock or an entry, in the way of a reclaim.
+struct Occupant {
+    owner: Arc<str>,
+    permits: Option<PermitNumbers>,
+    entry: Entry,
+    expires: WallTime,
+}
+
+/// The vote on an operation that was passed to the wrong rule.
+fn unexpected() -> Vote {
+    Vote::Failed(Fault::unsent(FaultKind::Unexpected, "no rule for this operation"))
+}
+
+fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
+    (owner.as_str().into(), is_upgrade)
+}
+
+fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
+    let marker = reading.marker.filter(|stored| stored.recovery.is_some());
+    let behind = marker.map(|stored| stored.token_lead().saturating_sub(TOKEN_LEAD));
+    behind.is_some_and(|behind| is_timely(cutoff, reading.time.plus(behind)))
+}
+
+/// Whether the node waits with reclaims, and may have forgotten this token.
+fn is_open(reading: &Reading<'_>, token: u64) -> bool {
+    reading.marker.is_some_and(|stored| {
+        stored.is_paused(reading.time) && token <= stored.marker.floor_base.as_u64()
+    })
+}
+
+/// All data of a node that has not expired. Each list is in an order that is the same in each process.
+#[cfg(test)]
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    pub(crate) marker: Option<StoredMarker>,
+    pub(crate) keys: Vec<StoredValue>,
+    pub(crate) tombstones: Vec<StoredValue>,
+    pub(crate) shares: Vec<(StoredValue, PermitNumbers)>,
+    pub(crate) records: Vec<(Resource, Record, u64)>,
+    pub(crate) waiters: Vec<Waiter>,
+}
+
+#[cfg(test)]
+#[derive(Clone, Debug)]
+pub(crate) struct StoredValue {
+    pub(crate) lock: Resource,
+    pub(crate) owner: Arc<str>,
+    pub(crate) entry: Entry,
+    pub(crate) expires: WallTime,
+}
+
+/// The meaning of a number that a node keeps for a lock.
+#[cfg(test)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Record {
+    Token,
+    Ticket,
+    Cutoff,
+    /// A shared lock accepts no token up to this one, unless it is the highest.
+    Base,
+    /// A token above the base that a shared lock has accepted.
+    Recent,
+}
+
+/// A ticket in a queue, or a reservation if it has a limit.
+#[cfg(test)]
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    pub(crate) lock: Resource,
+    pub(crate) request: u64,
+    pub(crate) ticket: FencingToken,
+    pub(crate) limit: Option<u16>,
+    pub(crate) expires: WallTime,
 }
 
 #[cfg(test)]

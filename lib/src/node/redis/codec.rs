@@ -1,4 +1,6 @@
 //! Keys, arguments, values and errors of Redis, which all commands share.
+//!
+//! [`Keys`] adds a node's prefix. The other parts write arguments, read values, and translate errors into faults.
 
 use std::borrow::Cow;
 use std::io::Write as _;
@@ -14,13 +16,6 @@ use crate::protocol::stored::{Entry, digits, number_of};
 use crate::protocol::vote::{Fault, FaultKind, Vote};
 use crate::time::{WallTime, millis_ceil};
 
-//~ The keys of one node on its server.
-//~
-//~ A node may have a prefix: one that the operator has chosen, a hash tag that selects its slot in a Redis Cluster,
-//~ or both. The rest of the library only sees keys without it.
-//~
-//~ Invariant: each key that is sent to the server begins with the prefix.
-
 /// The node's marker. No lock can have one of these keys, since they have a `~`.
 pub(crate) const MARKER_KEY: &str = "everlock~marker";
 /// The highest token of each lock: a sorted set.
@@ -31,24 +26,16 @@ pub(crate) const PING_KEY: &str = "everlock~ping";
 pub(crate) const CHANNEL: &str = "everlock~free:";
 
 /// Translates keys for one node. Clones are cheap.
+///
+/// A node may have a prefix: one that the operator has chosen, a hash tag that selects its slot in a Redis Cluster, or
+/// both. The rest of the library only sees keys without it.
+///
+/// Invariant: each key that is sent to the server begins with the prefix.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     prefixed: Arc<Prefixed>,
     /// Whether releases are published to sharded channels.
     pub(crate) is_sharded: bool,
-}
-
-#[derive(Debug)]
-struct Prefixed {
-    prefix: String,
-    marker: String,
-    tokens: String,
-}
-
-impl Default for Keys {
-    fn default() -> Self {
-        Self::new("")
-    }
 }
 
 impl Keys {
@@ -101,7 +88,20 @@ impl Keys {
     }
 }
 
-//~ Arguments of Redis commands that are written in place, since most commands are sent to several nodes.
+impl Default for Keys {
+    fn default() -> Self {
+        Self::new("")
+    }
+}
+
+#[derive(Debug)]
+struct Prefixed {
+    prefix: String,
+    marker: String,
+    tokens: String,
+}
+
+// These arguments are written in place, since most commands are sent to several nodes.
 
 /// One argument that consists of several parts.
 pub(crate) struct Joined<'a, const PARTS: usize>(pub(crate) [&'a [u8]; PARTS]);
@@ -119,11 +119,6 @@ impl<const PARTS: usize> ToRedisArgs for Joined<'_, PARTS> {
             argument.write_all(part).expect("a command is written to memory");
         }
     }
-}
-
-/// Whether an extension only names its lease, and needs no maximum. The scripts have a short path for these.
-pub(crate) fn is_renewal(lease: NewLease, max_lease: Duration) -> bool {
-    matches!(lease, NewLease::AtLeast(time) if !time.is_zero() && time <= max_lease)
 }
 
 /// The last arguments of an extension.
@@ -147,6 +142,11 @@ impl ToRedisArgs for ExtensionArguments {
     }
 }
 
+/// Whether an extension only names its lease, and needs no maximum. The scripts have a short path for these.
+pub(crate) fn is_renewal(lease: NewLease, max_lease: Duration) -> bool {
+    matches!(lease, NewLease::AtLeast(time) if !time.is_zero() && time <= max_lease)
+}
+
 /// Tells a script whether a release is published, and whether it leaves a tombstone.
 pub(crate) const fn release_sign(publish: bool, tombstone: bool) -> &'static str {
     match (publish, tombstone) {
@@ -157,7 +157,7 @@ pub(crate) const fn release_sign(publish: bool, tombstone: bool) -> &'static str
     }
 }
 
-//~ Reads the values in the answers of Redis.
+// These functions read the values in the answers of Redis.
 
 /// Converts an answer. An error of the server is a fault, and so is an answer of another form.
 pub(crate) fn decode<T: FromRedisValue>(answer: Value) -> Result<T, Fault> {
@@ -215,10 +215,9 @@ pub(crate) fn text(value: &Value) -> Option<&str> {
     std::str::from_utf8(bytes(value)?).ok()
 }
 
-//~ Translates Redis errors into faults of a node.
-//~
-//~ An error does not show whether a lock is free or held. The only exception is `WRONGTYPE`, which `replies.rs`
-//~ handles.
+// The rest of this file translates Redis errors into faults of a node.
+//
+// An error does not show whether a lock is free or held. The only exception is `WRONGTYPE`, which `ops.rs` handles.
 
 /// Longer details are cut.
 const MAX_DETAIL: usize = 200;
@@ -296,6 +295,9 @@ pub(crate) const NO_PASSWORD: &str = "the login has a user but no password, whic
     URL has only the password, write :PASSWORD@HOST:PORT after its scheme";
 const KEYS: &str = "permit the keys everlock~* and those of the locks, as with `~everlock~* ~Evermind*`. If nothing \
                     has ever locked there, a ?prefix= in the URL that the user may access is enough";
+
+pub(crate) const REMEDY: &str =
+    "use Redis 6.2 or later, or Valkey, without renamed or disabled commands";
 
 /// A fault of a command that was sent, so it may take effect.
 impl From<RedisError> for Fault {
@@ -393,9 +395,6 @@ fn detail(error: &RedisError) -> String {
     }
     text
 }
-
-pub(crate) const REMEDY: &str =
-    "use Redis 6.2 or later, or Valkey, without renamed or disabled commands";
 
 /// Whether an error says that the server has no such command or option.
 pub(crate) fn is_unknown(detail: &str) -> bool {

@@ -10,8 +10,8 @@
 //! EVERLOCK_SCRIPT_SEED=7 cargo nextest run --workspace --all-features --lib differential::both --no-capture
 //! ```
 //!
-//! A new operation or request needs an arm in `node/redis/differential/steps.rs` or `node/redis/differential/steps.rs`, and a new kind of data needs its
-//! lines in `dump.lua` and `node/redis/differential/pair.rs`. `mutation.rs` shows that the comparison notices a wrong script.
+//! A new operation or request needs an arm in `steps.rs`, and a new kind of data needs its lines in `dump.lua` and
+//! `pair.rs`. `mutation.rs` shows that the comparison notices a wrong script.
 
 mod cases;
 mod format1;

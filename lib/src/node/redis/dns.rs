@@ -1,6 +1,9 @@
 //! Finds the IP addresses of host names, and keeps a slow name server from delaying locks.
 //!
-//! Each new connection needs this, so it lies below both `connect/` and `look_up/`.
+//! The [`Resolver`] asks the system. While DNS is slow, a [`PreviousAnswer`] lets look-ups go on, and [`DnsDelay`]
+//! keeps the wait out of the timeout of an attempt to connect.
+//!
+//! Each new connection needs this, so it lies below both `connect` and `look_up`.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,14 +20,6 @@ use tokio::time::{sleep, timeout};
 use crate::clock::{Clock, Moment, RuntimeClock, SystemClock};
 use crate::protocol::vote::{Fault, FaultKind, slow_dns};
 
-//~ Finds the IP addresses of host names with the system's resolver, which blocks a thread for each call.
-//~
-//~ A call can't be cancelled, and takes 5 s if one packet is lost. So a name that usually resolves quickly is asked for
-//~ again while the first call still runs.
-//~
-//~ Invariants: each answer comes from a call that began after it was asked for, unless DNS is slow and the node has a
-//~ [previous answer](self). Only a few calls for one name run at once.
-
 /// The most calls that run at once for one name.
 const MOST_CALLS: usize = 6;
 /// Repetitions leave room for so many first calls.
@@ -35,23 +30,37 @@ const MANY_NAMES: usize = 256;
 /// at twice this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(900);
 
+/// A call that takes longer is slow. A look-up waits this long for a new answer, unless the last call was slow.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// While calls are slow, this many begin within the life of an answer.
+const CALLS_IN_A_LIFE: u32 = 6;
+
+const WARNING: &str = "DNS is slow, so this client uses its previous answers: check that all name servers in \
+    /etc/resolv.conf answer";
+
+/// The most time that DNS can add to a timeout. It is enough for two names of 5 s each, such as those of a Sentinel and
+/// of its primary.
+pub(crate) const LONGEST_DNS_DELAY: Duration = Duration::from_secs(12);
+/// How often a late attempt looks whether it waits for DNS.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 type Resolve = fn(&str, u16) -> io::Result<Vec<SocketAddr>>;
+
 type Answer = Arc<[SocketAddr]>;
 
-/// Clones share their limits.
+/// Finds the IP addresses of host names with the system's resolver, which blocks a thread for each call. Clones share
+/// their limits.
+///
+/// A call can't be cancelled, and takes 5 s if one packet is lost. So a name that usually resolves quickly is asked for
+/// again while the first call still runs.
+///
+/// Invariants: each answer comes from a call that began after it was asked for, unless DNS is slow and the node has a
+/// [`PreviousAnswer`]. Only a few calls for one name run at once.
 #[derive(Clone)]
 pub(crate) struct Resolver {
     call: Resolve,
     names: Arc<Mutex<HashMap<String, Arc<Name>>>>,
     previous: PreviousAnswer,
-}
-
-struct Name {
-    calls: Arc<Semaphore>,
-    /// Whether the last answer came from a slow call. A repetition would then be no faster.
-    is_slow: AtomicBool,
-    /// The address of the last connection.
-    last_good: Mutex<Option<IpAddr>>,
 }
 
 impl Resolver {
@@ -165,35 +174,24 @@ impl Resolver {
     }
 }
 
-//~ Keeps the last answer of DNS for a node's host name, so that look-ups go on while a name server is slow.
-//~
-//~ A single node counts for only 2 s after the start of a look-up, and a dead name server delays each answer by 5 s.
-//~
-//~ Invariant: an answer is used for at most a fifth of the stale time after its call began, by a clock that also counts
-//~ the time in which the machine is suspended. A successor waits for that age, too.
+struct Name {
+    calls: Arc<Semaphore>,
+    /// Whether the last answer came from a slow call. A repetition would then be no faster.
+    is_slow: AtomicBool,
+    /// The address of the last connection.
+    last_good: Mutex<Option<IpAddr>>,
+}
 
-/// A call that takes longer is slow. A look-up waits this long for a new answer, unless the last call was slow.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// While calls are slow, this many begin within the life of an answer.
-const CALLS_IN_A_LIFE: u32 = 6;
-
-const WARNING: &str = "DNS is slow, so this client uses its previous answers: check that all name servers in \
-    /etc/resolv.conf answer";
-
+/// Keeps the last answer of DNS for a node's host name, so that look-ups go on while a name server is slow.
+///
+/// A single node counts for only 2 s after the start of a look-up, and a dead name server delays each answer by 5 s.
+///
+/// Invariant: an answer is used for at most a fifth of the stale time after its call began, by a clock that also counts
+/// the time in which the machine is suspended. A successor waits for that age, too.
+///
 /// Clones share the answer. By default, none is ever used.
 #[derive(Clone, Default)]
 pub(crate) struct PreviousAnswer(Arc<Mutex<AnswerState>>);
-
-#[derive(Default)]
-struct AnswerState {
-    life: Duration,
-    is_forbidden: bool,
-    addresses: Option<Arc<[SocketAddr]>>,
-    /// When the call for those addresses began, or when they were dropped.
-    asked_at: Moment,
-    last_call: Moment,
-    is_slow: bool,
-}
 
 impl PreviousAnswer {
     /// For answers that may be used for this `life`.
@@ -262,53 +260,31 @@ impl PreviousAnswer {
     }
 }
 
-//~ Measures how long an attempt to connect waits for DNS, and keeps that time out of its timeout.
-//~
-//~ If the first of two name servers is dead, the system still finds each address, but only after 5 s. A timeout for
-//~ the whole attempt would have to be that long, and a dead Redis server would then be noticed late. So a timeout stands
-//~ still while its attempt waits for DNS.
-//~
-//~ Safety does not depend on this file: a look-up counts from its start, however long it takes.
-
-/// The most time that DNS can add to a timeout. It is enough for two names of 5 s each, such as those of a Sentinel and
-/// of its primary.
-pub(crate) const LONGEST_DNS_DELAY: Duration = Duration::from_secs(12);
-/// How often a late attempt looks whether it waits for DNS.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+#[derive(Default)]
+struct AnswerState {
+    life: Duration,
+    is_forbidden: bool,
+    addresses: Option<Arc<[SocketAddr]>>,
+    /// When the call for those addresses began, or when they were dropped.
+    asked_at: Moment,
+    last_call: Moment,
+    is_slow: bool,
+}
 
 tokio::task_local! {
     /// That of the innermost attempt. The resolver is called from within the redis crate, so this can't be an argument.
     static MEASURED: DnsDelay;
 }
 
-/// Follows tokio's time, as the timeouts do.
-struct Stopwatch(RuntimeClock, Moment);
-
-impl Stopwatch {
-    fn start() -> Self {
-        let clock = RuntimeClock::current();
-        let started = clock.now();
-        Self(clock, started)
-    }
-
-    fn time(&self) -> Duration {
-        self.0.now().saturating_since(self.1)
-    }
-}
-
 /// A stopwatch that runs while an attempt waits for at least one name. Clones share it.
+///
+/// If the first of two name servers is dead, the system still finds each address, but only after 5 s. A timeout for the
+/// whole attempt would have to be that long, and a dead Redis server would then be noticed late. So a timeout stands
+/// still while its attempt waits for DNS.
+///
+/// Safety does not depend on this stopwatch: a look-up counts from its start, however long it takes.
 #[derive(Clone, Default)]
 pub(crate) struct DnsDelay(Arc<Mutex<DelayState>>);
-
-#[derive(Default)]
-struct DelayState {
-    waits: usize,
-    running: Option<Stopwatch>,
-    /// The time of the waits that are over. `None` before the first one has ended.
-    past: Option<Duration>,
-    /// The stopwatch of the attempt that this one is a part of.
-    outer: Option<DnsDelay>,
-}
 
 impl DnsDelay {
     /// Runs an attempt. Tasks that outlive it delay no outer attempt.
@@ -373,6 +349,16 @@ impl DnsDelay {
     }
 }
 
+#[derive(Default)]
+struct DelayState {
+    waits: usize,
+    running: Option<Stopwatch>,
+    /// The time of the waits that are over. `None` before the first one has ended.
+    past: Option<Duration>,
+    /// The stopwatch of the attempt that this one is a part of.
+    outer: Option<DnsDelay>,
+}
+
 /// The present attempt waits for DNS until this is dropped.
 pub(crate) struct DnsWait(Option<DnsDelay>);
 
@@ -385,6 +371,21 @@ impl DnsWait {
 impl Drop for DnsWait {
     fn drop(&mut self) {
         self.0.iter().for_each(DnsDelay::stop);
+    }
+}
+
+/// Follows tokio's time, as the timeouts do.
+struct Stopwatch(RuntimeClock, Moment);
+
+impl Stopwatch {
+    fn start() -> Self {
+        let clock = RuntimeClock::current();
+        let started = clock.now();
+        Self(clock, started)
+    }
+
+    fn time(&self) -> Duration {
+        self.0.now().saturating_since(self.1)
     }
 }
 

@@ -1,4 +1,11 @@
-//! Checks whether a server can be a node.
+//! Checks whether a server can be a node: on each new connection, after each sign of a change, and every few seconds
+//! while the client uses it.
+//!
+//! A check takes up to three round trips. Commands don't wait for it, except on a new connection, and after the client
+//! was idle or suspended.
+//!
+//! A [`Checker`] makes one check. The functions after it ask the questions of the first check, try commands and
+//! scripts, and look for the sign of API keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,16 +40,16 @@ use crate::protocol::members::marker::{
 use crate::protocol::members::settings::{ClusterSettings, address_hash};
 use crate::protocol::vote::{Fault, FaultKind};
 
-//~ Checks whether the server can be used as a node: on each new connection, after each sign of a change, and every few
-//~ seconds while the client uses it.
-//~
-//~ A check takes up to three round trips. Commands don't wait for it, except on a new connection, and after the
-//~ client was idle or suspended.
-
 /// Commands wait for at most this long after a marker was restored.
 const LONGEST_RESTORE: Duration = Duration::from_millis(200);
 /// The range of tokens that the first requests need then.
 const TOKEN_ROOM: Duration = Duration::from_millis(2);
+
+/// A server with a lower uptime may have run for less than the [`HEAD_START`], since uptime has whole seconds.
+const JUST_STARTED: Duration = Duration::from_secs(2);
+/// Running clients connect again within this time.
+const HEAD_START: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a check.
 pub(crate) struct Check {
@@ -256,20 +263,9 @@ impl Checker {
     }
 }
 
-/// Waits while each token is too low or too far ahead, for a node that votes at once after a loss of data.
-async fn until_tokens_fit(Marked { time, stored, .. }: &Marked) {
-    let Some(stored) = stored else { return };
-    let floor = WallTime::from_micros(stored.marker.floor_base.as_u64()).plus(TOKEN_ROOM);
-    let left = floor.saturating_since(time.plus(stored.token_lead()));
-    if !left.is_zero() {
-        tokio::time::sleep(left.min(LONGEST_RESTORE)).await;
-    }
-}
-
-//~ Applies the parameter `init` of the URL to the server of a check.
-//~
-//~ Invariant: a server that is refused for its limits stays unchanged. An operator's commands initialise nothing here.
-
+/// Applies the parameter `init` of the URL to the server of a check.
+///
+/// Invariant: a server that is refused for its limits stays unchanged. An operator's commands initialise nothing here.
 impl Checker {
     /// The marker after that, or why the server can't be used.
     async fn apply_init(
@@ -339,17 +335,10 @@ impl Checker {
     }
 }
 
-//~ Lets the running clients be the first to record a restart.
-//~
-//~ They know the earlier server, so they can tell a restart in place, and begin the short wait. A new client can't, and
-//~ its longer wait would stay. Safety does not depend on this file: the server does not vote meanwhile.
-
-/// A server with a lower uptime may have run for less than the [`HEAD_START`], since uptime has whole seconds.
-const JUST_STARTED: Duration = Duration::from_secs(2);
-/// Running clients connect again within this time.
-const HEAD_START: Duration = Duration::from_secs(1);
-const INTERVAL: Duration = Duration::from_millis(100);
-
+/// Lets the running clients be the first to record a restart.
+///
+/// They know the earlier server, so they can tell a restart in place, and begin the short wait. A new client can't, and
+/// its longer wait would stay. Safety does not depend on this step: the server does not vote meanwhile.
 impl Checker {
     /// The marker after another client has recorded the start of the server, or has had the time for that.
     async fn let_others_go_first(&mut self, mut found: FoundMarker) -> Result<FoundMarker, Fault> {
@@ -382,7 +371,51 @@ impl Checker {
     }
 }
 
-//~ Tries whether a server has the commands that locks need.
+/// Waits while each token is too low or too far ahead, for a node that votes at once after a loss of data.
+async fn until_tokens_fit(Marked { time, stored, .. }: &Marked) {
+    let Some(stored) = stored else { return };
+    let floor = WallTime::from_micros(stored.marker.floor_base.as_u64()).plus(TOKEN_ROOM);
+    let left = floor.saturating_since(time.plus(stored.token_lead()));
+    if !left.is_zero() {
+        tokio::time::sleep(left.min(LONGEST_RESTORE)).await;
+    }
+}
+
+// The questions of a client's first check go with the first write of the connection, which saves a short command two
+// round trips. None of them changes anything on the server.
+
+/// The problem if the server lacks a command, its marker, and whether it has the sign of API keys.
+type Findings = (Option<String>, Result<FoundMarker, Fault>, bool);
+
+/// Three commands each to try the commands, for the settings, and for the marker. The question for a `sign` follows.
+pub(crate) fn questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {
+    let mut write = try_commands(keys);
+    ask_for_settings(&mut write);
+    ask_for_marker(&mut write, keys);
+    write.cmd("INFO");
+    if let Some(sign) = sign {
+        ask_for_sign(&mut write, keys, sign);
+    }
+    write
+}
+
+/// Reads the answers to the [`questions`].
+async fn read(connection: &Connection, answers: FirstAnswers) -> Result<(Facts, Findings), Fault> {
+    let FirstAnswers { values, times: times @ [asked_at, _] } = answers;
+    let mut values = values.into_iter();
+    let [tried, settings, marker] = [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());
+    let (info, sections) = (marker.last().cloned(), Sections::All { asked_at });
+    let facts = connection.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), asked_at)?;
+    let findings = (
+        lacking_in(tried, &facts.server),
+        marker::in_answers(connection, marker, sections, times),
+        shows_sign(values.next().as_ref()),
+    );
+    *connection.known.facts.lock().await = Some(facts.clone());
+    Ok((facts, findings))
+}
+
+// These functions try whether a server has the commands that locks need.
 
 /// The problem, if the server lacks a command that each lock needs. Versions don't show that, since other
 /// products report any version, and operators rename commands.
@@ -417,41 +450,8 @@ fn lacking_in(answers: Vec<Value>, facts: &ServerFacts) -> Option<String> {
     ["scripts", "ZADD GT", "TIME"].into_iter().zip(answers).rev().find_map(lacks)
 }
 
-//~ The questions of a client's first check. They go with the first write of the connection, which saves a short command
-//~ two round trips. None of them changes anything on the server.
-
-/// The problem if the server lacks a command, its marker, and whether it has the sign of API keys.
-type Findings = (Option<String>, Result<FoundMarker, Fault>, bool);
-
-/// Three commands each to try the commands, for the settings, and for the marker. The question for a `sign` follows.
-pub(crate) fn questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {
-    let mut write = try_commands(keys);
-    ask_for_settings(&mut write);
-    ask_for_marker(&mut write, keys);
-    write.cmd("INFO");
-    if let Some(sign) = sign {
-        ask_for_sign(&mut write, keys, sign);
-    }
-    write
-}
-
-/// Reads the answers to the [`questions`].
-async fn read(connection: &Connection, answers: FirstAnswers) -> Result<(Facts, Findings), Fault> {
-    let FirstAnswers { values, times: times @ [asked_at, _] } = answers;
-    let mut values = values.into_iter();
-    let [tried, settings, marker] = [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());
-    let (info, sections) = (marker.last().cloned(), Sections::All { asked_at });
-    let facts = connection.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), asked_at)?;
-    let findings = (
-        lacking_in(tried, &facts.server),
-        marker::in_answers(connection, marker, sections, times),
-        shows_sign(values.next().as_ref()),
-    );
-    *connection.known.facts.lock().await = Some(facts.clone());
-    Ok((facts, findings))
-}
-
-//~ Looks for the sign of a proxy that requires API keys. The question shares its round trip with those of the check.
+// These functions look for the sign of a proxy that requires API keys. The question shares its round trip with those of
+// the check.
 
 fn ask_for_sign(write: &mut Pipeline, keys: &Keys, sign: &Sign) {
     write.cmd("GET").arg(&*keys.of(&sign.key));
@@ -468,10 +468,10 @@ async fn has_sign(mut connection: Connection, sign: &Sign) -> Result<bool, Fault
     Ok(shows_sign(connection.send(&read).await?.first()))
 }
 
-//~ Tries whether a script can return a text, as that of a release does.
-//~
-//~ fakeredis sends such a text as a status, so it would grant locks, but each release would fail. Only a server whose
-//~ `INFO` says nothing of evictions is asked, which saves Redis and Valkey a round trip.
+// The last question is whether a script can return a text, as that of a release does.
+//
+// fakeredis sends such a text as a status, so it would grant locks, but each release would fail. Only a server whose
+// `INFO` says nothing of evictions is asked, which saves Redis and Valkey a round trip.
 
 const CODE: &str = "return 'text'";
 const PROBLEM: &str = "it lacks scripts that answer as those of Redis do, so no lock could be released: use \

@@ -1,8 +1,28 @@
-//! Look-ups: which server does the address of a node lead to now?
+//! Look-ups check that a node's address still leads to the server of its connection.
 //!
 //! An [`endpoint`] has the way to that server: a fixed address, a pool, [`sentinel`]s or the [`slots`] of a Redis
-//! Cluster. A [`LookUp`] goes that way once, and the [`schedule`] decides when. Others can ask for an early look-up:
-//! Sentinels and redirections through [`moves`], and requests through [`waking`].
+//! Cluster. A [`LookUp`] goes that way once, and the [`LookUpSchedule`] decides when. Others can ask for an early
+//! look-up: Sentinels and redirections through [`Moves`], and requests through [`Waking`].
+//!
+//! A DNS name, a load balancer or a Sentinel may move the address to a new server while the old one runs. An open
+//! connection does not notice that. With a single node:
+//!
+//! 1. Client A is connected to the server S1. The address moves to S2.
+//! 2. Client B connects, and reaches S2. That server may lack locks, so it waits before it votes.
+//! 3. If A went on using S1, both servers would grant the same lock after that wait, however long it is.
+//!
+//! So A makes *look-ups*: it opens a new connection to the address, and compares the run ids. S1 counts for the
+//! *discovery time* after the start of a look-up that has found it, such as 2 s. S2 waits for that time, and then for
+//! the recovery wait, in which the leases on S1 end. `protocol/confirmation.rs` has the rule, and this file decides
+//! when to look up.
+//!
+//! With several nodes, S2 may be rebuilt instead of waiting. Its generation is first announced on the other nodes,
+//! whose replies then keep the votes of S1 from counting.
+//!
+//! A look-up that waits for slow DNS counts as failing after the time for a connection, so that no request waits
+//! longer. But it runs on. If it finds the server after 5 s, a discovery time of 15 s has 10 s left.
+//!
+//! Invariant: that rule is checked both when a command that can grant a lock is sent, and when its reply arrives.
 
 pub(crate) mod endpoint;
 pub(crate) mod sentinel;
@@ -28,6 +48,28 @@ use crate::protocol::members::settings::SHORT_DISCOVERY;
 use crate::protocol::members::succession::Visit;
 use crate::protocol::op::{NewLease, Op};
 use crate::protocol::vote::{self, Fault, FaultKind, Vote, is_slow_dns, slow_dns};
+
+/// An idle client stores a new baseline, and looks up the node's address, this often.
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_mins(1);
+/// A look-up that failed is repeated after this time.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A recovery wait from this time on is [long](LookUpSchedule::has_long_wait).
+const LONG_WAIT: Duration = Duration::from_secs(20);
+/// A connection with up to so many uses between two look-ups is [seldom used](LookUpSchedule::is_seldom_used).
+const FEW_USES: u32 = 20;
+/// Its look-up ends this long before the discovery time does, if it is as fast as the fastest one.
+const MARGIN: Duration = TIME_FOR_REPLY.saturating_add(Duration::from_millis(30));
+/// The system's resolver waits this long for a dead name server before it asks the next one.
+const DEAD_NAME_SERVER: Duration = Duration::from_secs(5);
+/// The time for the rest of such a look-up, and for the tick that begins it.
+const AFTER_DNS: Duration = Duration::from_secs(1);
+/// The least time between two look-ups that signals cause.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a look-up after a signal is tried. The new server may not take connections yet.
+const SIGNAL_TRIES: u32 = 5;
+
+/// The last look-up must count for this much longer, so that the request's reply arrives in time, too.
+const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
 
 /// Finds the server that a node's address leads to, with a new connection.
 #[derive(Clone)]
@@ -65,105 +107,6 @@ impl LookUp {
     pub(crate) const fn timeout(&self) -> Duration {
         self.timeout
     }
-}
-
-//~ Checks that a node's address still leads to the server of its connection.
-//~
-//~ A DNS name, a load balancer or a Sentinel may move the address to a new server while the old one runs. An open
-//~ connection does not notice that. With a single node:
-//~
-//~ 1. Client A is connected to the server S1. The address moves to S2.
-//~ 2. Client B connects, and reaches S2. That server may lack locks, so it waits before it votes.
-//~ 3. If A went on using S1, both servers would grant the same lock after that wait, however long it is.
-//~
-//~ So A makes *look-ups*: it opens a new connection to the address, and compares the run ids. S1 counts for the
-//~ *discovery time* after the start of a look-up that has found it, such as 2 s. S2 waits for that time, and then for the
-//~ recovery wait, in which the leases on S1 end. `protocol/confirmation.rs` has the rule, and this file decides when
-//~ to look up.
-//~
-//~ With several nodes, S2 may be rebuilt instead of waiting. Its generation is first announced on the other nodes, whose
-//~ replies then keep the votes of S1 from counting.
-//~
-//~ A look-up that waits for slow DNS counts as failing after the time for a connection, so that no request waits longer.
-//~ But it runs on. If it finds the server after 5 s, a discovery time of 15 s has 10 s left.
-//~
-//~ Invariant: that rule is checked both when a command that can grant a lock is sent, and when its reply arrives.
-
-/// An idle client stores a new baseline, and looks up the node's address, this often.
-pub(crate) const IDLE_INTERVAL: Duration = Duration::from_mins(1);
-/// A look-up that failed is repeated after this time.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A recovery wait from this time on is [long](LookUpSchedule::has_long_wait).
-const LONG_WAIT: Duration = Duration::from_secs(20);
-/// A connection with up to so many uses between two look-ups is [seldom used](LookUpSchedule::is_seldom_used).
-const FEW_USES: u32 = 20;
-/// Its look-up ends this long before the discovery time does, if it is as fast as the fastest one.
-const MARGIN: Duration = TIME_FOR_REPLY.saturating_add(Duration::from_millis(30));
-/// The system's resolver waits this long for a dead name server before it asks the next one.
-const DEAD_NAME_SERVER: Duration = Duration::from_secs(5);
-/// The time for the rest of such a look-up, and for the tick that begins it.
-const AFTER_DNS: Duration = Duration::from_secs(1);
-/// The least time between two look-ups that signals cause.
-const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a look-up after a signal is tried. The new server may not take connections yet.
-const SIGNAL_TRIES: u32 = 5;
-
-/// Looks up the address after each signal. Returns when it leads to another server than this one.
-pub(crate) async fn until_moved(look_up: LookUp, run_id: Arc<str>, signals: &mut Signals) -> Fault {
-    loop {
-        signals.next().await;
-        for tried in 1..=SIGNAL_TRIES {
-            match look_up.server().await {
-                Ok(found) if found.run_id != run_id => return moved(),
-                Ok(_) => break,
-                Err(_) => tokio::time::sleep(SIGNAL_INTERVAL * tried).await,
-            }
-        }
-        tokio::time::sleep(SIGNAL_INTERVAL).await;
-    }
-}
-
-/// Ends a connection, since clients that connect later would count the other server as this node.
-fn moved() -> Fault {
-    Fault::maybe_executed(FaultKind::Disconnected, "its address leads to another server now")
-}
-
-/// How an attempt to connect has found the server's IP address.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Dns {
-    #[default]
-    NotUsed,
-    InTime,
-    Slow,
-}
-
-impl Dns {
-    pub(crate) fn of(delay: &DnsDelay) -> Self {
-        if delay.has_run() { Self::InTime } else { Self::NotUsed }
-    }
-}
-
-/// What a look-up reports.
-pub(crate) enum LookUpProgress {
-    /// It has waited for DNS for too long. This is the rest of it.
-    Slow(BoxFuture<'static, Self>),
-    Ended(Result<FoundServer, Fault>, Dns),
-}
-
-fn run(look_up: &LookUp) -> BoxFuture<'static, LookUpProgress> {
-    let (delay, found, time) = (DnsDelay::default(), look_up.server(), look_up.timeout());
-    let measured = delay.clone();
-    let mut found = async move { measured.measure(found).await }.boxed();
-    let first_part = async move {
-        tokio::select! {
-            biased;
-            found = &mut found => LookUpProgress::Ended(found, Dns::of(&delay)),
-            () = delay.until_slow(time) => {
-                LookUpProgress::Slow(found.map(|found| LookUpProgress::Ended(found, Dns::Slow)).boxed())
-            }
-        }
-    };
-    first_part.boxed()
 }
 
 /// Decides when to look up the address of one connection, and keeps the results.
@@ -226,8 +169,8 @@ impl LookUpSchedule {
         }
     }
 
-    /// Begins a look-up if one is due. After a failure, it waits for the `back_off`, too. Returns the time until the next
-    /// look-up, if that must begin on time.
+    /// Begins a look-up if one is due. After a failure, it waits for the `back_off`, too. Returns the time until the
+    /// next look-up, if that must begin on time.
     pub(crate) fn tick(
         &mut self,
         now: Moment,
@@ -365,7 +308,8 @@ impl LookUpSchedule {
         adds_time && matches!(vote, Vote::Extended { remaining, .. } if *remaining > longest)
     }
 
-    /// Limits the lease of a renewal that is [covered](Self::covers), since its key may last longer than it has asked for.
+    /// Limits the lease of a renewal that is [covered](Self::covers), since its key may last longer than it has asked
+    /// for.
     pub(crate) fn limit(&self, vote: &mut Vote, now: Moment) {
         if let Vote::Extended { remaining, .. } = vote {
             *remaining = self.with_peers().longest_lease(now).min(*remaining);
@@ -417,9 +361,65 @@ impl Drop for LookUpSchedule {
     }
 }
 
-//~ Tells a node's task that its address may lead to another server now.
+/// What a look-up reports.
+pub(crate) enum LookUpProgress {
+    /// It has waited for DNS for too long. This is the rest of it.
+    Slow(BoxFuture<'static, Self>),
+    Ended(Result<FoundServer, Fault>, Dns),
+}
 
-/// Clones share their signals.
+fn run(look_up: &LookUp) -> BoxFuture<'static, LookUpProgress> {
+    let (delay, found, time) = (DnsDelay::default(), look_up.server(), look_up.timeout());
+    let measured = delay.clone();
+    let mut found = async move { measured.measure(found).await }.boxed();
+    let first_part = async move {
+        tokio::select! {
+            biased;
+            found = &mut found => LookUpProgress::Ended(found, Dns::of(&delay)),
+            () = delay.until_slow(time) => {
+                LookUpProgress::Slow(found.map(|found| LookUpProgress::Ended(found, Dns::Slow)).boxed())
+            }
+        }
+    };
+    first_part.boxed()
+}
+
+/// How an attempt to connect has found the server's IP address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Dns {
+    #[default]
+    NotUsed,
+    InTime,
+    Slow,
+}
+
+impl Dns {
+    pub(crate) fn of(delay: &DnsDelay) -> Self {
+        if delay.has_run() { Self::InTime } else { Self::NotUsed }
+    }
+}
+
+/// Looks up the address after each signal. Returns when it leads to another server than this one.
+pub(crate) async fn until_moved(look_up: LookUp, run_id: Arc<str>, signals: &mut Signals) -> Fault {
+    loop {
+        signals.next().await;
+        for tried in 1..=SIGNAL_TRIES {
+            match look_up.server().await {
+                Ok(found) if found.run_id != run_id => return moved(),
+                Ok(_) => break,
+                Err(_) => tokio::time::sleep(SIGNAL_INTERVAL * tried).await,
+            }
+        }
+        tokio::time::sleep(SIGNAL_INTERVAL).await;
+    }
+}
+
+/// Ends a connection, since clients that connect later would count the other server as this node.
+fn moved() -> Fault {
+    Fault::maybe_executed(FaultKind::Disconnected, "its address leads to another server now")
+}
+
+/// Tells a node's task that its address may lead to another server now. Clones share their signals.
 #[derive(Clone, Default)]
 pub(crate) struct Moves(Arc<watch::Sender<()>>);
 
@@ -446,12 +446,9 @@ impl Signals {
     }
 }
 
-//~ Lets requests see that a session needs a look-up, ask for it, and wait for its end.
-
-/// The last look-up must count for this much longer, so that the request's reply arrives in time, too.
-const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
-
 /// What a node and its task tell each other about look-ups.
+///
+/// It lets requests see that a session needs a look-up, ask for it, and wait for its end.
 #[derive(Default)]
 pub(crate) struct Waking {
     /// That of the present session. `None` between sessions.

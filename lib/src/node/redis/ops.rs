@@ -1,4 +1,12 @@
-//! Translates operations into Redis commands, and the replies into answers.
+//! Translates operations into Redis commands, and the replies into votes.
+//!
+//! Each operation is one script call or a few plain Redis commands. Several releases or renewals share one script call,
+//! and several plain acquires one `ZADD`.
+//!
+//! [`add`] writes the commands, and [`reply`] reads their answers. The calls and answers for readers and permits come
+//! last.
+//!
+//! Invariant: an answer that can't be read is a fault, and never a vote.
 
 pub(crate) mod listing;
 pub(crate) mod rebuilding;
@@ -31,6 +39,15 @@ use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 use crate::time::{WallTime, micros, millis_ceil};
 
+const PING_LIFE: Duration = Duration::from_secs(1);
+/// The most old tokens that one call deletes, so that other commands don't wait long.
+const TRIMMED_AT_ONCE: u32 = 1_000;
+/// The bytes of an acquire's `SET` beside its key and its value, with a lease of up to a day.
+const REST_OF_SET: usize = "SETNXPX86400000".len();
+
+/// One in so many acquires takes the long way through `share.lua`, which deletes the entries that have expired.
+const TIDIES: u64 = 127;
+
 /// What the client knows of a node from its marker.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KnownState {
@@ -39,16 +56,7 @@ pub(crate) struct KnownState {
     pub(crate) may_be_paused: bool,
 }
 
-//~ Translates operations into Redis commands. `THIS.rs` has those for readers and permits.
-//~
-//~ Each operation is one script call or a few plain Redis commands. Several releases or renewals share one script call,
-//~ and several plain acquires one `ZADD`.
-
-const PING_LIFE: Duration = Duration::from_secs(1);
-/// The most old tokens that one call deletes, so that other commands don't wait long.
-const TRIMMED_AT_ONCE: u32 = 1_000;
-/// The bytes of an acquire's `SET` beside its key and its value, with a lease of up to a day.
-const REST_OF_SET: usize = "SETNXPX86400000".len();
+// These functions translate operations into Redis commands.
 
 /// The number of Redis commands for an operation.
 pub(crate) const fn count(op: &Op) -> usize {
@@ -272,9 +280,7 @@ pub(crate) fn trim(keys: &Keys) -> Pipeline {
     write
 }
 
-//~ Translates the replies of Redis into votes.
-//~
-//~ Invariant: an answer that can't be read is a fault, and never a vote.
+// These functions translate the replies of Redis into votes.
 
 /// The reply to a command. `reading` is `None` if no answer of the write can count.
 pub(crate) fn reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Reply {
@@ -494,17 +500,12 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
     Some(Reply { accepted, subscribers, ..Reply::without_clock(vote) })
 }
 
-//~ Translates the operations for readers and permits into script calls, and their answers into votes.
-//~
-//~ Invariant: an answer that can't be read is a fault, and never a vote.
+// These functions translate the operations for readers and permits into script calls, and their answers into votes.
 
 /// The field of an entry in the hash of holders.
 pub(crate) fn field(owner: &str, is_exclusive: bool) -> String {
     [if is_exclusive { "x" } else { "s" }, owner].concat()
 }
-
-/// One in so many acquires takes the long way through `share.lua`, which deletes the entries that have expired.
-const TIDIES: u64 = 127;
 
 /// Adds the keys of a lock that have these suffixes.
 fn add_keys<'a>(

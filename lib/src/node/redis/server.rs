@@ -1,4 +1,7 @@
 //! Direct access to the server of a node, beside the commands for locks.
+//!
+//! Through a [`Server`], callers read its highest token and its clients, ask about evictions, try an extension, replace
+//! the marker during a move, and change waiting lists.
 
 use std::time::Duration;
 
@@ -25,7 +28,14 @@ use crate::protocol::vote::{Fault, FaultKind};
 use crate::protocol::waiting::list::{HIGHEST_ORDER, Place, PlaceChange};
 use crate::time::{Moment, WallTime};
 
-/// Direct access to the data of a node, for the commands of operators and for waiting lists. It is bound to one run of the server.
+const OWNER: &str = "probe";
+const LIFE_MILLIS: u64 = 1_000;
+
+/// A marker is replaced within this time after it was read, or read again.
+const ALLOWANCE: Duration = Duration::from_secs(10);
+
+/// Direct access to the data of a node, for the commands of operators and for waiting lists. It is bound to one run of
+/// the server.
 #[derive(derive_more::Debug)]
 #[debug("Server")]
 pub struct Server(pub(crate) Connection);
@@ -45,28 +55,7 @@ impl Server {
     }
 }
 
-//~ Reads who is connected to a server.
-
-/// A connection that is everlock's, or has no name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(
-    not(feature = "internal"),
-    allow(unnameable_types, reason = "no public signature has it")
-)]
-pub struct Connected {
-    /// The version of everlock; `None` without a name, as with most other programs.
-    pub version: Option<String>,
-    /// The client's address without its port, or the path of the server's socket.
-    pub host: String,
-}
-
-impl Connected {
-    /// Whether this client would refuse a server of format 5. Releases before 0.10.0 give their connections no name.
-    pub fn refuses_format_5(&self) -> bool {
-        self.version.as_ref().is_some_and(|it| it.starts_with("0.10."))
-    }
-}
-
+// These methods read who is connected to the server.
 impl Server {
     /// Whether a client is connected that would refuse format 5; `None` if the server does not show its clients.
     pub(crate) async fn has_client_of_format_4(&mut self) -> Option<bool> {
@@ -80,19 +69,7 @@ impl Server {
     }
 }
 
-/// Reads a line of `CLIENT LIST`. `None` for replication, and for programs that have another name.
-fn connected(line: &str) -> Option<Connected> {
-    let field = |start: &str| line.split(' ').find_map(|field| field.strip_prefix(start));
-    let version = match field("name=")? {
-        "" => None,
-        name => Some(name.strip_prefix(PRODUCT)?.to_owned()),
-    };
-    let (host, _) = field("addr=")?.rsplit_once(':')?;
-    (!field("flags=")?.contains(['S', 'M'])).then(|| Connected { version, host: host.to_owned() })
-}
-
-//~ Asks an empty server whether an eviction may have taken its marker.
-
+// Asks an empty server whether an eviction may have taken its marker.
 impl Server {
     /// The eviction policy, if it spares no key, and the server has evicted some.
     pub(crate) async fn evicting_policy(&mut self) -> Option<String> {
@@ -104,11 +81,7 @@ impl Server {
     }
 }
 
-//~ Tries what an extension needs beyond an acquire: a script that reads a key that it has not declared.
-
-const OWNER: &str = "probe";
-const LIFE_MILLIS: u64 = 1_000;
-
+// Tries what an extension needs beyond an acquire: a script that reads a key that it has not declared.
 impl Server {
     /// Why the server would refuse extensions; `None` if it would not, or has failed for another reason.
     pub(crate) async fn extension_problem(&mut self) -> Option<String> {
@@ -130,14 +103,10 @@ impl Server {
     }
 }
 
-//~ Reads and replaces the marker of a node that takes part in a move, which clients refuse.
-
-/// A marker is replaced within this time after it was read, or read again.
-const ALLOWANCE: Duration = Duration::from_secs(10);
-
+// Reads and replaces the marker of a node that takes part in a move, which clients refuse.
 impl Server {
-    /// Reads the marker's text and the server's state, but does not parse the text. The times are those of the request and
-    /// the answer.
+    /// Reads the marker's text and the server's state, but does not parse the text. The times are those of the request
+    /// and the answer.
     pub(crate) async fn marker_text(&mut self) -> Result<(String, Marked, [Moment; 2]), Fault> {
         let (connection, mut read) = (&mut self.0, Pipeline::new());
         ask_for_marker(&mut read, &connection.keys);
@@ -186,8 +155,7 @@ impl Server {
     }
 }
 
-//~ Changes a lock's [waiting list](crate::protocol::waiting::list) on the server.
-
+// Changes a lock's waiting list on the server. `protocol/waiting/list.rs` describes that list.
 impl Server {
     pub(crate) async fn change_list(
         self,
@@ -199,6 +167,37 @@ impl Server {
         let write = call(code, &connection.keys, lock, change);
         connection.call(code, &write).await
     }
+}
+
+/// A connection that is everlock's, or has no name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    not(feature = "internal"),
+    allow(unnameable_types, reason = "no public signature has it")
+)]
+pub struct Connected {
+    /// The version of everlock; `None` without a name, as with most other programs.
+    pub version: Option<String>,
+    /// The client's address without its port, or the path of the server's socket.
+    pub host: String,
+}
+
+impl Connected {
+    /// Whether this client would refuse a server of format 5. Releases before 0.10.0 give their connections no name.
+    pub fn refuses_format_5(&self) -> bool {
+        self.version.as_ref().is_some_and(|it| it.starts_with("0.10."))
+    }
+}
+
+/// Reads a line of `CLIENT LIST`. `None` for replication, and for programs that have another name.
+fn connected(line: &str) -> Option<Connected> {
+    let field = |start: &str| line.split(' ').find_map(|field| field.strip_prefix(start));
+    let version = match field("name=")? {
+        "" => None,
+        name => Some(name.strip_prefix(PRODUCT)?.to_owned()),
+    };
+    let (host, _) = field("addr=")?.rsplit_once(':')?;
+    (!field("flags=")?.contains(['S', 'M'])).then(|| Connected { version, host: host.to_owned() })
 }
 
 /// The call of `waiting_list.lua`, which has this `code`.

@@ -1,7 +1,10 @@
-//! The URLs of servers, which may have passwords.
+//! Reads the URLs of servers, which may have passwords, and turns them into the ways to these servers.
 //!
-//! Invariant: errors and addresses contain no part of a password. An unencoded `#` or `?` in a
-//! password would end it, and the rest would become a fragment or a parameter. So unknown ones are refused.
+//! A [`Target`] has all that a URL or a configuration of deadpool-redis says, and [`Located`] has the ways to its
+//! servers. [`OneHost`] and [`List`] parse the two forms of URLs.
+//!
+//! Invariant: errors and addresses contain no part of a password. An unencoded `#` or `?` in a password would end it,
+//! and the rest would become a fragment or a parameter. So unknown ones are refused.
 
 mod forms;
 mod parameters;
@@ -54,18 +57,7 @@ const TWICE: &str = "the URL names the same host and port twice";
 const NO_DATABASE: &str = "a Redis Cluster has only database 0: end the URL after its hosts, and \
      separate applications with ?prefix=";
 
-/// The servers that a URL names.
-#[derive(Clone)]
-pub(crate) enum NamedServers {
-    One(Address),
-    /// The primary that these Sentinels know by this name.
-    Sentinel {
-        sentinels: Vec<(Address, ServerAccess)>,
-        name: String,
-    },
-    /// Some servers of a Redis Cluster.
-    Cluster(Vec<Address>),
-}
+const BOTH: &str = "the configuration has both a URL and a connection: it takes one of them";
 
 /// All that a URL says.
 #[derive(Clone)]
@@ -232,20 +224,163 @@ impl Target {
     }
 }
 
-/// The address and the access of these settings of the redis crate.
-fn access_of(info: &ConnectionInfo) -> Result<(Address, ServerAccess), &'static str> {
-    let (address, encryption) = match info.addr().clone() {
-        ConnectionAddr::Tcp(host, port) => (Address::Tcp(host, port), Encryption::None),
-        ConnectionAddr::TcpTls { host, port, insecure, .. } => {
-            let encryption = if insecure { Encryption::Insecure } else { Encryption::Tls };
-            (Address::Tcp(host, port), encryption)
+// These methods read the configurations of deadpool-redis as URLs are read.
+impl Target {
+    pub(crate) fn of_config(config: &deadpool_redis::Config) -> Result<Self, String> {
+        match (&config.url, &config.connection) {
+            (Some(_), Some(_)) => Err(BOTH.to_owned()),
+            (Some(url), None) => Self::parse(url),
+            (None, connection) => Self::of_connection(connection.clone().unwrap_or_default()),
         }
-        ConnectionAddr::Unix(path) => (Address::Unix(path), Encryption::None),
-        _ => return Err(NOT_A_URL),
-    };
-    let settings = info.redis_settings();
-    let access = ServerAccess { encryption, db: settings.db(), ..ServerAccess::default() };
-    Ok((address, access.with_login(settings.username(), settings.password())))
+    }
+
+    #[cfg(feature = "sentinel")]
+    pub(crate) fn of_sentinel_config(
+        config: &deadpool_redis::sentinel::Config,
+    ) -> Result<Self, String> {
+        use deadpool_redis::sentinel::{SentinelServerType, TlsMode};
+
+        use crate::node::redis::access::Encryption;
+
+        if matches!(config.server_type, SentinelServerType::Replica) {
+            return Err("the configuration asks for a replica: locks need the primary".to_owned());
+        }
+        let (sentinels, identity, _) =
+            Self::each(config.urls.as_deref(), config.connections.as_deref())?;
+        let prefix = sentinels[0].2.clone();
+        let sentinels = sentinels.into_iter().map(|(address, access, _)| (address, access));
+        let servers = NamedServers::Sentinel {
+            sentinels: sentinels.collect(),
+            name: config.master_name.clone(),
+        };
+        let primary = config.node_connection_info.clone().unwrap_or_default();
+        let encryption = match primary.tls_mode {
+            None => Encryption::None,
+            Some(TlsMode::Secure) => Encryption::Tls,
+            Some(TlsMode::Insecure) => Encryption::Insecure,
+        };
+        let login = primary.redis_connection_info.unwrap_or_default();
+        let access = ServerAccess { encryption, db: login.db, ..ServerAccess::default() }
+            .with_login(login.username.as_deref(), login.password.as_deref());
+        Ok(Self::new(servers, access, prefix).with_identity(identity))
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(crate) fn of_cluster_config(
+        config: &deadpool_redis::cluster::Config,
+    ) -> Result<Self, String> {
+        let (seeds, identity, statements) =
+            Self::each(config.urls.as_deref(), config.connections.as_deref())?;
+        let (_, access, prefix) = seeds[0].clone();
+        let servers =
+            NamedServers::Cluster(seeds.into_iter().map(|(address, ..)| address).collect());
+        let mut target = Self::new(servers, access, prefix).with_identity(identity);
+        target.statements.allows_unchecked_replica = statements.allows_unchecked_replica;
+        Ok(target.for_cluster()?)
+    }
+
+    #[cfg(any(feature = "sentinel", feature = "cluster"))]
+    fn with_identity(mut self, identity: Option<String>) -> Self {
+        self.identity = identity;
+        self
+    }
+
+    /// The servers of a list, of which there is at least one, the identity that their URLs name, and what the first one
+    /// states.
+    #[cfg(any(feature = "sentinel", feature = "cluster"))]
+    fn each(
+        urls: Option<&[String]>,
+        connections: Option<&[deadpool_redis::ConnectionInfo]>,
+    ) -> Result<(Vec<ListedServer>, Option<String>, Statements), String> {
+        let targets: Vec<_> = match (urls, connections) {
+            (Some(_), Some(_)) => return Err(BOTH.to_owned()),
+            (Some(urls), None) => urls.iter().map(|url| Self::parse(url)).collect(),
+            (None, Some(all)) => all.iter().cloned().map(Self::of_connection).collect(),
+            (None, None) => vec![Self::of_connection(deadpool_redis::ConnectionInfo::default())],
+        };
+        if targets.is_empty() {
+            return Err("the configuration names no server".to_owned());
+        }
+        let named = targets.iter().flatten().filter_map(|target| target.identity.as_ref());
+        let scope = crate::config::scope::GivenScope::default().with_identities(named);
+        let identity = scope.map_err(|problem| problem.to_string())?.identity;
+        let statements = targets[0].as_ref().map_or_default(|first| first.statements);
+        let one = |target: Result<Self, String>| match target? {
+            Self { servers: NamedServers::One(address), access, prefix, .. } => {
+                Ok((address, access, prefix))
+            }
+            _ => Err("each URL of the configuration must be that of one server".to_owned()),
+        };
+        Ok((targets.into_iter().map(one).collect::<Result<_, _>>()?, identity, statements))
+    }
+
+    /// Its protocol is ignored, since RESP2 is only the default there.
+    fn of_connection(connection: deadpool_redis::ConnectionInfo) -> Result<Self, String> {
+        let info =
+            connection.into_connection_info().map_err(|error| error.category().to_owned())?;
+        let (address, access): (Address, _) = access_of(&info)?;
+        Ok(Self::new(NamedServers::One(address), access, String::new()))
+    }
+}
+
+// Turns what a URL says into the ways to its servers.
+impl Target {
+    /// Does not connect yet.
+    pub(crate) fn locate(
+        self,
+        tls: &ClientCertificates,
+        provider: Option<&Provider>,
+        asker: Asker,
+    ) -> Result<Located, String> {
+        let (id, addressing) = (self.id(), self.addressing());
+        let Self { servers, access, prefix, statements, .. } = self;
+        let login = Login::new(&access, provider, &id);
+        let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
+        let endpoint = match servers {
+            NamedServers::One(address) => {
+                let previous_answer = PreviousAnswer::within(statements.answer_life());
+                let connect_at = Some(dialer.connect_at(&address));
+                let connect = dialer.using(previous_answer.clone()).connect_to(&address);
+                Endpoint { previous_answer, connect_at, ..Endpoint::new(id, connect) }
+            }
+            NamedServers::Sentinel { sentinels, name } => {
+                through(Sentinels::new(sentinels, name, tls, asker)?, id, dialer)
+            }
+            NamedServers::Cluster(seeds) => {
+                return Ok(Located::Cluster {
+                    seeds,
+                    dialer: dialer.for_cluster(),
+                    prefix,
+                    statements,
+                });
+            }
+        };
+        let has_tls = access.encryption != Encryption::None;
+        Ok(Located::Node(Endpoint { prefix, has_tls, statements, addressing, ..endpoint }))
+    }
+}
+
+/// The servers that a URL names.
+#[derive(Clone)]
+pub(crate) enum NamedServers {
+    One(Address),
+    /// The primary that these Sentinels know by this name.
+    Sentinel {
+        sentinels: Vec<(Address, ServerAccess)>,
+        name: String,
+    },
+    /// Some servers of a Redis Cluster.
+    Cluster(Vec<Address>),
+}
+
+/// The address, the access and the prefix of a server in a list.
+#[cfg(any(feature = "sentinel", feature = "cluster"))]
+type ListedServer = (Address, ServerAccess, String);
+
+/// The ways to the servers of a target.
+pub(crate) enum Located {
+    Node(Endpoint),
+    Cluster { seeds: Vec<Address>, dialer: Dialer, prefix: String, statements: Statements },
 }
 
 /// A URL with one host.
@@ -357,7 +492,55 @@ impl<'a> List<'a> {
     }
 }
 
-//~ The advice that a URL gets if its server is empty.
+/// The address and the access of these settings of the redis crate.
+fn access_of(info: &ConnectionInfo) -> Result<(Address, ServerAccess), &'static str> {
+    let (address, encryption) = match info.addr().clone() {
+        ConnectionAddr::Tcp(host, port) => (Address::Tcp(host, port), Encryption::None),
+        ConnectionAddr::TcpTls { host, port, insecure, .. } => {
+            let encryption = if insecure { Encryption::Insecure } else { Encryption::Tls };
+            (Address::Tcp(host, port), encryption)
+        }
+        ConnectionAddr::Unix(path) => (Address::Unix(path), Encryption::None),
+        _ => return Err(NOT_A_URL),
+    };
+    let settings = info.redis_settings();
+    let access = ServerAccess { encryption, db: settings.db(), ..ServerAccess::default() };
+    Ok((address, access.with_login(settings.username(), settings.password())))
+}
+
+/// The hosts of a URL that announce the addresses of servers, and prove their names.
+fn announcers<'a>(servers: &'a NamedServers, access: &ServerAccess) -> Vec<&'a str> {
+    let addresses: Vec<_> = match servers {
+        NamedServers::One(_) => Vec::new(),
+        NamedServers::Sentinel { sentinels, .. } => {
+            let verified = sentinels.iter().filter(|(_, own)| own.encryption == access.encryption);
+            verified.map(|(address, _)| address).collect()
+        }
+        NamedServers::Cluster(seeds) => seeds.iter().collect(),
+    };
+    let host = |address: &'a Address| match address {
+        Address::Tcp(host, _) => Some(host.as_str()),
+        Address::Unix(_) => None,
+    };
+    addresses.into_iter().filter_map(host).collect()
+}
+
+/// Each connection asks the Sentinels again, so that it confirms the server as a new connection to an address does.
+fn through(sentinels: Sentinels, id: NodeId, dialer: Dialer) -> Endpoint {
+    let sentinels = Arc::new(sentinels);
+    let asked = Arc::clone(&sentinels);
+    let connect = move || {
+        let (dialer, sentinels) = (dialer.clone(), Arc::clone(&asked));
+        let opening = async move {
+            let (primary, deployment) = sentinels.primary().await?;
+            let mut link = dialer.open(&primary).await?;
+            link.place.deployment = deployment;
+            Ok(link)
+        };
+        opening.boxed()
+    };
+    Endpoint { sentinels: Some(sentinels), ..Endpoint::new(id, Arc::new(connect)) }
+}
 
 /// The error for empty nodes with these URLs. Each advice names the case in which it is safe.
 #[cfg(feature = "internal")]
@@ -393,189 +576,6 @@ pub fn not_initialised(urls: &[String]) -> String {
          for about {pause}. To skip that pause, run `everlock cluster init --new --node '{new_url}'`{secrets}. If it \
          has lost its data, give init its earlier maximum lease instead, which is 5m unless you have chosen another"
     )
-}
-
-//~ Reads the configurations of deadpool-redis as URLs are read.
-
-const BOTH: &str = "the configuration has both a URL and a connection: it takes one of them";
-
-/// The address, the access and the prefix of a server in a list.
-#[cfg(any(feature = "sentinel", feature = "cluster"))]
-type ListedServer = (Address, ServerAccess, String);
-
-impl Target {
-    pub(crate) fn of_config(config: &deadpool_redis::Config) -> Result<Self, String> {
-        match (&config.url, &config.connection) {
-            (Some(_), Some(_)) => Err(BOTH.to_owned()),
-            (Some(url), None) => Self::parse(url),
-            (None, connection) => Self::of_connection(connection.clone().unwrap_or_default()),
-        }
-    }
-
-    #[cfg(feature = "sentinel")]
-    pub(crate) fn of_sentinel_config(
-        config: &deadpool_redis::sentinel::Config,
-    ) -> Result<Self, String> {
-        use deadpool_redis::sentinel::{SentinelServerType, TlsMode};
-
-        use crate::node::redis::access::Encryption;
-
-        if matches!(config.server_type, SentinelServerType::Replica) {
-            return Err("the configuration asks for a replica: locks need the primary".to_owned());
-        }
-        let (sentinels, identity, _) =
-            Self::each(config.urls.as_deref(), config.connections.as_deref())?;
-        let prefix = sentinels[0].2.clone();
-        let sentinels = sentinels.into_iter().map(|(address, access, _)| (address, access));
-        let servers = NamedServers::Sentinel {
-            sentinels: sentinels.collect(),
-            name: config.master_name.clone(),
-        };
-        let primary = config.node_connection_info.clone().unwrap_or_default();
-        let encryption = match primary.tls_mode {
-            None => Encryption::None,
-            Some(TlsMode::Secure) => Encryption::Tls,
-            Some(TlsMode::Insecure) => Encryption::Insecure,
-        };
-        let login = primary.redis_connection_info.unwrap_or_default();
-        let access = ServerAccess { encryption, db: login.db, ..ServerAccess::default() }
-            .with_login(login.username.as_deref(), login.password.as_deref());
-        Ok(Self::new(servers, access, prefix).with_identity(identity))
-    }
-
-    #[cfg(feature = "cluster")]
-    pub(crate) fn of_cluster_config(
-        config: &deadpool_redis::cluster::Config,
-    ) -> Result<Self, String> {
-        let (seeds, identity, statements) =
-            Self::each(config.urls.as_deref(), config.connections.as_deref())?;
-        let (_, access, prefix) = seeds[0].clone();
-        let servers =
-            NamedServers::Cluster(seeds.into_iter().map(|(address, ..)| address).collect());
-        let mut target = Self::new(servers, access, prefix).with_identity(identity);
-        target.statements.allows_unchecked_replica = statements.allows_unchecked_replica;
-        Ok(target.for_cluster()?)
-    }
-
-    #[cfg(any(feature = "sentinel", feature = "cluster"))]
-    fn with_identity(mut self, identity: Option<String>) -> Self {
-        self.identity = identity;
-        self
-    }
-
-    /// The servers of a list, of which there is at least one, the identity that their URLs name, and what the first one states.
-    #[cfg(any(feature = "sentinel", feature = "cluster"))]
-    fn each(
-        urls: Option<&[String]>,
-        connections: Option<&[deadpool_redis::ConnectionInfo]>,
-    ) -> Result<(Vec<ListedServer>, Option<String>, Statements), String> {
-        let targets: Vec<_> = match (urls, connections) {
-            (Some(_), Some(_)) => return Err(BOTH.to_owned()),
-            (Some(urls), None) => urls.iter().map(|url| Self::parse(url)).collect(),
-            (None, Some(all)) => all.iter().cloned().map(Self::of_connection).collect(),
-            (None, None) => vec![Self::of_connection(deadpool_redis::ConnectionInfo::default())],
-        };
-        if targets.is_empty() {
-            return Err("the configuration names no server".to_owned());
-        }
-        let named = targets.iter().flatten().filter_map(|target| target.identity.as_ref());
-        let scope = crate::config::scope::GivenScope::default().with_identities(named);
-        let identity = scope.map_err(|problem| problem.to_string())?.identity;
-        let statements = targets[0].as_ref().map_or_default(|first| first.statements);
-        let one = |target: Result<Self, String>| match target? {
-            Self { servers: NamedServers::One(address), access, prefix, .. } => {
-                Ok((address, access, prefix))
-            }
-            _ => Err("each URL of the configuration must be that of one server".to_owned()),
-        };
-        Ok((targets.into_iter().map(one).collect::<Result<_, _>>()?, identity, statements))
-    }
-
-    /// Its protocol is ignored, since RESP2 is only the default there.
-    fn of_connection(connection: deadpool_redis::ConnectionInfo) -> Result<Self, String> {
-        let info =
-            connection.into_connection_info().map_err(|error| error.category().to_owned())?;
-        let (address, access): (Address, _) = access_of(&info)?;
-        Ok(Self::new(NamedServers::One(address), access, String::new()))
-    }
-}
-
-//~ Turns what a URL says into the ways to its servers.
-
-/// The ways to the servers of a target.
-pub(crate) enum Located {
-    Node(Endpoint),
-    Cluster { seeds: Vec<Address>, dialer: Dialer, prefix: String, statements: Statements },
-}
-
-impl Target {
-    /// Does not connect yet.
-    pub(crate) fn locate(
-        self,
-        tls: &ClientCertificates,
-        provider: Option<&Provider>,
-        asker: Asker,
-    ) -> Result<Located, String> {
-        let (id, addressing) = (self.id(), self.addressing());
-        let Self { servers, access, prefix, statements, .. } = self;
-        let login = Login::new(&access, provider, &id);
-        let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
-        let endpoint = match servers {
-            NamedServers::One(address) => {
-                let previous_answer = PreviousAnswer::within(statements.answer_life());
-                let connect_at = Some(dialer.connect_at(&address));
-                let connect = dialer.using(previous_answer.clone()).connect_to(&address);
-                Endpoint { previous_answer, connect_at, ..Endpoint::new(id, connect) }
-            }
-            NamedServers::Sentinel { sentinels, name } => {
-                through(Sentinels::new(sentinels, name, tls, asker)?, id, dialer)
-            }
-            NamedServers::Cluster(seeds) => {
-                return Ok(Located::Cluster {
-                    seeds,
-                    dialer: dialer.for_cluster(),
-                    prefix,
-                    statements,
-                });
-            }
-        };
-        let has_tls = access.encryption != Encryption::None;
-        Ok(Located::Node(Endpoint { prefix, has_tls, statements, addressing, ..endpoint }))
-    }
-}
-
-/// The hosts of a URL that announce the addresses of servers, and prove their names.
-fn announcers<'a>(servers: &'a NamedServers, access: &ServerAccess) -> Vec<&'a str> {
-    let addresses: Vec<_> = match servers {
-        NamedServers::One(_) => Vec::new(),
-        NamedServers::Sentinel { sentinels, .. } => {
-            let verified = sentinels.iter().filter(|(_, own)| own.encryption == access.encryption);
-            verified.map(|(address, _)| address).collect()
-        }
-        NamedServers::Cluster(seeds) => seeds.iter().collect(),
-    };
-    let host = |address: &'a Address| match address {
-        Address::Tcp(host, _) => Some(host.as_str()),
-        Address::Unix(_) => None,
-    };
-    addresses.into_iter().filter_map(host).collect()
-}
-
-/// Each connection asks the Sentinels again, so that it confirms the server as a new connection to an address does.
-fn through(sentinels: Sentinels, id: NodeId, dialer: Dialer) -> Endpoint {
-    let sentinels = Arc::new(sentinels);
-    let asked = Arc::clone(&sentinels);
-    let connect = move || {
-        let (dialer, sentinels) = (dialer.clone(), Arc::clone(&asked));
-        let opening = async move {
-            let (primary, deployment) = sentinels.primary().await?;
-            let mut link = dialer.open(&primary).await?;
-            link.place.deployment = deployment;
-            Ok(link)
-        };
-        opening.boxed()
-    };
-    Endpoint { sentinels: Some(sentinels), ..Endpoint::new(id, Arc::new(connect)) }
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! The entries of one shared lock on one node, and its recent tokens: the same rules as in `holders.lua`.
+//! The records that a node in memory keeps beside the values of its locks.
+//!
+//! A shared lock has [`Holders`], and a [`Reservation`] for each waiter. A [`Queue`] orders waiters by their tickets.
+//! [`Tokens`] and [`Tombstones`] have one record for each key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,13 +26,7 @@ const TOKEN_WINDOW: u64 = 2_000_000;
 /// Older ones are forgotten at each token that is a multiple of this.
 const FORGETS: u64 = 61;
 
-#[derive(Clone, Debug)]
-pub(super) struct ShareEntry {
-    pub(super) entry: Entry,
-    pub(super) permits: PermitNumbers,
-    pub(super) expires: WallTime,
-}
-
+/// The entries of one shared lock, and its recent tokens. The rules are the same as in `holders.lua`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holders {
     pub(super) entries: BTreeMap<ShareId, ShareEntry>,
@@ -59,9 +56,9 @@ impl Holders {
         }
     }
 
-    /// Takes from the entries of other owners up to the cutoff what conflicts with these permits, or else with the whole
-    /// lock. They may hold the rest. Returns whether any has changed, and whether an upgrade stays that
-    /// is in the way of a reader or a permit.
+    /// Takes from the entries of other owners up to the cutoff what conflicts with these permits, or else with the
+    /// whole lock. They may hold the rest. Returns whether any has changed, and whether an upgrade stays that is in the
+    /// way of a reader or a permit.
     pub(super) fn trim_stale(
         &mut self,
         owner: &str,
@@ -126,9 +123,16 @@ impl Holders {
     }
 }
 
-//~ The reservations of waiters for a shared lock on one node: the same rules as in `waiter.lua`.
+#[derive(Clone, Debug)]
+pub(super) struct ShareEntry {
+    pub(super) entry: Entry,
+    pub(super) permits: PermitNumbers,
+    pub(super) expires: WallTime,
+}
 
 /// A waiter that keeps later requests from taking permits above `limit`.
+///
+/// The rules for these waiters of a shared lock are the same as in `waiter.lua`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reservation {
     pub(super) turn: Turn,
@@ -167,25 +171,12 @@ pub(super) fn vote(
     }
 }
 
-//~ The queue of one lock on one node: its waiters in the order of their tickets.
-//~
-//~ Invariant: a request has one place in the queue, and its ticket never falls. Without renewals the place
-//~ expires.
-
+/// The queue of one lock on one node: its waiters in the order of their tickets.
+///
+/// Invariant: a request has one place in the queue, and its ticket never falls. Without renewals the place expires.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queue {
     pub(super) waiters: Vec<Waiter>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Waiter {
-    pub(super) ticket: FencingToken,
-    pub(super) request: u64,
-    pub(super) expires: WallTime,
-}
-
-pub(crate) fn count(waiters: usize) -> u32 {
-    u32::try_from(waiters).unwrap_or(u32::MAX)
 }
 
 impl Queue {
@@ -229,10 +220,20 @@ impl Queue {
     }
 }
 
-//~ The highest token of each lock, or the highest ticket of each queue, on one node.
-//~
-//~ Invariant: a token that has counted is never lowered, nor deleted while lower ones can count.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Waiter {
+    pub(super) ticket: FencingToken,
+    pub(super) request: u64,
+    pub(super) expires: WallTime,
+}
 
+pub(crate) fn count(waiters: usize) -> u32 {
+    u32::try_from(waiters).unwrap_or(u32::MAX)
+}
+
+/// The highest token of each lock, or the highest ticket of each queue, on one node.
+///
+/// Invariant: a token that has counted is never lowered, nor deleted while lower ones can count.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tokens(pub(super) ByKey<FencingToken>);
 
@@ -268,9 +269,9 @@ impl Tokens {
     }
 }
 
-//~ The tombstones on one node: the same rules as in `tombstone.lua`, `store_tombstone.lua` and `released.lua`.
-
-/// The entry and the expiry for each key.
+/// The entry and the expiry of the tombstone for each key.
+///
+/// The rules are the same as in `tombstone.lua`, `store_tombstone.lua` and `released.lua`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tombstones(pub(super) ByKey<(Entry, WallTime)>);
 

@@ -1,6 +1,8 @@
+//! Tests the comparison of the two nodes with *mutants* of the Lua scripts.
+//!
 //! Hazard: the comparison of the two nodes would not notice a wrong script.
 //!
-//! The server runs each [mutant](self) in place of its script, with the seeds that reach the changed code
+//! The server runs each [`Mutant`] in place of its script, with the seeds that reach the changed code
 //! and then the fixed cases, until one shows a difference. That *kills* the mutant. Nothing is compiled again. The test
 //! takes minutes, so it runs only if it is asked for:
 //!
@@ -24,6 +26,85 @@ use crate::node::redis::scripts::File;
 const SEEDS: u64 = 1_200;
 const TRIES: u64 = 120;
 const SURVIVORS: &str = "src/node/redis/differential/survivors.txt";
+
+/// Each comparison, its negation, and the comparison that differs from it only for equal values.
+const COMPARISONS: [(&str, &str, Option<&str>); 6] = [
+    ("==", "~=", None),
+    ("~=", "==", None),
+    ("<", ">=", Some("<=")),
+    ("<=", ">", Some("<")),
+    (">", "<=", Some(">=")),
+    (">=", "<", Some(">")),
+];
+/// The words at which an operand of a comparison ends.
+const AROUND_OPERANDS: [&str; 12] =
+    ["and", "or", "if", "elseif", "then", "while", "do", "end", "return", "=", ",", "\n"];
+const FORWARD: (&str, &str) = ("([{", ")]}");
+const BACKWARD: (&str, &str) = (FORWARD.1, FORWARD.0);
+const WRITES: [&str; 10] = [
+    "'SET'",
+    "'DEL'",
+    "'PEXPIRE'",
+    "'HSET'",
+    "'HDEL'",
+    "'ZADD'",
+    "'ZREM'",
+    "'ZREMRANGEBYRANK'",
+    "'PUBLISH'",
+    "'SPUBLISH'",
+];
+/// The functions of the scripts that only write.
+const WRITING_FUNCTIONS: [&str; 9] = [
+    "begin",
+    "index_newest",
+    "remove",
+    "remove_expired",
+    "settle",
+    "trim",
+    "trim_all",
+    "unify",
+    "write",
+];
+
+#[tokio::test]
+async fn a_changed_comparison_or_a_removed_write_makes_a_difference() {
+    let (files, mut server) = (files(), TestServer::start().await);
+    let tries = number_in("EVERLOCK_MUTANT_TRIES").unwrap_or(TRIES).try_into().unwrap();
+    let chosen = std::env::var("EVERLOCK_MUTANTS").unwrap_or_default();
+    let mut mutants = Vec::<Vec<Mutant>>::new();
+    for (name, text) in &files {
+        mutants.push(of_file(name, text, mutants.iter().map(Vec::len).sum()));
+    }
+    assert!(compare_cases(&mut server).await.is_none(), "a fixed case differs without any mutant");
+    let reaching = seeds_that_reach(&mut server, &mutants).await;
+    let is_chosen = |name: &str| chosen.split('|').any(|part| name.contains(part));
+    let (mut survivors, mut count) = (BTreeSet::new(), 0);
+    let all =
+        mutants.iter().enumerate().flat_map(|(file, all)| all.iter().map(move |it| (file, it)));
+    for (number, (file, mutant)) in all.enumerate().filter(|(_, (_, it))| is_chosen(&it.name)) {
+        let (text, mut changed) = (mutant.apply(files[file].1), files.clone());
+        changed[file].1 = &text;
+        server.replace_scripts(&assemble(&changed)).await;
+        let seeds = reaching.get(&number).map_or(&[][..], Vec::as_slice);
+        let is_killed = any_differs(&mut server, &seeds[..seeds.len().min(tries)]).await;
+        if !is_killed {
+            let (Mutant { name, line, .. }, reached) = (mutant, seeds.len());
+            println!("survives {} of {reached} seeds: {name} (line {line})", reached.min(tries));
+            survivors.insert(name.clone());
+        }
+        count += 1;
+    }
+    println!("{} of {count} mutants die", count - survivors.len());
+    assert!(count > 0, "no mutant's name has {chosen}");
+    let listed = listed_survivors().into_iter().filter(|name| is_chosen(name)).collect();
+    let new: Vec<_> = survivors.difference(&listed).collect();
+    assert!(new.is_empty(), "kill these mutants, or explain them in {SURVIVORS}: {new:#?}");
+    let dead: Vec<_> = listed.difference(&survivors).collect();
+    assert!(
+        dead.is_empty(),
+        "remove these mutants from {SURVIVORS}, since they die or have gone: {dead:#?}"
+    );
+}
 
 fn listed_survivors() -> BTreeSet<String> {
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(SURVIVORS));
@@ -71,90 +152,7 @@ async fn any_differs(server: &mut TestServer, seeds: &[u64]) -> bool {
     waiting_list::first_difference(server).await.is_some() || compare_cases(server).await.is_some()
 }
 
-#[tokio::test]
-async fn a_changed_comparison_or_a_removed_write_makes_a_difference() {
-    let (files, mut server) = (files(), TestServer::start().await);
-    let tries = number_in("EVERLOCK_MUTANT_TRIES").unwrap_or(TRIES).try_into().unwrap();
-    let chosen = std::env::var("EVERLOCK_MUTANTS").unwrap_or_default();
-    let mut mutants = Vec::<Vec<Mutant>>::new();
-    for (name, text) in &files {
-        mutants.push(of_file(name, text, mutants.iter().map(Vec::len).sum()));
-    }
-    assert!(compare_cases(&mut server).await.is_none(), "a fixed case differs without any mutant");
-    let reaching = seeds_that_reach(&mut server, &mutants).await;
-    let is_chosen = |name: &str| chosen.split('|').any(|part| name.contains(part));
-    let (mut survivors, mut count) = (BTreeSet::new(), 0);
-    let all =
-        mutants.iter().enumerate().flat_map(|(file, all)| all.iter().map(move |it| (file, it)));
-    for (number, (file, mutant)) in all.enumerate().filter(|(_, (_, it))| is_chosen(&it.name)) {
-        let (text, mut changed) = (mutant.apply(files[file].1), files.clone());
-        changed[file].1 = &text;
-        server.replace_scripts(&assemble(&changed)).await;
-        let seeds = reaching.get(&number).map_or(&[][..], Vec::as_slice);
-        let is_killed = any_differs(&mut server, &seeds[..seeds.len().min(tries)]).await;
-        if !is_killed {
-            let (Mutant { name, line, .. }, reached) = (mutant, seeds.len());
-            println!("survives {} of {reached} seeds: {name} (line {line})", reached.min(tries));
-            survivors.insert(name.clone());
-        }
-        count += 1;
-    }
-    println!("{} of {count} mutants die", count - survivors.len());
-    assert!(count > 0, "no mutant's name has {chosen}");
-    let listed = listed_survivors().into_iter().filter(|name| is_chosen(name)).collect();
-    let new: Vec<_> = survivors.difference(&listed).collect();
-    assert!(new.is_empty(), "kill these mutants, or explain them in {SURVIVORS}: {new:#?}");
-    let dead: Vec<_> = listed.difference(&survivors).collect();
-    assert!(
-        dead.is_empty(),
-        "remove these mutants from {SURVIVORS}, since they die or have gone: {dead:#?}"
-    );
-}
-
-//~ Finds the *mutants* of a Lua file: each has one changed comparison, or lacks one write.
-//~
-//~ A file can also get *probes*. They change nothing, and record which mutants would have behaved differently.
-
-/// Each comparison, its negation, and the comparison that differs from it only for equal values.
-const COMPARISONS: [(&str, &str, Option<&str>); 6] = [
-    ("==", "~=", None),
-    ("~=", "==", None),
-    ("<", ">=", Some("<=")),
-    ("<=", ">", Some("<")),
-    (">", "<=", Some(">=")),
-    (">=", "<", Some(">")),
-];
-/// The words at which an operand of a comparison ends.
-const AROUND_OPERANDS: [&str; 12] =
-    ["and", "or", "if", "elseif", "then", "while", "do", "end", "return", "=", ",", "\n"];
-const FORWARD: (&str, &str) = ("([{", ")]}");
-const BACKWARD: (&str, &str) = (FORWARD.1, FORWARD.0);
-const WRITES: [&str; 10] = [
-    "'SET'",
-    "'DEL'",
-    "'PEXPIRE'",
-    "'HSET'",
-    "'HDEL'",
-    "'ZADD'",
-    "'ZREM'",
-    "'ZREMRANGEBYRANK'",
-    "'PUBLISH'",
-    "'SPUBLISH'",
-];
-/// The functions of the scripts that only write.
-const WRITING_FUNCTIONS: [&str; 9] = [
-    "begin",
-    "index_newest",
-    "remove",
-    "remove_expired",
-    "settle",
-    "trim",
-    "trim_all",
-    "unify",
-    "write",
-];
-
-/// One change of a file.
+/// One change of a Lua file: it has one changed comparison, or lacks one write.
 pub(super) struct Mutant {
     /// The file, the code and its change. It has no line number, so that it stays the same when other code changes.
     pub(super) name: String,
@@ -164,15 +162,17 @@ pub(super) struct Mutant {
     probe: Vec<Edit>,
 }
 
-type Edit = (Range<usize>, String);
-
 impl Mutant {
     pub(super) fn apply(&self, text: &str) -> String {
         edited(text, vec![&self.change])
     }
 }
 
+type Edit = (Range<usize>, String);
+
 /// The text with the probes of these mutants. A script with such a text needs `probes.lua` around it.
+///
+/// A *probe* changes nothing, and records which mutants would have behaved differently.
 fn with_probes(text: &str, mutants: &[Mutant]) -> String {
     edited(text, mutants.iter().flat_map(|mutant| &mutant.probe).collect())
 }

@@ -3,7 +3,8 @@
 //! The comparison is exact, with these exceptions:
 //!
 //! - A server has whole milliseconds, and a key lasts through the last one. The clock hides that ([`Steps::tick`]).
-//! - A server counts an expired ticket until the next waiter joins, so these are removed before a step that counts them.
+//! - A server counts an expired ticket until the next waiter joins, so these are removed before a step that counts
+//!   them.
 //! - Each kind of node has its own hash of the holders in a refusal.
 
 use std::sync::Arc;
@@ -48,54 +49,6 @@ const EVICT_EXPIRED_ENTRIES: &str = "
         for permit in string.gmatch(permits, '%d+') do redis.call('ZREM', KEYS[2], permit .. field) end
       end
     end";
-
-#[derive(Debug, Default)]
-struct StoppedClock(Mutex<WallTime>);
-
-impl Clock for StoppedClock {
-    fn now(&self) -> Moment {
-        Moment::default()
-    }
-
-    fn wall(&self) -> WallTime {
-        *self.0.lock()
-    }
-}
-
-/// A step after which the nodes differ.
-#[derive(Debug)]
-pub(super) struct Difference {
-    step: TestStep,
-    now: WallTime,
-    /// The data after the step before, which both had.
-    before: Vec<String>,
-    what: String,
-}
-
-impl Difference {
-    /// This is the same for most differences that have the same cause.
-    pub(super) fn kind(&self) -> String {
-        let first_words = |line: &str| {
-            let words = line.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty());
-            let count = if line.starts_with("    ") && !line.contains("broken") { 1 } else { 5 };
-            words.take(count).collect::<Vec<_>>().join(" ")
-        };
-        let mut lines: Vec<_> = self.what.lines().map(first_words).collect();
-        lines.dedup();
-        format!("{}: {}", self.step.name(), lines.join(", "))
-    }
-}
-
-impl std::fmt::Display for Difference {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { step, now, before, what } = self;
-        writeln!(f, "  before:")?;
-        for line in before.iter().take(25) {
-            writeln!(f, "    {line}")?;
-        }
-        write!(f, "  at {}: {step:?}\n{what}", now.as_micros())
-    }
-}
 
 pub(super) struct Pair<'a> {
     server: &'a mut TestServer,
@@ -345,6 +298,54 @@ impl<'a> Pair<'a> {
     }
 }
 
+/// A step after which the nodes differ.
+#[derive(Debug)]
+pub(super) struct Difference {
+    step: TestStep,
+    now: WallTime,
+    /// The data after the step before, which both had.
+    before: Vec<String>,
+    what: String,
+}
+
+impl Difference {
+    /// This is the same for most differences that have the same cause.
+    pub(super) fn kind(&self) -> String {
+        let first_words = |line: &str| {
+            let words = line.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty());
+            let count = if line.starts_with("    ") && !line.contains("broken") { 1 } else { 5 };
+            words.take(count).collect::<Vec<_>>().join(" ")
+        };
+        let mut lines: Vec<_> = self.what.lines().map(first_words).collect();
+        lines.dedup();
+        format!("{}: {}", self.step.name(), lines.join(", "))
+    }
+}
+
+impl std::fmt::Display for Difference {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { step, now, before, what } = self;
+        writeln!(f, "  before:")?;
+        for line in before.iter().take(25) {
+            writeln!(f, "    {line}")?;
+        }
+        write!(f, "  at {}: {step:?}\n{what}", now.as_micros())
+    }
+}
+
+#[derive(Debug, Default)]
+struct StoppedClock(Mutex<WallTime>);
+
+impl Clock for StoppedClock {
+    fn now(&self) -> Moment {
+        Moment::default()
+    }
+
+    fn wall(&self) -> WallTime {
+        *self.0.lock()
+    }
+}
+
 fn round_down(time: &mut Duration) {
     *time -= Duration::from_nanos(u64::from(time.subsec_nanos() % 1_000_000));
 }
@@ -414,13 +415,9 @@ fn essence_of_response(mut response: Response) -> String {
     format!("{response:?}")
 }
 
-//~ Describes the data of a node in memory in the words that `dump.lua` has for those of a server.
-
-pub(super) const fn millis(time: WallTime) -> u64 {
-    time.as_micros() / 1_000
-}
-
 /// One line for each fact. `prefix` is that of the node's keys, which the names in the set of tokens have, too.
+///
+/// It describes the data of a node in memory in the words that `dump.lua` has for those of a server.
 pub(super) fn lines(contents: &Contents, prefix: &str) -> Vec<String> {
     let mut lines = Vec::from_iter(contents.marker.as_ref().map(|it| format!("marker: {it}")));
     for key in contents.keys.iter().chain(&contents.tombstones) {
@@ -455,4 +452,8 @@ pub(super) fn lines(contents: &Contents, prefix: &str) -> Vec<String> {
         });
     }
     lines
+}
+
+pub(super) const fn millis(time: WallTime) -> u64 {
+    time.as_micros() / 1_000
 }

@@ -2,6 +2,9 @@
 //!
 //! Most rules apply only to a rare state, or only to equal numbers. So each seed has few owners, one main lock and a
 //! theme, and most arguments are taken from the node's present data, or are one more or less than that.
+//!
+//! [`Steps`] first draws the [`Kind`] of a step by the seed's [`Theme`], and then an operation or a request of that
+//! kind.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -49,6 +52,9 @@ const MAX_LEASE: Duration = Duration::from_secs(8);
 pub(super) const FILLERS: u64 = 1_000;
 /// Their lengths differ, since `Debug` shows only that.
 const OWNERS: [&str; 4] = ["o", "o 2", "s:*\u{e4}", "owner#4"];
+
+/// The id of the claim in the marker, if that has one.
+const CLAIM: u64 = 7;
 
 #[derive(Clone, Debug)]
 pub(super) enum TestStep {
@@ -531,35 +537,10 @@ impl Steps {
     }
 }
 
-//~ Draws an operation of each kind, and the sequence numbers, leases and permits for it.
-
-/// The owner that a step is about, and what it has on the node.
-struct Subject {
-    lock: Resource,
-    owner: OwnerId,
-    entry: Option<Entry>,
-    permits: Option<PermitNumbers>,
-}
-
-/// The owner id in a stored value. That may be the next owner of a placeholder, or a job that has finished.
-fn owner_in(held: &StoredValue) -> Option<(OwnerId, Entry)> {
-    let entry = NextOwner::of(&held.owner).map_or(held.entry, |next_owner| next_owner.entry);
-    let is_its =
-        |owner: &&str| *held.owner == **owner || held.owner.ends_with(&format!(" {owner}"));
-    Some((OwnerId::new(OWNERS.into_iter().find(is_its)?).unwrap(), entry))
-}
-
-/// Whether a rebuild has stored two entries with the same permit.
-fn has_a_permit_twice(data: &Contents) -> bool {
-    let mut seen = std::collections::BTreeSet::new();
-    let is_new = |(held, permits): &(StoredValue, PermitNumbers)| {
-        permits.numbers.iter().all(|it| seen.insert((held.lock.clone(), *it)))
-    };
-    !data.shares.iter().all(is_new)
-}
-
+/// Draws an operation of each kind, and the sequence numbers, leases and permits for it.
 impl Steps {
-    /// Whether the next lease ends last, or the next subject is the holder whose lease does. Scripts keep that one apart.
+    /// Whether the next lease ends last, or the next subject is the holder whose lease does. Scripts keep that one
+    /// apart.
     fn favours_the_newest(&self) -> bool {
         self.theme == Theme::Usual && self.haste > 3 && !self.dice.one_in(4)
     }
@@ -1043,11 +1024,7 @@ impl Steps {
     }
 }
 
-//~ Draws a request of each kind: the steps of rebuilds and lists, and the changes of the marker.
-
-/// The id of the claim in the marker, if that has one.
-const CLAIM: u64 = 7;
-
+/// Draws a request of each kind: the steps of rebuilds and lists, and the changes of the marker.
 impl Steps {
     /// The request, with the markers that it needs before and after it.
     fn request(&self, kind: RecoveryOpDiscriminants, data: &Contents) -> Vec<TestStep> {
@@ -1211,8 +1188,7 @@ impl Steps {
     }
 }
 
-//~ Draws releases or renewals of all locks, which share one script call. Most of them take its short path.
-
+/// Draws releases or renewals of all locks, which share one script call. Most of them take its short path.
 impl Steps {
     /// The shared call. Mostly, a lock that is free is acquired instead.
     fn together(&self, data: &Contents) -> Option<TestStep> {
@@ -1261,4 +1237,29 @@ impl Steps {
         let lease = if self.dice.one_in(4) { self.lease(data) } else { self.usual_lease() };
         Op::Extend { lock, owner, number, began_by, lease: NewLease::AtLeast(lease.min(MAX_LEASE)) }
     }
+}
+
+/// The owner that a step is about, and what it has on the node.
+struct Subject {
+    lock: Resource,
+    owner: OwnerId,
+    entry: Option<Entry>,
+    permits: Option<PermitNumbers>,
+}
+
+/// The owner id in a stored value. That may be the next owner of a placeholder, or a job that has finished.
+fn owner_in(held: &StoredValue) -> Option<(OwnerId, Entry)> {
+    let entry = NextOwner::of(&held.owner).map_or(held.entry, |next_owner| next_owner.entry);
+    let is_its =
+        |owner: &&str| *held.owner == **owner || held.owner.ends_with(&format!(" {owner}"));
+    Some((OwnerId::new(OWNERS.into_iter().find(is_its)?).unwrap(), entry))
+}
+
+/// Whether a rebuild has stored two entries with the same permit.
+fn has_a_permit_twice(data: &Contents) -> bool {
+    let mut seen = std::collections::BTreeSet::new();
+    let is_new = |(held, permits): &(StoredValue, PermitNumbers)| {
+        permits.numbers.iter().all(|it| seen.insert((held.lock.clone(), *it)))
+    };
+    !data.shares.iter().all(is_new)
 }

@@ -25,6 +25,9 @@ use crate::protocol::vote::{Fault, FaultKind};
 use crate::runtime::Scope;
 use crate::runtime::thread::{is_library_thread, on_blocking_thread};
 
+/// This many messages can arrive at once on a connection of a pool. Further ones are lost.
+const OPEN_READS: usize = 128;
+
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) id: NodeId,
@@ -78,14 +81,10 @@ impl Endpoint {
     }
 }
 
-//~ Nodes from the pools of deadpool-redis.
-//~
-//~ Invariant: each connection is new. An idle one of the pool may lead to another server than its address does now, and
-//~ the application may have kept a clone of it.
-
-/// This many messages can arrive at once on a connection of a pool. Further ones are lost.
-const OPEN_READS: usize = 128;
-
+/// Makes nodes from the pools of deadpool-redis.
+///
+/// Invariant: each connection is new. An idle one of the pool may lead to another server than its address does now, and
+/// the application may have kept a clone of it.
 impl Endpoint {
     pub(crate) fn of_pool(id: NodeId, pool: deadpool_redis::Pool) -> Self {
         Pooled { pool, take: deadpool_redis::Connection::take, scope: Scope::current() }

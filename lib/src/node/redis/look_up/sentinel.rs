@@ -1,7 +1,10 @@
-//! Asks Sentinels for the address of a primary, and listens for their failovers.
+//! Asks Sentinels for the address of a primary, decides which of them to believe, and listens for their failovers.
 //!
-//! The redis crate's client for Sentinel asks one after the other, and believes the first. Then a hung Sentinel delays each
-//! connection, and one that is cut off together with the old primary confirms that primary for ever.
+//! The redis crate's client for Sentinel asks one after the other, and believes the first. Then a hung Sentinel delays
+//! each connection, and one that is cut off together with the old primary confirms that primary for ever.
+//!
+//! [`Sentinels`] asks each [`Sentinel`] for its [`View`], and [`Views`] decides. [`Coverage`] tells whether the URL
+//! lists enough Sentinels.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
@@ -41,6 +44,14 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 const SHORTEST_BACK_OFF: Duration = Duration::from_millis(250);
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(8);
 
+/// A shorter list that lacks Sentinels may consist of service names.
+const SHORTEST_LIST: usize = 3;
+
+/// The address is read last, so that it is at least as new as the rest. During a failover, `MASTER` has the old one.
+const SUBCOMMANDS: [&str; 3] = ["SENTINELS", "MASTER", "GET-MASTER-ADDR-BY-NAME"];
+/// Sentinels tell each other the primary's address every two seconds.
+const MAX_SILENCE_MILLIS: u64 = SENTINEL_SILENCE.as_secs() * 1_000;
+
 /// The client that asks the Sentinels.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker {
@@ -57,12 +68,6 @@ pub(crate) struct Sentinels {
     /// That of the last look-up that has succeeded.
     coverage: Mutex<Option<Coverage>>,
     deployments: Mutex<Deployments>,
-}
-
-struct Sentinel {
-    address: Address,
-    dialer: Dialer,
-    credentials: Option<Credentials>,
 }
 
 impl Sentinels {
@@ -175,50 +180,10 @@ impl Sentinels {
     }
 }
 
-/// Why these answers name no primary.
-fn failure(views: &Views, faults: &[(Address, Fault)], needs_majority: bool) -> Fault {
-    let (all, fault) = (views.all(), main_fault(faults));
-    let Some(heard) = views.fewest_heard() else {
-        let fault = fault.unwrap_or_else(|| Fault::unsent(FaultKind::Unreachable, "there is none"));
-        return of_sentinels(fault.kind, &fault.detail);
-    };
-    let why = match views.too_few() {
-        None if needs_majority => {
-            let named = views.named().into_iter();
-            let named: Vec<_> = named.map(|(epoch, it)| format!("{it} in epoch {epoch}")).collect();
-            format!(
-                "no majority of the {all} Sentinels names the latest primary ({}): unless a failover is \
-                 under way, let them reach each other, and give them the same address for it",
-                named.join(", ")
-            )
-        }
-        Some(answers) if needs_majority && heard >= majority(all) => format!(
-            "only {answers} of {all} Sentinels answer, and a client needs a majority: list each \
-             Sentinel in the URL, and let this client reach them{}",
-            fault.map_or_default(|fault| format!(" ({})", fault.detail))
-        ),
-        _ => format!(
-            "a Sentinel answers, but it hears only {heard} of {all} Sentinels, so it may have missed \
-             a failover: start the others; if they are gone for good, remove them from the URL and \
-             with SENTINEL RESET, and lower a quorum that needs them"
-        ),
-    };
-    of_sentinels(FaultKind::Unreachable, &why)
-}
-
-/// The one that an operator should see.
-fn main_fault(faults: &[(Address, Fault)]) -> Option<Fault> {
-    let needs_operator = |fault: &Fault| {
-        use crate::protocol::vote::FaultKind::{NoPermission, NotAuthenticated, Unsuitable};
-        matches!(fault.kind, NotAuthenticated | NoPermission | Unsuitable)
-    };
-    // The order of the answers varies, and a fault that changes is logged again.
-    let (address, Fault { kind, detail, .. }) =
-        faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), address))?;
-    let remedy = "Sentinels have their own login: check sentinel_password= and \
-                  sentinel_username= in the URL";
-    let detail = detail.replace(codec::LOGIN, remedy).replace(codec::NO_PASSWORD, remedy);
-    Some(Fault::unsent(*kind, format!("Sentinel {address}: {detail}")))
+struct Sentinel {
+    address: Address,
+    dialer: Dialer,
+    credentials: Option<Credentials>,
 }
 
 impl Sentinel {
@@ -273,61 +238,51 @@ impl Sentinel {
     }
 }
 
-//~ Whether the URL of a node lists enough Sentinels that a client can ask a majority of them.
-
-/// A shorter list that lacks Sentinels may consist of service names.
-const SHORTEST_LIST: usize = 3;
-
-#[derive(Clone, Copy)]
-struct Coverage {
-    /// The number of Sentinels that the URL lists.
-    addresses: usize,
-    /// The number of Sentinels that there are at least.
-    all: usize,
-}
-
-impl Coverage {
-    /// Whether only the answers of a majority count.
-    fn needs_majority(self) -> bool {
-        self.addresses >= self.all.min(majority(self.all).max(SHORTEST_LIST))
-    }
-
-    /// The risk of too few Sentinels, or of those that the URL lacks, with the remedy. A short list is only a risk
-    /// for a cluster that `has_short_wait`, since others outwait the stale time.
-    fn warning(self, has_short_wait: bool) -> Option<String> {
-        let Self { addresses, all } = self;
-        if all == 2 && self.needs_majority() {
-            let two = "there are only two Sentinels, and clients need both: if one fails, new locks stop and \
-                       holders end; run a third on another machine, and add it to the URL";
-            return Some(two.to_owned());
+/// Why these answers name no primary.
+fn failure(views: &Views, faults: &[(Address, Fault)], needs_majority: bool) -> Fault {
+    let (all, fault) = (views.all(), main_fault(faults));
+    let Some(heard) = views.fewest_heard() else {
+        let fault = fault.unwrap_or_else(|| Fault::unsent(FaultKind::Unreachable, "there is none"));
+        return of_sentinels(fault.kind, &fault.detail);
+    };
+    let why = match views.too_few() {
+        None if needs_majority => {
+            let named = views.named().into_iter();
+            let named: Vec<_> = named.map(|(epoch, it)| format!("{it} in epoch {epoch}")).collect();
+            format!(
+                "no majority of the {all} Sentinels names the latest primary ({}): unless a failover is \
+                 under way, let them reach each other, and give them the same address for it",
+                named.join(", ")
+            )
         }
-        let risk = if self.needs_majority() {
-            (addresses < all && addresses == majority(all))
-                .then_some("locks stop if one of these fails")?
-        } else {
-            has_short_wait.then_some(
-                "clients may believe one that has missed a failover, and with this short pause, a lock can get a second holder",
-            )?
-        };
-        Some(format!(
-            "the URL lists {addresses} of {all} Sentinels, so {risk}: list each Sentinel by its own \
-             address, and run SENTINEL RESET if some are gone for good"
-        ))
-    }
+        Some(answers) if needs_majority && heard >= majority(all) => format!(
+            "only {answers} of {all} Sentinels answer, and a client needs a majority: list each \
+             Sentinel in the URL, and let this client reach them{}",
+            fault.map_or_default(|fault| format!(" ({})", fault.detail))
+        ),
+        _ => format!(
+            "a Sentinel answers, but it hears only {heard} of {all} Sentinels, so it may have missed \
+             a failover: start the others; if they are gone for good, remove them from the URL and \
+             with SENTINEL RESET, and lower a quorum that needs them"
+        ),
+    };
+    of_sentinels(FaultKind::Unreachable, &why)
 }
 
-//~ Decides which Sentinels to believe.
-//~
-//~ Invariant: an address counts only if a majority of all Sentinels names it, or one that has just heard from a majority.
-//~ One of them may have forgotten the others, so *all* are those that the URL names or any of them knows.
-//~
-//~ A Sentinel that was just cut off still seems to hear the others, and `SENTINEL FAILOVER` needs no majority. The other nodes
-//~ of a quorum may have failed over in the same way. So each URL that lists enough Sentinels needs [`Views::confirmed`].
-
-/// The address is read last, so that it is at least as new as the rest. During a failover, `MASTER` has the old one.
-const SUBCOMMANDS: [&str; 3] = ["SENTINELS", "MASTER", "GET-MASTER-ADDR-BY-NAME"];
-/// Sentinels tell each other the primary's address every two seconds.
-const MAX_SILENCE_MILLIS: u64 = SENTINEL_SILENCE.as_secs() * 1_000;
+/// The one that an operator should see.
+fn main_fault(faults: &[(Address, Fault)]) -> Option<Fault> {
+    let needs_operator = |fault: &Fault| {
+        use crate::protocol::vote::FaultKind::{NoPermission, NotAuthenticated, Unsuitable};
+        matches!(fault.kind, NotAuthenticated | NoPermission | Unsuitable)
+    };
+    // The order of the answers varies, and a fault that changes is logged again.
+    let (address, Fault { kind, detail, .. }) =
+        faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), address))?;
+    let remedy = "Sentinels have their own login: check sentinel_password= and \
+                  sentinel_username= in the URL";
+    let detail = detail.replace(codec::LOGIN, remedy).replace(codec::NO_PASSWORD, remedy);
+    Some(Fault::unsent(*kind, format!("Sentinel {address}: {detail}")))
+}
 
 type Fields = HashMap<String, String>;
 
@@ -397,7 +352,14 @@ impl View {
     }
 }
 
-/// The views of the Sentinels that have answered so far.
+/// The views of the Sentinels that have answered so far. They decide which Sentinels to believe.
+///
+/// Invariant: an address counts only if a majority of all Sentinels names it, or one that has just heard from a
+/// majority. One of them may have forgotten the others, so *all* are those that the URL names or any of them knows.
+///
+/// A Sentinel that was just cut off still seems to hear the others, and `SENTINEL FAILOVER` needs no majority. The
+/// other nodes of a quorum may have failed over in the same way. So each URL that lists enough Sentinels needs
+/// [`Views::confirmed`].
 struct Views {
     /// The number of Sentinels that the client was given, without those that were seen at two addresses.
     listed: usize,
@@ -475,6 +437,45 @@ impl Views {
         let needed = majority(self.all());
         let counts = |view: &&View| view.epoch == epoch && view.heard >= needed;
         self.answered.iter().find(counts).map(|view| &view.primary)
+    }
+}
+
+/// Whether the URL of a node lists enough Sentinels that a client can ask a majority of them.
+#[derive(Clone, Copy)]
+struct Coverage {
+    /// The number of Sentinels that the URL lists.
+    addresses: usize,
+    /// The number of Sentinels that there are at least.
+    all: usize,
+}
+
+impl Coverage {
+    /// Whether only the answers of a majority count.
+    fn needs_majority(self) -> bool {
+        self.addresses >= self.all.min(majority(self.all).max(SHORTEST_LIST))
+    }
+
+    /// The risk of too few Sentinels, or of those that the URL lacks, with the remedy. A short list is only a risk
+    /// for a cluster that `has_short_wait`, since others outwait the stale time.
+    fn warning(self, has_short_wait: bool) -> Option<String> {
+        let Self { addresses, all } = self;
+        if all == 2 && self.needs_majority() {
+            let two = "there are only two Sentinels, and clients need both: if one fails, new locks stop and \
+                       holders end; run a third on another machine, and add it to the URL";
+            return Some(two.to_owned());
+        }
+        let risk = if self.needs_majority() {
+            (addresses < all && addresses == majority(all))
+                .then_some("locks stop if one of these fails")?
+        } else {
+            has_short_wait.then_some(
+                "clients may believe one that has missed a failover, and with this short pause, a lock can get a second holder",
+            )?
+        };
+        Some(format!(
+            "the URL lists {addresses} of {all} Sentinels, so {risk}: list each Sentinel by its own \
+             address, and run SENTINEL RESET if some are gone for good"
+        ))
     }
 }
 

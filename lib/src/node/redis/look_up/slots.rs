@@ -3,6 +3,8 @@
 //! Redis does failover and resharding. A slot on another server has the marker of another run, so it gets a new
 //! generation and is rebuilt. Redirections are never followed within a write.
 //!
+//! [`HashSlots`] gives access to the cluster, a [`HashSlot`] is one node, and the [`Directory`] stores the layout.
+//!
 //! Invariant: a look-up confirms a slot's server only if the layout is still the one that the client uses.
 
 mod recent;
@@ -32,6 +34,10 @@ use crate::protocol::members::layout::{Layout, Tag};
 use crate::protocol::members::statements::Statements;
 use crate::protocol::vote::{Fault, FaultKind};
 
+const KEY: &str = "everlock~layout";
+/// The tags of the slots in the middle of each sixth of all slots.
+const TAGS: [Tag; 6] = [Tag(9918), Tag(4129), Tag(9725), Tag(7903), Tag(356), Tag(49497)];
+
 /// A client's access to one Redis Cluster.
 pub(crate) struct HashSlots {
     id: NodeId,
@@ -43,14 +49,6 @@ pub(crate) struct HashSlots {
     layout: OnceLock<Layout>,
     /// Whether the last look-up has found that layout.
     is_same_layout: Recent<bool>,
-}
-
-/// The description of a primary.
-pub(crate) struct PrimaryFacts {
-    pub(crate) facts: Result<ServerFacts, Fault>,
-    /// `None` if the setting can't be read.
-    pub(crate) requires_full_coverage: Option<bool>,
-    pub(crate) failover_warning: Option<&'static str>,
 }
 
 impl HashSlots {
@@ -161,6 +159,14 @@ impl HashSlots {
     }
 }
 
+/// The description of a primary.
+pub(crate) struct PrimaryFacts {
+    pub(crate) facts: Result<ServerFacts, Fault>,
+    /// `None` if the setting can't be read.
+    pub(crate) requires_full_coverage: Option<bool>,
+    pub(crate) failover_warning: Option<&'static str>,
+}
+
 async fn requires_full_coverage(connection: &mut Connection) -> Option<bool> {
     let mut read = redis::pipe();
     read.cmd("CONFIG").arg("GET").arg("cluster-require-full-coverage");
@@ -219,28 +225,16 @@ impl SharedRoute for HashSlot {
     }
 }
 
-//~ Stores the layout in a Redis Cluster, where clients find it without knowing it.
-//~
-//~ Six fixed slots have a copy each, so one is left if some primaries are down or have lost data. Clients restore
-//~ missing copies.
-//~
-//~ Invariant: a copy is never replaced. Clients with different layouts would not exclude each other, so they stop
-//~ when they see a copy of another one.
-
-const KEY: &str = "everlock~layout";
-/// The tags of the slots in the middle of each sixth of all slots.
-const TAGS: [Tag; 6] = [Tag(9918), Tag(4129), Tag(9725), Tag(7903), Tag(356), Tag(49497)];
-
+/// Stores the layout in a Redis Cluster, where clients find it without knowing it.
+///
+/// Six fixed slots have a copy each, so one is left if some primaries are down or have lost data. Clients restore
+/// missing copies.
+///
+/// Invariant: a copy is never replaced. Clients with different layouts would not exclude each other, so they stop when
+/// they see a copy of another one.
 struct Directory<'a> {
     topology: &'a Topology,
     prefix: &'a str,
-}
-
-/// The answers of the slots.
-#[derive(Default)]
-struct SlotAnswers {
-    found: Vec<String>,
-    missing: Vec<Tag>,
 }
 
 impl Directory<'_> {
@@ -308,6 +302,13 @@ impl Directory<'_> {
         let copy = answer.as_sequence().and_then(<[Value]>::last).and_then(codec::bytes);
         Ok(copy.map(|copy| String::from_utf8_lossy(copy).into_owned()))
     }
+}
+
+/// The answers of the slots.
+#[derive(Default)]
+struct SlotAnswers {
+    found: Vec<String>,
+    missing: Vec<Tag>,
 }
 
 /// The layout of these copies, if all are the same.

@@ -1,6 +1,9 @@
 //! Recognises what other Redis clients take in the place of a URL, and URLs whose parts are in a wrong order.
 //!
-//! Invariant: the errors have no part of the text, since any part of an invalid URL may belong to a password.
+//! If a URL has another client's scheme, or a word as its database, the error shows our form of it.
+//!
+//! Invariant: the errors have no part of the text, since any part of an invalid URL may belong to a password. In the
+//! form that they show, words in capitals stand for all parts of the URL.
 
 use crate::config::mistakes::masked;
 
@@ -10,6 +13,18 @@ const AFTER_FRAGMENT: &str = "the URL has a parameter after #insecure, which mus
      parameters before it, as in `rediss://:PASSWORD@HOST:PORT?init=30s#insecure`";
 const SECOND_QUERY: &str = "the URL has a second ?: join further parameters with &";
 const NO_QUERY: &str = "the URL has & before its first parameter: begin the parameters with ?";
+
+const OF_SENTINELS: &str = ",…/NAME";
+
+/// The schemes of Lettuce and similar clients, and ours for the same servers.
+const SCHEMES: [(&str, &str); 6] = [
+    ("redis-sentinel", "redis+sentinel"),
+    ("rediss-sentinel", "rediss+sentinel"),
+    ("redis-cluster", "redis+cluster"),
+    ("rediss-cluster", "rediss+cluster"),
+    ("redis+ssl", "rediss"),
+    ("redis+tls", "rediss"),
+];
 
 fn not_a_url(cause: &str, remedy: &str) -> String {
     format!("not the URL of a Redis server, since {cause}: {remedy}")
@@ -97,54 +112,6 @@ fn joined(url: &str) -> String {
     format!("{start}{}", rest.replace('?', "&").replacen('&', "?", 1))
 }
 
-//~ Shows our form of a URL that has another client's scheme, or a word as its database.
-//~
-//~ Invariant: words in capitals stand for all parts of the URL, since any of them may belong to a password.
-
-const OF_SENTINELS: &str = ",…/NAME";
-
-/// The schemes of Lettuce and similar clients, and ours for the same servers.
-const SCHEMES: [(&str, &str); 6] = [
-    ("redis-sentinel", "redis+sentinel"),
-    ("rediss-sentinel", "rediss+sentinel"),
-    ("redis-cluster", "redis+cluster"),
-    ("rediss-cluster", "rediss+cluster"),
-    ("redis+ssl", "rediss"),
-    ("redis+tls", "rediss"),
-];
-
-/// The parts of a URL with any number of hosts.
-struct Parts<'a> {
-    scheme: String,
-    /// It is masked, and lacks its `@`.
-    login: &'static str,
-    /// Without slashes around it.
-    path: &'a str,
-    /// The query and the fragment.
-    end: &'a str,
-}
-
-impl<'a> Parts<'a> {
-    fn of(url: &'a str) -> Option<Self> {
-        let (scheme, rest) = url.split_once("://")?;
-        let (rest, end) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let login = authority.rsplit_once('@').map_or("", |(login, _)| masked(login));
-        Some(Self { scheme: scheme.to_ascii_lowercase(), login, path: path.trim_matches('/'), end })
-    }
-}
-
-/// Our form up to the database.
-fn form(scheme: &str, login: &str) -> String {
-    let at = if login.is_empty() { "" } else { "@" };
-    let further = match scheme.split_once('+') {
-        Some((_, "sentinel")) => OF_SENTINELS,
-        Some((_, "cluster")) => ",…",
-        _ => "",
-    };
-    format!("{scheme}://{login}{at}HOST:PORT{further}")
-}
-
 /// The problem of a URL whose scheme is another client's name for one of ours.
 pub(super) fn other_scheme(url: &str) -> Option<String> {
     let Parts { scheme, login, path, end } = Parts::of(url)?;
@@ -176,4 +143,36 @@ pub(super) fn word_as_database(url: &str) -> Option<String> {
          clients have, or 0",
         form(&scheme, login)
     ))
+}
+
+/// The parts of a URL with any number of hosts.
+struct Parts<'a> {
+    scheme: String,
+    /// It is masked, and lacks its `@`.
+    login: &'static str,
+    /// Without slashes around it.
+    path: &'a str,
+    /// The query and the fragment.
+    end: &'a str,
+}
+
+impl<'a> Parts<'a> {
+    fn of(url: &'a str) -> Option<Self> {
+        let (scheme, rest) = url.split_once("://")?;
+        let (rest, end) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let login = authority.rsplit_once('@').map_or("", |(login, _)| masked(login));
+        Some(Self { scheme: scheme.to_ascii_lowercase(), login, path: path.trim_matches('/'), end })
+    }
+}
+
+/// Our form up to the database.
+fn form(scheme: &str, login: &str) -> String {
+    let at = if login.is_empty() { "" } else { "@" };
+    let further = match scheme.split_once('+') {
+        Some((_, "sentinel")) => OF_SENTINELS,
+        Some((_, "cluster")) => ",…",
+        _ => "",
+    };
+    format!("{scheme}://{login}{at}HOST:PORT{further}")
 }

@@ -1,4 +1,4 @@
-//! The parameters of a URL.
+//! The parameters of a URL, also those with which it states what no client can check.
 //!
 //! Invariant: an error names a parameter only if that can't be the rest of a password.
 
@@ -62,6 +62,16 @@ const IGNORED: [&str; 4] = [
      healthcheckinterval keepalive lazy lazyconnect libname libraryname libraryversion libversion nodelay \
      readbuffersize socketkeepalive socketreadsize tcpkeepalive tcpnodelay writebuffersize",
 ];
+
+const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
+     the old primary after a failover (DNS does not ensure that)";
+pub(super) const STALE: &str = "the URL's stale can't be used: it takes the time for which the address may still lead to an old \
+     server, with a unit and up to 24h, such as 45s; join further parameters with &";
+const AOF: &str = "the URL's aof is not known: it takes trusted, if the server syncs every write, and never starts \
+     from an old copy of its disk";
+const REPLICA: &str = "the URL's replica is not known: it takes unchecked, if you have tested that everlock notices \
+     a failover of this server";
+const IN_A_CLUSTER: &str = "aof has no effect in a Redis Cluster: remove it from the URL";
 
 /// The values of everlock's parameters. `extra` are those that only this kind of URL has.
 pub(super) fn read(
@@ -215,18 +225,7 @@ pub(super) fn decoded(text: &str) -> Option<String> {
     percent_encoding::percent_decode_str(text).decode_utf8().ok().map(Into::into)
 }
 
-//~ The parameters with which a URL states what no client can check.
-
-const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
-     the old primary after a failover (DNS does not ensure that)";
-pub(super) const STALE: &str = "the URL's stale can't be used: it takes the time for which the address may still lead to an old \
-     server, with a unit and up to 24h, such as 45s; join further parameters with &";
-const AOF: &str = "the URL's aof is not known: it takes trusted, if the server syncs every write, and never starts \
-     from an old copy of its disk";
-const REPLICA: &str = "the URL's replica is not known: it takes unchecked, if you have tested that everlock notices \
-     a failover of this server";
-const IN_A_CLUSTER: &str = "aof has no effect in a Redis Cluster: remove it from the URL";
-
+/// Reads the parameters with which a URL states what no client can check.
 pub(super) fn read_statements(all: &HashMap<String, String>) -> Result<Statements, String> {
     let has = |name: &str, word: &str, problem| match all.get(name) {
         Some(value) if value != word => Err(problem),

@@ -1,7 +1,7 @@
-//! Keeps the map of a Redis Cluster's slots, and a [`SharedPrimary`] for each server that has some.
+//! Keeps the [`SlotMap`] of a Redis Cluster, and a [`SharedPrimary`] for each server that has slots.
 //!
-//! An outdated map costs only time: a server refuses the slots that it does not have, and the votes of a replaced
-//! one have an old generation.
+//! An outdated map costs only time: a server refuses the slots that it does not have, and the votes of a replaced one
+//! have an old generation.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -33,6 +33,9 @@ pub(super) const GRACE: Duration = Duration::from_millis(50);
 /// The next server is asked if the last one has not answered within this time.
 const NEXT_AFTER: Duration = Duration::from_millis(150);
 
+/// The nodes of a primary that is down share each attempt to connect for this long.
+const ATTEMPT_AGE: Duration = Duration::from_millis(100);
+
 pub(super) struct Topology {
     seeds: Vec<Address>,
     dialer: Dialer,
@@ -40,17 +43,6 @@ pub(super) struct Topology {
     node_timeout: Duration,
     known: Mutex<KnownTopology>,
     refreshed: Recent<()>,
-}
-
-#[derive(Default)]
-struct KnownTopology {
-    map: Arc<SlotMap>,
-    primaries: Vec<(ClusterServer, Arc<SharedPrimary>)>,
-    /// The index of the seed that has answered last.
-    seed: usize,
-    /// The nodes to tell when their slots move.
-    watchers: Vec<(u16, Moves)>,
-    deployments: Deployments,
 }
 
 impl Topology {
@@ -196,6 +188,17 @@ impl Topology {
     }
 }
 
+#[derive(Default)]
+struct KnownTopology {
+    map: Arc<SlotMap>,
+    primaries: Vec<(ClusterServer, Arc<SharedPrimary>)>,
+    /// The index of the seed that has answered last.
+    seed: usize,
+    /// The nodes to tell when their slots move.
+    watchers: Vec<(u16, Moves)>,
+    deployments: Deployments,
+}
+
 async fn read(mut connection: Connection, address: Address) -> Result<SlotMap, Fault> {
     let mut read = redis::pipe();
     read.cmd("CLUSTER").arg("SLOTS");
@@ -215,10 +218,6 @@ async fn read(mut connection: Connection, address: Address) -> Result<SlotMap, F
     map.map_err(|fault: Fault| Fault::unsent(fault.kind, named(fault)))
 }
 
-//~ The primary of each hash slot, by a server's answer to `CLUSTER SLOTS`.
-//~
-//~ The redis crate keeps its own map private, and its cluster client follows redirections within a pipeline.
-
 /// A server of a Redis Cluster. Another one may get its address.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("{address}")]
@@ -227,6 +226,9 @@ pub(crate) struct ClusterServer {
     id: String,
 }
 
+/// The primary of each hash slot, by a server's answer to `CLUSTER SLOTS`.
+///
+/// The redis crate keeps its own map private, and its cluster client follows redirections within a pipeline.
 #[derive(Debug, Default)]
 pub(crate) struct SlotMap {
     /// In the order of their lowest slots.
@@ -316,11 +318,7 @@ fn server(fields: &Value, asked: &Address) -> Option<ClusterServer> {
     Some(ClusterServer { address: Address::Tcp(host.to_owned(), number(port)?), id })
 }
 
-//~ One primary of a Redis Cluster. All of its nodes share one connection.
-
-/// The nodes of a primary that is down share each attempt to connect for this long.
-const ATTEMPT_AGE: Duration = Duration::from_millis(100);
-
+/// One primary of a Redis Cluster. All of its nodes share one connection.
 pub(super) struct SharedPrimary {
     address: Address,
     connect: Connect,
@@ -328,11 +326,6 @@ pub(super) struct SharedPrimary {
     connector: tokio::sync::Mutex<Connector>,
     attempt: Recent<()>,
     connection: Mutex<Option<Connection>>,
-}
-
-/// The fault with the address of its server, since the name of a node does not show that.
-pub(super) fn at(address: &Address, fault: &Fault) -> Fault {
-    Fault { detail: format!("{address}: {}", fault.detail).into(), ..*fault }
 }
 
 impl SharedPrimary {
@@ -394,6 +387,11 @@ impl SharedPrimary {
     pub(super) async fn open(&self) -> Result<Link, Fault> {
         (self.connect)().await
     }
+}
+
+/// The fault with the address of its server, since the name of a node does not show that.
+pub(super) fn at(address: &Address, fault: &Fault) -> Fault {
+    Fault { detail: format!("{address}: {}", fault.detail).into(), ..*fault }
 }
 
 #[cfg(test)]
