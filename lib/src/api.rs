@@ -1,6 +1,7 @@
-//! The public interface for locks: [`Redlock`], its builder, and the handles with their guards.
+//! The public interface for locks: [`Redlock`] with all of its methods, its builder, and the handles with their guards.
 //!
-//! This is the top layer of the crate. It checks its arguments, and calls the parts of the [`Client`].
+//! This is the top layer of the crate. It checks its arguments, and calls the parts of the [`Client`]. The methods
+//! stand in the groups that the documentation shows, and those that most programs need come first.
 
 pub mod blocking;
 mod builder;
@@ -58,24 +59,6 @@ pub struct Redlock {
     client: Arc<Client>,
 }
 
-//~ All methods of [`Redlock`](crate::Redlock), in the groups that its documentation shows.
-
-fn name_of<R>(resource: R) -> Result<Resource, Error>
-where
-    R: TryInto<Resource, Error: Into<Error>>,
-{
-    resource.try_into().map_err(Into::into)
-}
-
-fn names_of<R>(resources: impl IntoIterator<Item = R>) -> Result<Vec<Resource>, Error>
-where
-    R: TryInto<Resource, Error: Into<Error>>,
-{
-    resources.into_iter().map(name_of).collect()
-}
-
-//~ The methods that most programs need: those that give a handle of a lock or a lease, and the builder.
-
 /// # Handles
 ///
 /// The methods of a handle wait for its lock, and their guards renew it. If in doubt, use `redlock.mutex(name).lock()`.
@@ -107,8 +90,8 @@ impl Redlock {
         Semaphore { handle: Handle::new(&self.client.renewer, name), permits }
     }
 
-    /// A handle of the scheduled job with this name, which each machine starts once in this `period` of 1 s to 62 days. Its
-    /// methods report an invalid name or period.
+    /// A handle of the scheduled job with this name, which each machine starts once in this `period` of 1 s to 62 days.
+    /// Its methods report an invalid name or period.
     pub fn job<R>(&self, name: R, period: Duration) -> Job
     where
         R: TryInto<Resource, Error: Into<Error>>,
@@ -156,8 +139,6 @@ impl Redlock {
         RedlockBuilder::default()
     }
 }
-
-//~ The methods that take [`AcquireOptions`], and those that extend and release a lock without a guard.
 
 /// # Low level: guards with options
 ///
@@ -338,8 +319,8 @@ impl Redlock {
     /// **Low-level.** With the grant, you extend and release all of them.
     ///
     /// It takes 1 to 100 names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
-    /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the
-    /// background.
+    /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are
+    /// released in the background.
     pub async fn acquire_all<R>(
         &self,
         resources: impl IntoIterator<Item = R>,
@@ -359,7 +340,8 @@ impl Redlock {
     ///
     /// A lock that has expired or was released is not acquired again. The error is [`Error::Lost`] if the
     /// given grant is no longer valid, and [`Error::NotHeld`] or [`Error::HeldByAnother`] if the nodes report
-    /// it. After [`Error::Revoked`], the lock stays valid as before. If a minority of the nodes lacks the lock's key, they get it in the background.
+    /// it. After [`Error::Revoked`], the lock stays valid as before. If a minority of the nodes lacks the lock's key,
+    /// they get it in the background.
     ///
     /// If you have only the lock's name and owner, add [`LockRef::valid_until`]. Otherwise a node that never got
     /// the lock counts as failed.
@@ -399,8 +381,8 @@ impl Redlock {
         self.client.releaser.release_with_age(held.into(), None).await.map(|ended| ended.released())
     }
 
-    /// How often a lock with this remaining validity must be extended, if a single node has a shorter pause than that, as
-    /// with `?init=30s&pause=5s`. Otherwise `None`.
+    /// How often a lock with this remaining validity must be extended, if a single node has a shorter pause than that,
+    /// as with `?init=30s&pause=5s`. Otherwise `None`.
     ///
     /// Begin each extension at most this long after the last one began, also if that has failed. Otherwise the lock can
     /// get a second holder when the node loses its data. Guards and leases do this by themselves.
@@ -413,16 +395,6 @@ impl Redlock {
         self.client.group().drift_of(lease)
     }
 }
-
-/// The request for a lock without a guard. It can't have a minimum hold, since the release of a grant keeps none.
-fn without_guard(options: AcquireOptions) -> Result<Spec, ConfigError> {
-    let spec = Spec::of(options)?;
-    let Minimum::ByLease(time) = spec.minimum else { return Ok(spec) };
-    let bounds = "0 ms for a lock without a guard; remove it, or use `lock` or `lock_all`";
-    Err(ConfigError::out_of_bounds("min_hold", &format!("{} ms", time.as_millis()), bounds))
-}
-
-//~ The methods that show who holds a lock, and that end a stuck one.
 
 /// # Inspecting and freeing locks
 ///
@@ -481,8 +453,8 @@ impl Redlock {
         page(&self.client.groups, prefix, cursor, false).await
     }
 
-    /// Like [`Redlock::list`], with the [leftovers](crate::operator::Leftover) of each lock. Names that have only these are listed, too,
-    /// without holders. It reads all nodes instead of a quorum.
+    /// Like [`Redlock::list`], with the [leftovers](crate::operator::Leftover) of each lock. Names that have only these
+    /// are listed, too, without holders. It reads all nodes instead of a quorum.
     pub async fn list_with_leftovers(
         &self,
         prefix: &str,
@@ -513,18 +485,19 @@ impl Redlock {
         votes_on(&self.client.groups, &name_of(resource)?).await
     }
 
-    /// Revokes a lock whose holder is stuck: its extensions and repeated acquires fail with [`Error::Revoked`]. The lock
-    /// stays held until the holder releases it or its lease ends, so no other owner gets it while the holder may rely
-    /// on it. A guard [reports the loss](crate::Held::is_revoked) at its next renewal.
+    /// Revokes a lock whose holder is stuck: its extensions and repeated acquires fail with [`Error::Revoked`]. The
+    /// lock stays held until the holder releases it or its lease ends, so no other owner gets it while the holder may
+    /// rely on it. A guard [reports the loss](crate::Held::is_revoked) at its next renewal.
     ///
-    /// It also ends a [minimum hold](crate::AcquireOptions::min_hold). If the job has finished, the lock is free at once.
+    /// It also ends a [minimum hold](crate::AcquireOptions::min_hold). If the job has finished, the lock is free at
+    /// once.
     ///
-    /// With an `acquisition` from [`Redlock::list`], only that one is revoked, and never a later holder. Without one, all
-    /// present holders are.
+    /// With an `acquisition` from [`Redlock::list`], only that one is revoked, and never a later holder. Without one,
+    /// all present holders are.
     ///
     /// [`Error::NotHeld`] means that the lock is free, and [`Error::HeldByAnother`] that this acquisition has ended or
-    /// was converted. No present holder was revoked then. After [`Error::Unavailable`], or if the future is dropped, the
-    /// revocation may be in effect. It is safe to repeat it with the same `acquisition`.
+    /// was converted. No present holder was revoked then. After [`Error::Unavailable`], or if the future is dropped,
+    /// the revocation may be in effect. It is safe to repeat it with the same `acquisition`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -599,8 +572,6 @@ impl Redlock {
     }
 }
 
-//~ The methods that describe the client and its nodes, and those for the end of a program.
-
 /// # The health and the limits of the nodes
 impl Redlock {
     /// Problems of the configuration that don't prevent a quorum: nodes that can't be used, an even number
@@ -639,8 +610,8 @@ impl Redlock {
     }
 
     /// The [readiness](Self::readiness) of each group of nodes. A Redis Cluster has several, and each has a part of
-    /// the locks. All other deployments have one. This is for health checks, so it ends within two seconds, and soon after
-    /// a quorum has answered.
+    /// the locks. All other deployments have one. This is for health checks, so it ends within two seconds, and soon
+    /// after a quorum has answered.
     pub(crate) async fn group_readiness(&self) -> Vec<Readiness> {
         join_all(self.client.groups.iter().map(|group| group.probe())).await
     }
@@ -703,8 +674,8 @@ impl Redlock {
 
     /// Finishes the rebuild of nodes that have lost data, for `within` at most. It returns at once if all nodes
     /// have answered or are down, and none has lost data. For a node that has never answered, it waits for the node
-    /// timeout, but at most for a second. Programs that run only briefly should call it before they exit: if no client finishes a
-    /// rebuild, the restart of a second node stops all locks.
+    /// timeout, but at most for a second. Programs that run only briefly should call it before they exit: if no client
+    /// finishes a rebuild, the restart of a second node stops all locks.
     pub(crate) async fn finish_rebuilds(&self, within: Duration) {
         let all =
             join_all(self.client.groups.iter().map(|group| group.maintenance.finish_rebuilds()));
@@ -712,8 +683,8 @@ impl Redlock {
     }
 }
 
-//~ The methods for the proxy, the packages for Python and Node.js, and the tests. The modules `internal` and `testing` export them.
-
+// These methods are for the proxy, the packages for Python and Node.js, and the tests. The modules `internal` and
+// `testing` export them.
 impl Redlock {
     /// Acquires what `spec` describes, without a guard. The caller decides afterwards whether it takes the locks.
     pub(crate) fn acquire_tentatively(
@@ -773,8 +744,8 @@ impl Redlock {
         Box::pin(self.client.jobs.after_refusal(name, job, is_standby)).await
     }
 
-    /// Ends a run that has no guard. Its release must follow, with [`Schedule::min_hold_after`]. If the lock gets its minimum
-    /// hold only now, that is tried `within` this time, and the result says whether it has it.
+    /// Ends a run that has no guard. Its release must follow, with [`Schedule::min_hold_after`]. If the lock gets its
+    /// minimum hold only now, that is tried `within` this time, and the result says whether it has it.
     pub(crate) async fn end_run(
         &self,
         (name, owner): (&Resource, &OwnerId),
@@ -795,8 +766,8 @@ impl Redlock {
         spec.checked(self.client.group().max_lease())
     }
 
-    /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns the
-    /// step that ends these. This is for the proxy.
+    /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns
+    /// the step that ends these. This is for the proxy.
     pub(crate) async fn release_step(
         &self,
         held: LockRef,
@@ -818,8 +789,8 @@ impl Redlock {
         revoke_names(&self.client.groups, &self.client.releaser, name, second, acquisition).await
     }
 
-    /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This is
-    /// for the proxy.
+    /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This
+    /// is for the proxy.
     pub(crate) async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
         presence_of(&self.client.groups, held, is_thorough).await
     }
@@ -876,4 +847,26 @@ impl Redlock {
     pub(crate) fn check_nodes_soon(&self) {
         self.client.groups.iter().for_each(|group| group.env.maintenance_due.notify_one());
     }
+}
+
+fn name_of<R>(resource: R) -> Result<Resource, Error>
+where
+    R: TryInto<Resource, Error: Into<Error>>,
+{
+    resource.try_into().map_err(Into::into)
+}
+
+fn names_of<R>(resources: impl IntoIterator<Item = R>) -> Result<Vec<Resource>, Error>
+where
+    R: TryInto<Resource, Error: Into<Error>>,
+{
+    resources.into_iter().map(name_of).collect()
+}
+
+/// The request for a lock without a guard. It can't have a minimum hold, since the release of a grant keeps none.
+fn without_guard(options: AcquireOptions) -> Result<Spec, ConfigError> {
+    let spec = Spec::of(options)?;
+    let Minimum::ByLease(time) = spec.minimum else { return Ok(spec) };
+    let bounds = "0 ms for a lock without a guard; remove it, or use `lock` or `lock_all`";
+    Err(ConfigError::out_of_bounds("min_hold", &format!("{} ms", time.as_millis()), bounds))
 }

@@ -1,12 +1,15 @@
-//! Background tasks of a client: its connections, renewals and clean-ups.
+//! Runs the background tasks of a client: its connections, renewals and clean-ups.
 //!
 //! They run on the library's [`thread`], so that a busy [`application`] does not delay them. Some clients stay in the
-//! runtime that has built them, such as those with custom nodes. [`Runner`] names these ways, and what the [`watchdog`]
-//! does for each.
+//! runtime that has built them, such as those with custom nodes. [`Runner`] names these ways, and what the
+//! [watchdog](thread::watch) does for each.
 //!
 //! At the end of `main`, guards are dropped just before the process exits. So the shutdown of the application's runtime
-//! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the library's
-//! thread. So tasks must tolerate being dropped at any await point and started again.
+//! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the
+//! library's thread. So tasks must tolerate being dropped at any await point and started again.
+//!
+//! [`Background`] starts the tasks. [`Origin`] recognises the child of a fork, and a [`Scope`] carries the
+//! application's `tracing` context to the library's threads.
 
 pub(crate) mod application;
 pub(crate) mod movable;
@@ -260,9 +263,8 @@ impl Drop for LocalTask {
     }
 }
 
-//~ The ways in which a client or a lease runs, and what the watchdog does for each.
-
-/// Where the connections and the renewals run.
+/// Where the connections and the renewals of a client or a lease run. This also decides what the watchdog does for
+/// them.
 pub(crate) enum Runner {
     /// On the library's thread, for the runtime of an application. Renewals stop while that hangs, and its shutdown
     /// waits for releases.
@@ -271,7 +273,8 @@ pub(crate) enum Runner {
     Blocking,
     /// In the runtime of an application. The watchdog moves these tasks away from a blocked worker.
     ApplicationRuntime(Arc<MovableTasks>),
-    /// In a runtime that the watchdog leaves alone: it has no work of the application, or the client has a test's clock.
+    /// In a runtime that the watchdog leaves alone: it has no work of the application, or the client has a test's
+    /// clock.
     OwnRuntime,
 }
 
@@ -297,8 +300,6 @@ impl Runner {
     }
 }
 
-//~ Recognises programs that can't use the library's thread, so that their errors name the cause.
-
 /// The process whose thread runs the client that was built last; zero if that client has stayed in its runtime.
 static LAST_CLIENT: AtomicU32 = AtomicU32::new(0);
 
@@ -308,6 +309,9 @@ const PAUSED: &str = "tokio's time is paused, so it jumps to the timeout before 
                       `memory_nodes`, or without paused time: with `in_current_runtime`, only some replies are in time";
 
 /// The process whose thread runs a client or a lease, unless that has stayed in its runtime.
+///
+/// With it and the functions below, the library recognises programs that can't use its thread, so that their errors
+/// name the cause.
 #[derive(Clone)]
 pub(crate) struct Origin(Option<forkguard::Guard>);
 
@@ -335,19 +339,18 @@ pub(crate) fn advice_for_loss() -> Option<&'static str> {
     (process != 0 && process != std::process::id()).then_some(FORKED)
 }
 
-//~ The subscriber and the span of `tracing` in which the application has begun something, for the library's threads.
-//~
-//~ Tests often have a subscriber for only their own thread. Without the feature `tracing`, a scope is empty.
-//~
-//~ Invariant: the library's threads enter and drop a span only under its own subscriber. The registry of
-//~ tracing-subscriber closes a span's parent in that of the present thread, and panics if it is not there.
-
 #[cfg(feature = "tracing")]
 thread_local! {
     /// Whether a scope has set this thread's subscriber.
     static IS_SUBSCRIBED: Cell<bool> = const { Cell::new(false) };
 }
 
+/// The subscriber and the span of `tracing` in which the application has begun something, for the library's threads.
+///
+/// Tests often have a subscriber for only their own thread. Without the feature `tracing`, a scope is empty.
+///
+/// Invariant: the library's threads enter and drop a span only under its own subscriber. The registry of
+/// tracing-subscriber closes a span's parent in that of the present thread, and panics if it is not there.
 #[derive(Clone)]
 pub(crate) struct Scope {
     #[cfg(feature = "tracing")]
@@ -385,8 +388,8 @@ impl Scope {
         call()
     }
 
-    /// Calls a function in this scope, unless the caller is in one already. The scope of a guard comes before that of its
-    /// client.
+    /// Calls a function in this scope, unless the caller is in one already. The scope of a guard comes before that of
+    /// its client.
     pub(crate) fn run_by_default<T>(&self, call: impl FnOnce() -> T) -> T {
         #[cfg(feature = "tracing")]
         if IS_SUBSCRIBED.get() {

@@ -21,8 +21,8 @@
 //! # In async code
 //!
 //! Blocking would stop the other tasks of the thread, and one of them may hold the lock. So in a task or in `block_on`
-//! of tokio, the methods fail with [`ConfigError::CannotBlock`](crate::ConfigError::CannotBlock), and a guard releases its
-//! lock in the background. Use [`Redlock::as_async`] there. They do work in `spawn_blocking` and `block_in_place`.
+//! of tokio, the methods fail with [`ConfigError::CannotBlock`](crate::ConfigError::CannotBlock), and a guard releases
+//! its lock in the background. Use [`Redlock::as_async`] there. They do work in `spawn_blocking` and `block_in_place`.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -37,7 +37,8 @@ use crate::protocol::locks::job::RunOutcome;
 use crate::protocol::want::Want;
 use crate::runtime::thread::block_on;
 
-/// A client whose methods block, from [`connect_blocking`](crate::RedlockBuilder::connect_blocking). Clones are cheap and share all state.
+/// A client whose methods block, from [`connect_blocking`](crate::RedlockBuilder::connect_blocking). Clones are cheap
+/// and share all state.
 #[derive(Clone, Debug)]
 pub struct Redlock(pub(super) super::Redlock);
 
@@ -92,16 +93,6 @@ impl Redlock {
     pub const fn as_async(&self) -> &super::Redlock {
         &self.0
     }
-}
-
-//~ The blocking mutex, read-write lock and semaphore.
-
-fn lock(handle: &Handle, want: Want) -> Result<BlockingGuard, Error> {
-    block_on(handle.lock(want))?.map(BlockingGuard::new)
-}
-
-fn try_lock(handle: &Handle, want: Want) -> Result<Option<BlockingGuard>, Error> {
-    Ok(block_on(handle.try_lock(want))??.map(BlockingGuard::new))
 }
 
 /// A lock with one holder at a time, like [`crate::api::sync::Mutex`].
@@ -259,7 +250,13 @@ impl Semaphore {
     }
 }
 
-//~ The blocking handle of a scheduled job.
+fn lock(handle: &Handle, want: Want) -> Result<BlockingGuard, Error> {
+    block_on(handle.lock(want))?.map(BlockingGuard::new)
+}
+
+fn try_lock(handle: &Handle, want: Want) -> Result<Option<BlockingGuard>, Error> {
+    Ok(block_on(handle.try_lock(want))??.map(BlockingGuard::new))
+}
 
 /// A scheduled job, like [`crate::Job`].
 ///
@@ -333,11 +330,9 @@ impl Drop for Run {
     }
 }
 
-//~ The guards of the blocking handles.
-//~
-//~ Invariant: a guard that is dropped waits for its release wherever it may block, since the process may end next.
-
 /// A guard that blocks when it is dropped.
+///
+/// Invariant: a guard that is dropped waits for its release wherever it may block, since the process may end next.
 #[derive(derive_more::Debug)]
 #[debug("{held:?}")]
 struct BlockingGuard {

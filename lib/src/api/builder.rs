@@ -1,4 +1,7 @@
-//! Configures a client.
+//! The [`RedlockBuilder`], which configures a client and connects it.
+//!
+//! The options come first, in the groups that the documentation shows. Connecting then chooses the client's runtime,
+//! opens its nodes, and waits until they can be used.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -64,6 +67,24 @@ use crate::runtime::movable::MovableTasks;
 use crate::runtime::thread::{block_on, call_provider, shared_runtime};
 use crate::runtime::{Background, Runner, Scope};
 
+#[cfg(feature = "sentinel")]
+const IGNORED_BY_SENTINELS: &str = "failover=fenced, stale, aof, replica, init and pause have no effect in the URL of a Sentinel: \
+    to use them, replace `node_sentinel_config` by `node_urls` with a redis+sentinel:// URL";
+#[cfg(feature = "cluster")]
+const IGNORED_BY_CLUSTER: &str = "failover=fenced, stale, aof, init and pause have no effect in the configuration of a \
+    Redis Cluster: remove them from its URLs. `everlock cluster init` sets the limits of a Redis Cluster, and stale needs \
+    `node_urls` with a redis+cluster:// URL";
+
+/// `connect` waits for the nodes beyond a quorum for as long as the quorum took, plus this time.
+const EXTRA_TIME: Duration = Duration::from_millis(100);
+/// The time between two checks while an address leads to a replica.
+const FAILOVER_INTERVAL: Duration = Duration::from_millis(250);
+
+const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: remove it. Holders keep their \
+    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
+const IGNORED_OPTION: &str = "fenced_failover has no effect in a Redis Cluster: remove it. Holders keep their \
+    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
+
 /// Configures a [`Redlock`](crate::Redlock). Most programs need only [`node_urls`](Self::node_urls) and
 /// [`connect`](Self::connect).
 #[derive(derive_more::Debug)]
@@ -128,45 +149,6 @@ impl Default for RedlockBuilder {
     }
 }
 
-//~ The builder's options for Redis nodes: where they are, and how to log in.
-
-#[cfg(feature = "sentinel")]
-const IGNORED_BY_SENTINELS: &str = "failover=fenced, stale, aof, replica, init and pause have no effect in the URL of a Sentinel: \
-    to use them, replace `node_sentinel_config` by `node_urls` with a redis+sentinel:// URL";
-#[cfg(feature = "cluster")]
-const IGNORED_BY_CLUSTER: &str = "failover=fenced, stale, aof, init and pause have no effect in the configuration of a \
-    Redis Cluster: remove them from its URLs. `everlock cluster init` sets the limits of a Redis Cluster, and stale needs \
-    `node_urls` with a redis+cluster:// URL";
-
-/// Gives each node a simulated way to its server.
-type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
-
-/// Where one node comes from.
-enum NodeSource {
-    /// A URL or a configuration, or why it can't be read.
-    Target(Result<Target, String>),
-    Connections {
-        endpoint: Endpoint,
-        /// Whether they can move to another runtime.
-        survive: bool,
-        /// Whether they may lead to a replaced server for ever, which only other nodes can reveal.
-        needs_peers: bool,
-    },
-    Ready(Arc<dyn Node>),
-    Memory,
-}
-
-impl NodeSource {
-    /// Whether the node works after the present runtime has ended. If one does not, all tasks end with the runtime.
-    const fn survives(&self) -> bool {
-        match self {
-            Self::Target(_) | Self::Memory => true,
-            Self::Connections { survive, .. } => *survive,
-            Self::Ready(_) => false,
-        }
-    }
-}
-
 /// # Redis nodes
 impl RedlockBuilder {
     /// Adds Redis nodes by URL.
@@ -220,9 +202,9 @@ impl RedlockBuilder {
 
     /// Gets the credentials of each node from this function, such as the short-lived tokens of a cloud service.
     ///
-    /// It is called for each new connection, and every five seconds for each node. If the credentials have changed, open
-    /// connections log in again. So it should keep a token until that is about to expire. A call may take up to 30 s. Its
-    /// errors are logged, so they must not contain secrets.
+    /// It is called for each new connection, and every five seconds for each node. If the credentials have changed,
+    /// open connections log in again. So it should keep a token until that is about to expire. A call may take up to
+    /// 30 s. Its errors are logged, so they must not contain secrets.
     ///
     /// It is not used for URLs with a password, for Sentinels, or for an application's pools and connections.
     ///
@@ -268,8 +250,9 @@ impl RedlockBuilder {
 
     /// Adds the primary of this configuration, as a `redis+sentinel://` URL would. Needs the feature `sentinel`.
     ///
-    /// The parameters `init`, `pause`, `failover`, `stale`, `aof` and `replica` have no effect in the URLs of the Sentinels, and cause a
-    /// [warning](crate::Redlock::warnings). To use them, give [`node_urls`](Self::node_urls) a `redis+sentinel://` URL.
+    /// The parameters `init`, `pause`, `failover`, `stale`, `aof` and `replica` have no effect in the URLs of the
+    /// Sentinels, and cause a [warning](crate::Redlock::warnings). To use them, give [`node_urls`](Self::node_urls) a
+    /// `redis+sentinel://` URL.
     #[cfg(feature = "sentinel")]
     pub fn node_sentinel_config(mut self, config: &deadpool_redis::sentinel::Config) -> Self {
         self.note_ignored(config.urls.as_deref(), false, IGNORED_BY_SENTINELS);
@@ -309,18 +292,20 @@ impl RedlockBuilder {
 
     /// Adds a Redis node that an application's own pool connects to. `url` is the URL that the pool was made from.
     ///
-    /// The connections come from the pool, and everlock's parameters, such as `init` and `prefix`, from the URL. So this
-    /// client has the same locks as one that got the URL by [`node_urls`](Self::node_urls).
+    /// The connections come from the pool, and everlock's parameters, such as `init` and `prefix`, from the URL. So
+    /// this client has the same locks as one that got the URL by [`node_urls`](Self::node_urls).
     ///
     /// A pool does not show which address a host name has led to. So each restart of a single server with a host name
-    /// counts as a move to another server, unless the URL has `failover=fenced`. [`node_config`](Self::node_config) avoids that.
+    /// counts as a move to another server, unless the URL has `failover=fenced`. [`node_config`](Self::node_config)
+    /// avoids that.
     ///
-    /// The client opens its own connections with the pool's settings and timeouts. They don't count for the pool's size.
-    /// Waiters have a second connection for releases. The database is that of the settings, whatever a hook selects.
+    /// The client opens its own connections with the pool's settings and timeouts. They don't count for the pool's
+    /// size. Waiters have a second connection for releases. The database is that of the settings, whatever a hook
+    /// selects.
     ///
-    /// The connection for locks passes the pool's `post_create` hooks, unless the pool is exhausted. For that, the pool's
-    /// idle connections are closed when the client connects. If only a hook can log in, all connections pass the hooks, so
-    /// that happens every ten seconds. [`node_config`](Self::node_config) with
+    /// The connection for locks passes the pool's `post_create` hooks, unless the pool is exhausted. For that, the
+    /// pool's idle connections are closed when the client connects. If only a hook can log in, all connections pass the
+    /// hooks, so that happens every ten seconds. [`node_config`](Self::node_config) with
     /// [`node_credentials`](Self::node_credentials) avoids it.
     pub fn node_pool_with_url(
         mut self,
@@ -340,15 +325,15 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds a primary under Sentinel that an application's own pool connects to. The name is for reports and logs. Needs
-    /// the feature `sentinel`.
+    /// Adds a primary under Sentinel that an application's own pool connects to. The name is for reports and logs.
+    /// Needs the feature `sentinel`.
     ///
-    /// The pool is used as in [`node_pool_with_url`](Self::node_pool_with_url). It hides its URLs, so everlock's parameters
-    /// in them, such as `prefix`, have no effect.
+    /// The pool is used as in [`node_pool_with_url`](Self::node_pool_with_url). It hides its URLs, so everlock's
+    /// parameters in them, such as `prefix`, have no effect.
     ///
     /// Prefer [`node_sentinel_config`](Self::node_sentinel_config). A pool does not report failovers, so the client
-    /// notices one only when the old primary fails or refuses writes, or after up to ten seconds. A pool also believes the
-    /// first Sentinel that answers. That one may be cut off together with the old primary, so a pool can't be the
+    /// notices one only when the old primary fails or refuses writes, or after up to ten seconds. A pool also believes
+    /// the first Sentinel that answers. That one may be cut off together with the old primary, so a pool can't be the
     /// only node.
     #[cfg(feature = "sentinel")]
     pub fn node_sentinel_pool(
@@ -481,15 +466,6 @@ impl RedlockBuilder {
     }
 }
 
-/// The problem of a Redis Cluster among other nodes.
-fn not_alone() -> String {
-    "a Redis Cluster is a whole quorum, so it must be the only node; list its servers in one URL, as \
-     redis+cluster://host:port,host:port"
-        .to_owned()
-}
-
-//~ The builder's options that are not about the way to a Redis node, in the groups that the documentation shows.
-
 /// # The names of keys and owners
 impl RedlockBuilder {
     /// The first segment of all keys on the nodes, by default
@@ -526,8 +502,8 @@ impl RedlockBuilder {
     /// Whether guards without a note get one that names this process, such as `web-1 pid 4242`. Lists and
     /// [`status`](crate::Redlock::status) show it.
     ///
-    /// By default, those of the [handles](crate::sync) do. `true` adds those of [`lock`](crate::Redlock::lock), `lock_all`
-    /// and `with_lock`, whose owner id is a bare UUID otherwise. An owner id of your own never changes.
+    /// By default, those of the [handles](crate::sync) do. `true` adds those of [`lock`](crate::Redlock::lock),
+    /// `lock_all` and `with_lock`, whose owner id is a bare UUID otherwise. An owner id of your own never changes.
     pub fn process_note(mut self, value: bool) -> Self {
         self.process_note = Some(value);
         self
@@ -543,7 +519,8 @@ impl RedlockBuilder {
     }
 
     /// How long an acquire request retries without a quorum before it fails, within its wait. By default for a second,
-    /// and then for one pause of nodes that have lost data. With `?init=` in the URL, that second grows by the first pause.
+    /// and then for one pause of nodes that have lost data. With `?init=` in the URL, that second grows by the first
+    /// pause.
     ///
     /// If it is set, a single try also retries for that long, and `connect` waits while an address leads to a replica.
     pub fn patience(mut self, value: Duration) -> Self {
@@ -589,9 +566,10 @@ impl RedlockBuilder {
         self
     }
 
-    /// States that no client can write to an old server once its successor takes writes, as `?failover=fenced` does in a
-    /// URL. Only then, or with Sentinels, holders on a single node keep their locks through a failover, and the pause need
-    /// not outlast stale DNS. If the statement is wrong, a lock can get a second holder. It has no effect in a Redis Cluster.
+    /// States that no client can write to an old server once its successor takes writes, as `?failover=fenced` does in
+    /// a URL. Only then, or with Sentinels, holders on a single node keep their locks through a failover, and the pause
+    /// need not outlast stale DNS. If the statement is wrong, a lock can get a second holder. It has no effect in a
+    /// Redis Cluster.
     pub fn fenced_failover(mut self, value: bool) -> Self {
         self.fenced_failover = value;
         self
@@ -628,8 +606,8 @@ impl RedlockBuilder {
     }
 
     /// Runs connections and renewals in the runtime that calls `connect`, instead of on
-    /// [the library's thread](crate#runtimes-and-blocking-work). That saves some CPU, but locks are lost if the tasks of
-    /// that runtime keep waiting for about as long as the node timeout.
+    /// [the library's thread](crate#runtimes-and-blocking-work). That saves some CPU, but locks are lost if the tasks
+    /// of that runtime keep waiting for about as long as the node timeout.
     pub const fn in_current_runtime(mut self) -> Self {
         self.placement = RuntimeChoice::CurrentRuntime;
         self
@@ -641,8 +619,8 @@ impl RedlockBuilder {
     /// Adds nodes in this process's memory, for development and tests. `connect` initialises them. Other
     /// processes can't use them.
     ///
-    /// If all nodes are in memory, they and the client follow the time of the runtime that calls `connect`. So a test can
-    /// pause that time.
+    /// If all nodes are in memory, they and the client follow the time of the runtime that calls `connect`. So a test
+    /// can pause that time.
     pub fn memory_nodes(mut self, count: usize) -> Self {
         self.sources.extend((0..count).map(|_| NodeSource::Memory));
         self
@@ -665,13 +643,6 @@ impl RedlockBuilder {
         self
     }
 }
-
-//~ Opens the nodes of a client, and waits until they can be used.
-
-/// `connect` waits for the nodes beyond a quorum for as long as the quorum took, plus this time.
-const EXTRA_TIME: Duration = Duration::from_millis(100);
-/// The time between two checks while an address leads to a replica.
-const FAILOVER_INTERVAL: Duration = Duration::from_millis(250);
 
 /// # Connecting
 impl RedlockBuilder {
@@ -882,21 +853,7 @@ impl RedlockBuilder {
     }
 }
 
-//~ Chooses the runtime of a client, and builds the client on the library's thread if it can run there.
-
-/// What the builder was told about the runtime. With the nodes and the clock, it decides on the [`Runner`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RuntimeChoice {
-    /// On the library's thread if possible, and otherwise in the caller's runtime.
-    Automatic,
-    /// In the caller's runtime, with the watchdog.
-    CurrentRuntime,
-    /// In the caller's runtime, which has no work of the application.
-    OwnRuntime,
-    /// In the caller's runtime, which is that of the library's thread.
-    LibraryThread,
-}
-
+// These methods choose the runtime of a client, and build the client on the library's thread if it can run there.
 impl RedlockBuilder {
     /// The runtime of the library's thread, unless this client needs that of its caller: for its time, or for the tasks
     /// and sockets of custom nodes.
@@ -964,8 +921,6 @@ impl RedlockBuilder {
     }
 }
 
-//~ Builds a client for a program that has no async runtime.
-
 /// # Connecting without an async runtime
 impl RedlockBuilder {
     /// Like [`connect`](Self::connect), for programs without an async runtime: see [`blocking`](crate::blocking).
@@ -974,16 +929,10 @@ impl RedlockBuilder {
     }
 }
 
-//~ The builder's methods for the proxy and the Python package. The modules `internal` and `testing` export them.
-
-const IGNORED_FENCE: &str = "failover=fenced has no effect in a Redis Cluster: remove it. Holders keep their \
-    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
-const IGNORED_OPTION: &str = "fenced_failover has no effect in a Redis Cluster: remove it. Holders keep their \
-    locks through a failover only if the Redis Cluster was initialised with at least three primaries";
-
+// These methods are for the proxy and the Python package. The modules `internal` and `testing` export them.
 impl RedlockBuilder {
-    /// States that no work of the application runs in the client's runtime, so that it needs no watchdog thread. This is
-    /// for the Python package.
+    /// States that no work of the application runs in the client's runtime, so that it needs no watchdog thread. This
+    /// is for the Python package.
     pub(crate) const fn in_own_runtime(mut self) -> Self {
         self.placement = RuntimeChoice::OwnRuntime;
         self
@@ -1001,7 +950,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// States whether the client goes on with the work of an earlier one, as `everlock extend` and a forked Python client do.
+    /// States whether the client goes on with the work of an earlier one, as `everlock extend` and a forked Python
+    /// client do.
     pub(crate) const fn continues(mut self, continues: bool) -> Self {
         self.scope.ignores_sign = continues;
         self
@@ -1072,11 +1022,11 @@ impl RedlockBuilder {
     }
 }
 
-//~ Lets the simulation carry the bytes of a client's connections.
-
+// The simulation uses this to carry the bytes of a client's connections.
 #[cfg(feature = "test-util")]
 impl RedlockBuilder {
-    /// Gets the sockets for each URL of one server from `open`, each with the address of its peer. This is for the simulation.
+    /// Gets the sockets for each URL of one server from `open`, each with the address of its peer. This is for the
+    /// simulation.
     pub(crate) fn simulated_network<F>(
         mut self,
         open: impl Fn(&NodeId) -> F + Send + Sync + 'static,
@@ -1091,6 +1041,55 @@ impl RedlockBuilder {
         }));
         self
     }
+}
+
+/// Gives each node a simulated way to its server.
+type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
+
+/// Where one node comes from.
+enum NodeSource {
+    /// A URL or a configuration, or why it can't be read.
+    Target(Result<Target, String>),
+    Connections {
+        endpoint: Endpoint,
+        /// Whether they can move to another runtime.
+        survive: bool,
+        /// Whether they may lead to a replaced server for ever, which only other nodes can reveal.
+        needs_peers: bool,
+    },
+    Ready(Arc<dyn Node>),
+    Memory,
+}
+
+impl NodeSource {
+    /// Whether the node works after the present runtime has ended. If one does not, all tasks end with the runtime.
+    const fn survives(&self) -> bool {
+        match self {
+            Self::Target(_) | Self::Memory => true,
+            Self::Connections { survive, .. } => *survive,
+            Self::Ready(_) => false,
+        }
+    }
+}
+
+/// What the builder was told about the runtime. With the nodes and the clock, it decides on the [`Runner`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RuntimeChoice {
+    /// On the library's thread if possible, and otherwise in the caller's runtime.
+    Automatic,
+    /// In the caller's runtime, with the watchdog.
+    CurrentRuntime,
+    /// In the caller's runtime, which has no work of the application.
+    OwnRuntime,
+    /// In the caller's runtime, which is that of the library's thread.
+    LibraryThread,
+}
+
+/// The problem of a Redis Cluster among other nodes.
+fn not_alone() -> String {
+    "a Redis Cluster is a whole quorum, so it must be the only node; list its servers in one URL, as \
+     redis+cluster://host:port,host:port"
+        .to_owned()
 }
 
 /// Each connection also carries its subscriptions, as it does with a real server that has RESP3.

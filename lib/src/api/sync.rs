@@ -1,4 +1,5 @@
-//! Named locks with the methods of `tokio::sync`: [`Mutex`], [`RwLock`] and [`Semaphore`], and the [`Job`] of a scheduler.
+//! Named locks with the methods of `tokio::sync`: [`Mutex`], [`RwLock`] and [`Semaphore`], and the [`Job`] of a
+//! scheduler.
 //!
 //! A *handle* is a client, the name of a lock, and its settings. Creating or cloning one sends nothing to the nodes.
 //! All handles with the same name are the same lock, in any process. They contain no data: they guard something
@@ -31,18 +32,18 @@
 //!   [`patience`](crate::RedlockBuilder::patience).
 //! - [`Error::Contended`](crate::Error::Contended): `max_wait` is over.
 //! - [`Error::Config`](crate::Error::Config): the name or a setting of the handle is invalid.
-//! - [`Error::Lost`](crate::Error::Lost), from `release`, conversions and the `with_` methods: the lock was lost while it was held.
+//! - [`Error::Lost`](crate::Error::Lost), from `release`, conversions and the `with_` methods: the lock was lost while
+//!   it was held.
 //!
 //! The others are those of [`Redlock::acquire`](crate::Redlock::acquire).
 //!
 //! # Guards
 //!
 //! A guard renews its lock in the background, and releases it when it is dropped. It borrows nothing, so it can move
-//! to another task. Unlike a lock in memory, this one can be lost, for example if the process is cut off from the nodes.
-//! Each guard dereferences to a [`Held`](crate::Held), which has the fencing token and signals a loss.
-//! The signal, the time limit, `min_hold` and `max_hold` belong to the acquisition, so they last through upgrades and
-//! downgrades.
-//! [`Guard`](crate::Guard) describes what happens at the end of the program.
+//! to another task. Unlike a lock in memory, this one can be lost, for example if the process is cut off from the
+//! nodes. Each guard dereferences to a [`Held`](crate::Held), which has the fencing token and signals a loss. The
+//! signal, the time limit, `min_hold` and `max_hold` belong to the acquisition, so they last through upgrades and
+//! downgrades. [`Guard`](crate::Guard) describes what happens at the end of the program.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -62,8 +63,7 @@ use crate::protocol::want::Want;
 #[doc = include_str!("../../../docs/guides/switching.md")]
 struct Manual;
 
-//~ The common part of all handles, also the blocking ones: their settings, and how they acquire and release.
-
+/// The common part of all handles, also the blocking ones: their settings, and how they acquire and release.
 #[derive(Clone, derive_more::Debug)]
 #[debug("{name:?}")]
 pub(crate) struct Handle {
@@ -75,19 +75,6 @@ pub(crate) struct Handle {
     /// Whether it is the handle of a lock with readers, whose whole lock is the write lock.
     has_readers: bool,
     pub(crate) settings: Settings,
-}
-
-/// What the setters of a handle have stored. Each request checks it.
-#[derive(Clone)]
-pub(crate) struct Settings {
-    pub(crate) lease: Option<Duration>,
-    pub(crate) max_wait: Duration,
-    pub(crate) min_hold: Duration,
-    pub(crate) job: Option<Schedule>,
-    pub(crate) max_hold: Option<Duration>,
-    pub(crate) time_limit: Option<Duration>,
-    pub(crate) fifo: bool,
-    pub(crate) note: Option<Arc<str>>,
 }
 
 impl Handle {
@@ -186,6 +173,19 @@ impl Handle {
     }
 }
 
+/// What the setters of a handle have stored. Each request checks it.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) lease: Option<Duration>,
+    pub(crate) max_wait: Duration,
+    pub(crate) min_hold: Duration,
+    pub(crate) job: Option<Schedule>,
+    pub(crate) max_hold: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
+    pub(crate) fifo: bool,
+    pub(crate) note: Option<Arc<str>>,
+}
+
 /// Releases a lock. Each sign that it was not held until now is [`Error::Lost`].
 pub(crate) async fn release(guard: Guard) -> Result<(), Error> {
     let was_valid = guard.is_valid();
@@ -216,8 +216,8 @@ macro_rules! setters {
         /// How long the lock outlives a holder that dies. The guard renews it after a third of this time.
         ///
         /// From 10 ms to the cluster's maximum lease. The default is 30 s on one primary, 60 s under Sentinel, and 10 s
-        /// on several servers, in memory and with `init=test`. It is never above the maximum lease, and grows beyond the
-        /// recovery wait only if the URL has `pause`. Readers, writers and permits with a minimum hold have 10 s.
+        /// on several servers, in memory and with `init=test`. It is never above the maximum lease, and grows beyond
+        /// the recovery wait only if the URL has `pause`. Readers, writers and permits with a minimum hold have 10 s.
         pub const fn lease(mut self, lease: std::time::Duration) -> Self {
             self.handle.settings.lease = Some(lease);
             self
@@ -230,9 +230,9 @@ macro_rules! setters {
             self
         }
 
-        /// The lock ends after this time, unless its holder [moves the limit](crate::Held::set_time_limit). So work that
-        /// hangs loses its lock, with the reason [`HeldTooLong`](crate::LossReason::HeldTooLong). By default there is no
-        /// limit.
+        /// The lock ends after this time, unless its holder [moves the limit](crate::Held::set_time_limit). So work
+        /// that hangs loses its lock, with the reason [`HeldTooLong`](crate::LossReason::HeldTooLong). By default there
+        /// is no limit.
         ///
         /// The time counts from the request that wins the lock, and may be longer than the maximum lease. The lock of a
         /// process that dies ends with its lease, if that is sooner. The limit must be at least
@@ -267,7 +267,8 @@ macro_rules! setters {
         }
 
         /// A text that [`Redlock::status`](crate::Redlock::status) shows to others while the lock is held, such as the
-        /// host and the purpose. At most 91 bytes. By default it [names this process](crate::RedlockBuilder::process_note).
+        /// host and the purpose. At most 91 bytes. By default it [names this
+        /// process](crate::RedlockBuilder::process_note).
         pub fn note(mut self, note: impl Into<String>) -> Self {
             let note = Some(note.into()).filter(|note| !note.is_empty());
             self.handle.settings.note = note.map(Into::into);
@@ -296,11 +297,11 @@ pub(crate) use setters;
 /// The setters of a job with the field `handle`.
 macro_rules! job_setters {
     () => {
-        /// Lets other machines repeat a run that has failed, or whose machine has died, up to this many times in a period.
-        /// From 0, the default, to 10. Use it only for work that is safe to repeat.
+        /// Lets other machines repeat a run that has failed, or whose machine has died, up to this many times in a
+        /// period. From 0, the default, to 10. Use it only for work that is safe to repeat.
         ///
-        /// A start that finds a run going then waits for its outcome, until 40 % of the period have passed since the first run
-        /// began. A machine never repeats its own run.
+        /// A start that finds a run going then waits for its outcome, until 40 % of the period have passed since the
+        /// first run began. A machine never repeats its own run.
         pub const fn retries(mut self, retries: u32) -> Self {
             if let Some(job) = &mut self.handle.settings.job {
                 job.retries = retries;
@@ -308,7 +309,8 @@ macro_rules! job_setters {
             self
         }
 
-        /// After how long the run of a machine that has died counts as abandoned: see [`Mutex::lease`](crate::Mutex::lease).
+        /// After how long the run of a machine that has died counts as abandoned: see
+        /// [`Mutex::lease`](crate::Mutex::lease).
         pub const fn lease(mut self, lease: std::time::Duration) -> Self {
             self.handle.settings.lease = Some(lease);
             self
@@ -330,9 +332,8 @@ macro_rules! job_setters {
 }
 pub(crate) use job_setters;
 
-//~ A lock with one holder at a time.
-
-/// A lock with one holder at a time, from [`Redlock::mutex`](crate::Redlock::mutex). The [module](self) describes waiting and errors.
+/// A lock with one holder at a time, from [`Redlock::mutex`](crate::Redlock::mutex). The [module](self) describes
+/// waiting and errors.
 #[derive(Clone, Debug)]
 #[must_use = "a handle does not acquire its lock by itself"]
 pub struct Mutex {
@@ -422,9 +423,8 @@ impl Mutex {
     }
 }
 
-//~ A lock for many readers or one writer.
-
-/// A lock for many readers or one writer, from [`Redlock::rw_lock`](crate::Redlock::rw_lock). The [module](self) describes waiting and errors.
+/// A lock for many readers or one writer, from [`Redlock::rw_lock`](crate::Redlock::rw_lock). The [module](self)
+/// describes waiting and errors.
 ///
 /// A waiting writer stops new readers. So a task that reads must not wait for a second read lock.
 ///
@@ -584,9 +584,8 @@ impl RwLock {
     }
 }
 
-//~ A lock with a limited number of holders.
-
-/// A lock with a number of permits, from [`Redlock::semaphore`](crate::Redlock::semaphore). The [module](self) describes waiting and errors.
+/// A lock with a number of permits, from [`Redlock::semaphore`](crate::Redlock::semaphore). The [module](self)
+/// describes waiting and errors.
 ///
 /// It has no readers and writers:
 ///
@@ -706,14 +705,12 @@ impl Semaphore {
     }
 }
 
-//~ A scheduled job, which one of several machines runs in each period.
-
-/// A scheduled job, from [`Redlock::job`](crate::Redlock::job). Your scheduler starts it on each machine, and one of them
-/// runs it.
+/// A scheduled job, from [`Redlock::job`](crate::Redlock::job). Your scheduler starts it on each machine, and one of
+/// them runs it.
 ///
-/// A start is skipped if a run began less than half a period ago, or is still going. So the starts may differ by a third of
-/// the period. A start outlasts an outage or the pause for an eighth of the period, and for ten minutes at most.
-/// [`Redlock::status`](crate::Redlock::status) shows the [last run](crate::operator::LastRun).
+/// A start is skipped if a run began less than half a period ago, or is still going. So the starts may differ by a
+/// third of the period. A start outlasts an outage or the pause for an eighth of the period, and for ten minutes at
+/// most. [`Redlock::status`](crate::Redlock::status) shows the [last run](crate::operator::LastRun).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -740,8 +737,8 @@ impl Job {
 
     /// Runs `work` and records its result as the outcome, unless the job is skipped, which returns `None`.
     ///
-    /// If the lock was lost before the work ended, the error is [`Error::Lost`], and the run counts as stopped. The work is
-    /// not interrupted: use [`Held::lost`] to stop early.
+    /// If the lock was lost before the work ended, the error is [`Error::Lost`], and the run counts as stopped. The
+    /// work is not interrupted: use [`Held::lost`] to stop early.
     ///
     /// # Cancel safety
     ///
@@ -779,12 +776,13 @@ impl Run {
         self.0.held()
     }
 
-    /// Records the outcome, and releases the lock. The errors are those of [`MutexGuard::release`](MutexGuard::release).
+    /// Records the outcome, and releases the lock. The errors are those of
+    /// [`MutexGuard::release`](MutexGuard::release).
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, both happen in the background. With [`retries`](Job::retries), another machine may then
-    /// repeat a success.
+    /// If the future is dropped, both happen in the background. With [`retries`](Job::retries), another machine may
+    /// then repeat a success.
     pub async fn finish(mut self, outcome: RunOutcome) -> Result<(), Error> {
         self.0.set_outcome(outcome);
         release(self.0).await
@@ -799,8 +797,7 @@ impl Deref for Run {
     }
 }
 
-//~ The guards of the handles. Each kind has its own type, so that a function can require the right one.
-
+/// Defines the guard of a handle. Each kind has its own type, so that a function can require the right one.
 macro_rules! guard {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

@@ -1,7 +1,9 @@
 //! The entrance of every acquire. It finds the keys, tells the observer, and chooses how to acquire the keys.
 //!
-//! Invariant: each call of an acquire passes [`Acquirer::enter`] once. So the observer hears of it once, however many keys
-//! it needs.
+//! The [`Acquirer`] does that for one key or several. Its result is [`Tentative`] until the caller takes it.
+//!
+//! Invariant: each call of an acquire passes [`Acquirer::enter`] once. So the observer hears of it once, however many
+//! keys it needs.
 //!
 //! If the future is dropped, each part cleans up after itself. An attempt undoes a round that has no result,
 //! `PlaceInQueue` leaves the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the nodes' queues.
@@ -123,10 +125,9 @@ impl Acquirer {
     }
 }
 
-//~ Readers and permits, upgrades and downgrades, and writers that wait for all of them.
-//~
-//~ Each holder has an entry on the nodes (`protocol/shared.rs`), and a writer is a plain lock.
-
+/// Acquires the entries of readers and permits, converts locks, and lets writers wait for all of these holders.
+///
+/// Each holder has an entry on the nodes (`protocol/shared.rs`), and a writer is a plain lock.
 impl Acquirer {
     /// Acquires the entry of a reader, of permits or of a conversion.
     async fn acquire_entry(
@@ -161,66 +162,6 @@ impl Acquirer {
     }
 }
 
-//~ Tells the observer how an acquire has ended.
-
-/// Reports the end of an acquire to the observer, also if the future is dropped. It may take several locks.
-struct Reported<'a> {
-    environment: &'a Environment,
-    started: Moment,
-    attempts: AttemptCounter,
-    has_waited: Arc<AtomicBool>,
-    outcome: AcquireOutcome,
-}
-
-impl<'a> Reported<'a> {
-    /// `None` if the client has no observer.
-    fn begin(environment: &'a Environment, state: &mut AcquireState) -> Option<Self> {
-        environment.observer.is_some().then(|| Self {
-            environment,
-            started: environment.clock.now(),
-            attempts: state.counter.get_or_insert_default().clone(),
-            has_waited: Arc::clone(state.has_waited.get_or_insert_default()),
-            outcome: AcquireOutcome::Cancelled,
-        })
-    }
-
-    fn end<T>(mut self, result: &Result<T, Error>) {
-        self.outcome = match result {
-            Ok(_) => AcquireOutcome::Acquired,
-            Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
-                AcquireOutcome::Contended
-            }
-            Err(Error::NotALock { .. }) => AcquireOutcome::NotALock,
-            Err(error) => {
-                if error.is_overloaded() {
-                    self.environment.event(&Event::Overloaded);
-                }
-                AcquireOutcome::Unavailable
-            }
-        };
-    }
-}
-
-impl Drop for Reported<'_> {
-    fn drop(&mut self) {
-        self.environment.event(&Event::Acquired {
-            outcome: self.outcome,
-            attempts: self.attempts.made(),
-            waited: self.has_waited.load(Ordering::Relaxed),
-            took: self.environment.clock.now().saturating_since(self.started),
-        });
-    }
-}
-
-//~ Several locks, all or none.
-//~
-//~ All locks are requested at the same time, so this takes one round trip if they are free. If one is held, the others
-//~ are given back before the request waits for that one. But busy locks may never be free at the same time. So if a
-//~ request has twice waited for one lock and then found another one held, it acquires them in the order of their keys,
-//~ and keeps each for a limited time while it waits for the next.
-//~
-//~ Invariant: a request that holds a lock waits only for one with a higher key, so there is no deadlock.
-
 /// Two requests may take each other's locks at the same time. Then each backs off for a random time, up to this many
 /// times the duration of the attempt.
 const LONGEST_BACK_OFF: f64 = 8.0;
@@ -229,20 +170,14 @@ const WAITS_IN_VAIN: u32 = 2;
 /// The request keeps its locks for this long at most while it waits, and never for more than half of the lease.
 const LONGEST_KEEP: Duration = Duration::from_secs(3);
 
-/// One grant for all of these locks. `None` if any has too little validity.
-fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
-    let held = held.into_iter().map(|lock| lock.filter(|it| it.is_valid() && !it.is_adoptable()));
-    let held: Vec<_> = held.collect::<Option<_>>()?;
-    let mut grants = held.iter().map(|lock| lock.grant().clone());
-    let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
-    Some(Tentative::new(if others.is_empty() { first } else { first.of_all(&others) }, held))
-}
-
-/// The role of the request for one of the locks.
-const fn part(holds_other: bool, adoption: Adoption) -> Role {
-    Role::Part { holds_other, adoption, renews: None }
-}
-
+/// Acquires several locks, all or none.
+///
+/// All locks are requested at the same time, so this takes one round trip if they are free. If one is held, the others
+/// are given back before the request waits for that one. But busy locks may never be free at the same time. So if a
+/// request has twice waited for one lock and then found another one held, it acquires them in the order of their keys,
+/// and keeps each for a limited time while it waits for the next.
+///
+/// Invariant: a request that holds a lock waits only for one with a higher key, so there is no deadlock.
 impl Acquirer {
     /// Acquires these locks, which are all different.
     async fn acquire_several(
@@ -300,8 +235,8 @@ impl Acquirer {
         }
     }
 
-    /// Tries once for each lock that is not `held`. If all succeed, it adopts those that the owner has already. The error
-    /// is that of the first lock that was refused, with its index.
+    /// Tries once for each lock that is not `held`. If all succeed, it adopts those that the owner has already. The
+    /// error is that of the first lock that was refused, with its index.
     async fn complete(
         &self,
         locks: &[Names],
@@ -355,27 +290,28 @@ impl Acquirer {
     }
 }
 
-//~ Locks that are acquired, and that the caller may still give back.
-//~
-//~ Invariant: giving them back undoes only the rounds that acquired them. A release would also end an earlier hold of
-//~ the same owner, or that of its repeated request.
+/// One grant for all of these locks. `None` if any has too little validity.
+fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
+    let held = held.into_iter().map(|lock| lock.filter(|it| it.is_valid() && !it.is_adoptable()));
+    let held: Vec<_> = held.collect::<Option<_>>()?;
+    let mut grants = held.iter().map(|lock| lock.grant().clone());
+    let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
+    Some(Tentative::new(if others.is_empty() { first } else { first.of_all(&others) }, held))
+}
 
-/// What to do when the caller has taken the locks.
-type Then = Box<dyn FnOnce(&Grant) + Send + Sync>;
+/// The role of the request for one of the locks.
+const fn part(holds_other: bool, adoption: Adoption) -> Role {
+    Role::Part { holds_other, adoption, renews: None }
+}
 
+// Invariant: giving the locks back undoes only the rounds that acquired them. A release would also end an earlier hold
+// of the same owner, or that of its repeated request.
 /// Locks that are undone if this is dropped. This is for the proxy.
 #[derive(derive_more::Debug)]
 #[debug("Tentative({:?})", self.grant())]
 pub struct Tentative {
     locks: Pending,
     then: Option<Then>,
-}
-
-enum Pending {
-    /// One lock with its own grant.
-    One(Acquired),
-    /// One grant for all of these locks.
-    Joined(Grant, Vec<Acquired>),
 }
 
 impl Tentative {
@@ -417,5 +353,64 @@ impl Tentative {
 impl From<Acquired> for Tentative {
     fn from(lock: Acquired) -> Self {
         Self { locks: Pending::One(lock), then: None }
+    }
+}
+
+enum Pending {
+    /// One lock with its own grant.
+    One(Acquired),
+    /// One grant for all of these locks.
+    Joined(Grant, Vec<Acquired>),
+}
+
+/// What to do when the caller has taken the locks.
+type Then = Box<dyn FnOnce(&Grant) + Send + Sync>;
+
+/// Reports the end of an acquire to the observer, also if the future is dropped. It may take several locks.
+struct Reported<'a> {
+    environment: &'a Environment,
+    started: Moment,
+    attempts: AttemptCounter,
+    has_waited: Arc<AtomicBool>,
+    outcome: AcquireOutcome,
+}
+
+impl<'a> Reported<'a> {
+    /// `None` if the client has no observer.
+    fn begin(environment: &'a Environment, state: &mut AcquireState) -> Option<Self> {
+        environment.observer.is_some().then(|| Self {
+            environment,
+            started: environment.clock.now(),
+            attempts: state.counter.get_or_insert_default().clone(),
+            has_waited: Arc::clone(state.has_waited.get_or_insert_default()),
+            outcome: AcquireOutcome::Cancelled,
+        })
+    }
+
+    fn end<T>(mut self, result: &Result<T, Error>) {
+        self.outcome = match result {
+            Ok(_) => AcquireOutcome::Acquired,
+            Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
+                AcquireOutcome::Contended
+            }
+            Err(Error::NotALock { .. }) => AcquireOutcome::NotALock,
+            Err(error) => {
+                if error.is_overloaded() {
+                    self.environment.event(&Event::Overloaded);
+                }
+                AcquireOutcome::Unavailable
+            }
+        };
+    }
+}
+
+impl Drop for Reported<'_> {
+    fn drop(&mut self) {
+        self.environment.event(&Event::Acquired {
+            outcome: self.outcome,
+            attempts: self.attempts.made(),
+            waited: self.has_waited.load(Ordering::Relaxed),
+            took: self.environment.clock.now().saturating_since(self.started),
+        });
     }
 }

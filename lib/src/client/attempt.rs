@@ -1,4 +1,8 @@
-//! One attempt to acquire a key. `protocol/locks/acquire.rs` has the algorithm, and this runs it on the nodes.
+//! One attempt to acquire a key. `protocol/locks/acquire.rs` has the algorithm, and this file runs it on the nodes.
+//!
+//! An [`Attempt`] drives that machine, and its [`AttemptHost`] connects the machine to the client. An attempt that wins
+//! returns the lock as [`Acquired`]. With FIFO, all attempts of a request share its [`Ticket`]. The [`AttemptContext`]
+//! keeps what one attempt learns for the next: the [`FirstQuorum`] and the [`FreedPermits`].
 //!
 //! Invariant: an attempt that is dropped is undone, and then gives up its slot and its ticket.
 
@@ -38,48 +42,6 @@ use crate::protocol::token::{FencingToken, TokenClock};
 use crate::protocol::validity::Drift;
 use crate::protocol::waiting::fairness::TokenRange;
 
-/// What all attempts on one group of nodes share, including what one attempt learns for the next.
-pub(crate) struct AttemptContext {
-    pub(crate) group: Arc<Group>,
-    pub(crate) healer: Arc<Healer>,
-    first_quorum: FirstQuorum,
-    pub(crate) freed_permits: Arc<FreedPermits>,
-    pub(crate) throttle: PermitThrottle,
-}
-
-impl AttemptContext {
-    pub(crate) fn new(healer: Arc<Healer>) -> Arc<Self> {
-        Arc::new(Self {
-            group: Arc::clone(&healer.group),
-            healer,
-            first_quorum: FirstQuorum::default(),
-            freed_permits: Arc::default(),
-            throttle: PermitThrottle::default(),
-        })
-    }
-}
-
-/// What the queue of a lock knows when it begins an attempt for a waiter.
-#[derive(Default)]
-pub(crate) struct QueueInfo {
-    /// The token must be higher than this one.
-    pub(crate) above: Option<FencingToken>,
-    /// Whether only waiters of this client want the lock.
-    pub(crate) has_no_rival: bool,
-    /// Tells whether the waiter is still there. `None` if the attempt runs in the waiter's own future.
-    pub(crate) is_wanted: Option<Box<dyn Fn() -> bool + Send + Sync>>,
-}
-
-/// How an attempt has ended.
-#[allow(clippy::large_enum_variant, reason = "a box would cost each lock an allocation")]
-pub(crate) enum AttemptResult {
-    Acquired(Acquired),
-    /// The request has recorded the reason.
-    Failed,
-    /// Its waiter has left.
-    Abandoned,
-}
-
 /// An attempt whose first round was sent.
 pub(crate) struct Attempt {
     driver: Driver<AttemptHost, Acquire>,
@@ -88,7 +50,7 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Makes a whole attempt in the caller's future. It has `started` when it got its `slot`.
+    /// Makes a whole attempt in the caller's future. `started` is the time at which the attempt got its `slot`.
     pub(crate) async fn make(
         request: &Arc<Request>,
         ticket: Option<&Arc<Ticket>>,
@@ -126,7 +88,7 @@ impl Attempt {
         Self { driver: Driver::new(host, machine), _ticket: ticket.cloned() }
     }
 
-    /// Counts the attempt `now`, and waits for its outcome.
+    /// Records that the request has made an attempt at the time `now`, and waits for the outcome.
     pub(crate) async fn finish(&mut self, slot: Slot, now: Moment) -> AttemptResult {
         let host = &self.driver.operation.host;
         *host.slot.lock() = Some(slot);
@@ -163,196 +125,36 @@ impl Drop for Attempt {
     }
 }
 
-//~ The lock that an attempt has acquired, until the caller takes it.
-
-/// An acquired lock that the caller has not taken yet. If it is dropped, it is undone, or released if a section passed it
-/// on.
-pub(crate) struct Acquired {
-    grant: Grant,
-    min_validity: Duration,
-    source: Untaken,
-}
-
-/// Gives the lock back when it is dropped. It has `None` once the lock was taken.
-struct Untaken(Option<WonFrom>);
-
-/// Where an acquired lock came from.
-enum WonFrom {
-    /// The round with this id, which its attempt can still undo. Nodes may lack its lock unless it `is_everywhere`.
-    Round { attempt: Arc<Operation<AttemptHost, Acquire>>, id: RoundId, is_everywhere: bool },
-    /// Another section of this client. The function releases the lock.
-    Section(Box<dyn FnOnce() + Send + Sync>),
-    /// Nowhere yet: the request has [deferred](crate::protocol::quorum::Adoption::Deferred) its adoption.
-    Adoptable,
-}
-
-impl Acquired {
-    #[inline]
-    fn won(attempt: &Arc<Operation<AttemptHost, Acquire>>, granted: Granted) -> Self {
-        let Granted { round_id: id, is_everywhere, .. } = granted;
-        let source = WonFrom::Round { attempt: Arc::clone(attempt), id, is_everywhere };
-        Self::new(&attempt.host.request, granted, source)
-    }
-
-    /// The result of a request that could adopt its owner's lock. It holds nothing.
-    fn adoptable(request: &Request, granted: Granted) -> Self {
-        Self::new(request, granted, WonFrom::Adoptable)
-    }
-
-    fn new(request: &Request, granted: Granted, source: WonFrom) -> Self {
-        let Granted { round_id, token, valid_until, permits, proposed, .. } = granted;
-        let grant = Grant {
-            resource: request.name.clone(),
-            key: request.goal.key.clone(),
-            permit: permits
-                .as_ref()
-                .and_then(|permits| permits.numbers.first().copied().map(u32::from)),
-            share: permits,
-            min_hold: request.goal.min_hold,
-            owner: request.goal.owner.clone(),
-            token,
-            number: round_id.number(),
-            validity: Validity::new(valid_until, round_id.number()),
-            attempts: request.attempts(),
-            clock: Arc::clone(&request.group().env.clock),
-            parts: Arc::default(),
-            tokens: Arc::default(),
-            next_tokens: request
-                .is_section()
-                .then_some(TokenRange { proposed, lease: request.spec.lease }),
-        };
-        Self { grant, min_validity: request.goal.min_validity, source: Untaken(Some(source)) }
-    }
-
-    /// A lock that another section has passed on. If it is not taken, `release` gets it.
-    pub(crate) fn passed_on(
-        request: &Request,
-        grant: Grant,
-        release: impl FnOnce(&LockRef) + Send + Sync + 'static,
-    ) -> Self {
-        let held = LockRef::from(&grant);
-        let source = Untaken(Some(WonFrom::Section(Box::new(move || release(&held)))));
-        Self { grant, min_validity: request.spec.min_validity, source }
-    }
-
-    /// The grant that [`Self::take`] returns.
-    pub(crate) const fn grant(&self) -> &Grant {
-        &self.grant
-    }
-
-    /// The id of the request that acquired the lock on the nodes.
-    pub(crate) fn request(&self) -> Option<u64> {
-        let Some(WonFrom::Round { id, .. }) = &self.source.0 else { return None };
-        Some(id.request())
-    }
-
-    /// Whether another request must adopt the lock before it can be taken.
-    pub(crate) const fn is_adoptable(&self) -> bool {
-        matches!(self.source.0, Some(WonFrom::Adoptable))
-    }
-
-    /// Takes the lock, which the caller must release.
-    pub(crate) fn take(mut self) -> Grant {
-        if let Some(WonFrom::Round { attempt, is_everywhere: false, .. }) = self.source.0.take() {
-            attempt.host.validity.get_or_init(|| self.grant.validity.clone());
-            attempt.step(|machine, _| machine.take());
-        }
-        self.grant
-    }
-
-    /// Whether the lock still has the validity that the request needs.
-    pub(crate) fn is_valid(&self) -> bool {
-        self.grant.remaining() > self.min_validity
-    }
-}
-
-impl Drop for Untaken {
-    fn drop(&mut self) {
-        match self.0.take() {
-            Some(WonFrom::Round { attempt, .. }) => {
-                attempt.step(|machine, host| machine.give_back(host, host.request.group().now()));
-            }
-            Some(WonFrom::Section(release)) => release(),
-            Some(WonFrom::Adoptable) | None => {}
-        }
-    }
-}
-
-//~ Chooses the nodes that a client asks first: those that formed the last quorum.
-//~
-//~ The requests to the other nodes are deferred, and not sent if the lock is released soon. This saves requests
-//~ for clients that acquire locks often. A client that rarely does asks all nodes at once.
-
-/// All nodes are asked again after this time, since others may be faster now.
-const MAX_AGE: Duration = Duration::from_secs(1);
-
-/// The nodes that formed the last quorum, a bit each.
+/// What the queue of a lock knows when it begins an attempt for a waiter.
 #[derive(Default)]
-pub(crate) struct FirstQuorum(Mutex<Option<(u64, Moment)>>);
-
-impl FirstQuorum {
-    /// The nodes to ask first; `None` if all nodes must be asked at once.
-    pub(crate) fn get(&self, now: Moment) -> Option<u64> {
-        let last = *self.0.lock();
-        last.filter(|(_, since)| now < *since + MAX_AGE).map(|(nodes, _)| nodes)
-    }
-
-    /// Records the nodes that granted a lock, after all or the `first` ones were asked. `None` if it was not
-    /// acquired.
-    pub(crate) fn record(&self, first: Option<u64>, granted: Option<u64>, now: Moment) {
-        if first.is_none() && granted.is_some() {
-            *self.0.lock() = granted.map(|nodes| (nodes, now));
-        } else if first != granted {
-            // One of them was slow or did not grant the lock.
-            *self.0.lock() = None;
-        }
-    }
+pub(crate) struct QueueInfo {
+    /// The token must be higher than this one.
+    pub(crate) above: Option<FencingToken>,
+    /// Whether only waiters of this client want the lock.
+    pub(crate) has_no_rival: bool,
+    /// Tells whether the waiter is still there. `None` if the attempt runs in the waiter's own future.
+    pub(crate) is_wanted: Option<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-//~ The permit that this client has released last, for each of some semaphores.
-//~
-//~ Its next request proposes that one. This spares the nodes a search, and clients seldom propose the same permit. A
-//~ wrong permit does no harm, so several locks may share an element of the table.
-
-#[derive(Default)]
-pub(crate) struct FreedPermits([AtomicU16; 32]);
-
-impl FreedPermits {
-    fn place(&self, key: &Resource) -> &AtomicU16 {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        &self.0[usize::from(hash.to_le_bytes()[0]) % self.0.len()]
-    }
-
-    /// Records the release of this lock, if it is an entry whose permits are known.
-    pub(crate) fn record(&self, hold: Hold<'_>) {
-        if let Some(permit) = hold.share.and_then(|permits| permits.numbers.first()) {
-            self.place(hold.lock).store(*permit, Ordering::Relaxed);
-        }
-    }
-
-    /// Only one request gets each permit.
-    pub(crate) fn take(&self, key: &Resource) -> Option<u16> {
-        Some(self.place(key).swap(0, Ordering::Relaxed)).filter(|permit| *permit > 0)
-    }
+/// How an attempt has ended.
+#[allow(clippy::large_enum_variant, reason = "a box would cost each lock an allocation")]
+pub(crate) enum AttemptResult {
+    Acquired(Acquired),
+    /// The attempt did not get the lock. The request's history has the reason.
+    Failed,
+    /// The waiter for which the queue made the attempt has left.
+    Abandoned,
 }
 
-//~ Connects the machine of an attempt to the client. The host answers its questions, draws the inputs of its rounds, and
-//~ performs its effects.
-
-/// A number that rises in the whole process. Joins of a lock's queue, rounds and releases each take one, so that the queue
-/// can tell which came first.
-pub(crate) fn next_event_index() -> u64 {
-    static LAST: AtomicU64 = AtomicU64::new(0);
-    LAST.fetch_add(1, Ordering::SeqCst) + 1
-}
-
+/// Connects the machine of an attempt to the client. It answers the machine's questions, draws the inputs of its
+/// rounds, and performs its effects.
 struct AttemptHost {
     request: Arc<Request>,
     ticket: Weak<Ticket>,
     is_wanted: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     /// The attempt's slot. If the attempt ends without a quorum's replies, the undo takes the slot over.
     slot: Mutex<Option<Slot>>,
-    /// The validity of the grant, once the caller has taken that.
+    /// The validity of the grant, once the caller has taken the grant.
     validity: OnceLock<Validity>,
 }
 
@@ -405,7 +207,8 @@ impl AttemptHost {
         }
     }
 
-    /// Keeps the slot until a quorum of nodes has nothing left to do for the last round.
+    /// Takes the slot from the attempt, so that it stays in use until a quorum of nodes has finished or undone the last
+    /// round.
     fn detach_slot(&self, last: LastRound) -> Option<Arc<DetachedSlot>> {
         let mut slot = self.slot.lock().take()?;
         slot.cancel(last.waited, last.is_cancelled);
@@ -521,12 +324,135 @@ impl AttemptView for AttemptHost {
     }
 }
 
-//~ FIFO: keeps a request's [ticket](crate::protocol::locks::acquire) in the lock's queue on the nodes.
-//~
-//~ Invariant: when the request ends, each ticket that it proposed is removed from the queue on every node. Only
-//~ the ticket of a [`QueuePlace`] may stay until it expires, for the waiter's next request.
+/// Returns the next value of a counter that the whole process shares. Each round, each release and each request that
+/// joins a lock's queue takes one, so that the queue can tell which came first.
+pub(crate) fn next_event_index() -> u64 {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    LAST.fetch_add(1, Ordering::SeqCst) + 1
+}
 
-/// The ticket of one request. When the last reference is dropped, the request leaves the queue on all nodes.
+/// An acquired lock that the caller has not taken yet.
+///
+/// Dropping it undoes the round that won it. If another section (a call of `with_lock`) has passed the lock on,
+/// dropping it releases the lock instead.
+pub(crate) struct Acquired {
+    grant: Grant,
+    min_validity: Duration,
+    source: Untaken,
+}
+
+impl Acquired {
+    #[inline]
+    fn won(attempt: &Arc<Operation<AttemptHost, Acquire>>, granted: Granted) -> Self {
+        let Granted { round_id: id, is_everywhere, .. } = granted;
+        let source = WonFrom::Round { attempt: Arc::clone(attempt), id, is_everywhere };
+        Self::new(&attempt.host.request, granted, source)
+    }
+
+    /// The result of a request that could adopt its owner's lock. It holds nothing.
+    fn adoptable(request: &Request, granted: Granted) -> Self {
+        Self::new(request, granted, WonFrom::Adoptable)
+    }
+
+    fn new(request: &Request, granted: Granted, source: WonFrom) -> Self {
+        let Granted { round_id, token, valid_until, permits, proposed, .. } = granted;
+        let grant = Grant {
+            resource: request.name.clone(),
+            key: request.goal.key.clone(),
+            permit: permits
+                .as_ref()
+                .and_then(|permits| permits.numbers.first().copied().map(u32::from)),
+            share: permits,
+            min_hold: request.goal.min_hold,
+            owner: request.goal.owner.clone(),
+            token,
+            number: round_id.number(),
+            validity: Validity::new(valid_until, round_id.number()),
+            attempts: request.attempts(),
+            clock: Arc::clone(&request.group().env.clock),
+            parts: Arc::default(),
+            tokens: Arc::default(),
+            next_tokens: request
+                .is_section()
+                .then_some(TokenRange { proposed, lease: request.spec.lease }),
+        };
+        Self { grant, min_validity: request.goal.min_validity, source: Untaken(Some(source)) }
+    }
+
+    /// A lock that another section has passed on. If the caller does not take it, `release` is called with it.
+    pub(crate) fn passed_on(
+        request: &Request,
+        grant: Grant,
+        release: impl FnOnce(&LockRef) + Send + Sync + 'static,
+    ) -> Self {
+        let held = LockRef::from(&grant);
+        let source = Untaken(Some(WonFrom::Section(Box::new(move || release(&held)))));
+        Self { grant, min_validity: request.spec.min_validity, source }
+    }
+
+    /// The grant that [`Self::take`] returns.
+    pub(crate) const fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
+    /// The id of the request that acquired the lock on the nodes.
+    pub(crate) fn request(&self) -> Option<u64> {
+        let Some(WonFrom::Round { id, .. }) = &self.source.0 else { return None };
+        Some(id.request())
+    }
+
+    /// Whether another request must adopt the lock before it can be taken.
+    pub(crate) const fn is_adoptable(&self) -> bool {
+        matches!(self.source.0, Some(WonFrom::Adoptable))
+    }
+
+    /// Takes the lock, which the caller must release.
+    pub(crate) fn take(mut self) -> Grant {
+        if let Some(WonFrom::Round { attempt, is_everywhere: false, .. }) = self.source.0.take() {
+            attempt.host.validity.get_or_init(|| self.grant.validity.clone());
+            attempt.step(|machine, _| machine.take());
+        }
+        self.grant
+    }
+
+    /// Whether the lock still has the validity that the request needs.
+    pub(crate) fn is_valid(&self) -> bool {
+        self.grant.remaining() > self.min_validity
+    }
+}
+
+/// Gives the lock back when it is dropped. It contains `None` once the caller has taken the lock.
+struct Untaken(Option<WonFrom>);
+
+impl Drop for Untaken {
+    fn drop(&mut self) {
+        match self.0.take() {
+            Some(WonFrom::Round { attempt, .. }) => {
+                attempt.step(|machine, host| machine.give_back(host, host.request.group().now()));
+            }
+            Some(WonFrom::Section(release)) => release(),
+            Some(WonFrom::Adoptable) | None => {}
+        }
+    }
+}
+
+/// Where an acquired lock came from.
+enum WonFrom {
+    /// The round `id` has won the lock, and `attempt` can still undo that round. Unless `is_everywhere` is set, some
+    /// nodes may lack the lock.
+    Round { attempt: Arc<Operation<AttemptHost, Acquire>>, id: RoundId, is_everywhere: bool },
+    /// Another section of this client has passed the lock on. The function releases it.
+    Section(Box<dyn FnOnce() + Send + Sync>),
+    /// The request holds nothing yet. It could adopt the lock that its owner already has, and has
+    /// [deferred](crate::protocol::quorum::Adoption::Deferred) that.
+    Adoptable,
+}
+
+/// The [ticket](crate::protocol::locks::acquire) that keeps the place of a FIFO request in the lock's queue on the
+/// nodes. When the last reference is dropped, the request leaves that queue.
+///
+/// Invariant: when the request ends, each ticket that it proposed is removed from the queue on every node. Only the
+/// ticket of a [`QueuePlace`] may stay until it expires, for the waiter's next request.
 pub(crate) struct Ticket {
     request: Arc<Request>,
     asked: Moment,
@@ -584,5 +510,81 @@ impl Drop for Ticket {
             let op = Op::LeaveQueue { lock: request.goal.key.clone(), turn };
             request.healer().cleanup.send(node, op, RETRY_FOR, None);
         }
+    }
+}
+
+/// What all attempts on one group of nodes share, including what one attempt learns for the next.
+pub(crate) struct AttemptContext {
+    pub(crate) group: Arc<Group>,
+    pub(crate) healer: Arc<Healer>,
+    first_quorum: FirstQuorum,
+    pub(crate) freed_permits: Arc<FreedPermits>,
+    pub(crate) throttle: PermitThrottle,
+}
+
+impl AttemptContext {
+    pub(crate) fn new(healer: Arc<Healer>) -> Arc<Self> {
+        Arc::new(Self {
+            group: Arc::clone(&healer.group),
+            healer,
+            first_quorum: FirstQuorum::default(),
+            freed_permits: Arc::default(),
+            throttle: PermitThrottle::default(),
+        })
+    }
+}
+
+/// All nodes are asked again after this time, since others may be faster now.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// The nodes that a client asks first: those that formed the last quorum, with one bit for each.
+///
+/// The requests to the other nodes are deferred, and not sent if the lock is released soon. This saves requests for
+/// clients that acquire locks often. A client that rarely does asks all nodes at once.
+#[derive(Default)]
+pub(crate) struct FirstQuorum(Mutex<Option<(u64, Moment)>>);
+
+impl FirstQuorum {
+    /// The nodes to ask first; `None` if all nodes must be asked at once.
+    pub(crate) fn get(&self, now: Moment) -> Option<u64> {
+        let last = *self.0.lock();
+        last.filter(|(_, since)| now < *since + MAX_AGE).map(|(nodes, _)| nodes)
+    }
+
+    /// Records the result of a round. `first` has the nodes that were asked first, or is `None` if all were asked at
+    /// once. `granted` has the nodes that granted the lock, or is `None` if the round failed.
+    pub(crate) fn record(&self, first: Option<u64>, granted: Option<u64>, now: Moment) {
+        if first.is_none() && granted.is_some() {
+            *self.0.lock() = granted.map(|nodes| (nodes, now));
+        } else if first != granted {
+            // One of the first nodes was slow or did not grant the lock, so the next round asks all nodes.
+            *self.0.lock() = None;
+        }
+    }
+}
+
+/// The permit of each semaphore that this client has released last.
+///
+/// The client's next request proposes that permit. This spares the nodes a search, and two clients seldom propose the
+/// same one. A wrong permit does no harm, so several semaphores may share an element of the table.
+#[derive(Default)]
+pub(crate) struct FreedPermits([AtomicU16; 32]);
+
+impl FreedPermits {
+    fn place(&self, key: &Resource) -> &AtomicU16 {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+        &self.0[usize::from(hash.to_le_bytes()[0]) % self.0.len()]
+    }
+
+    /// Remembers the first permit of a lock that is being released, if it has permits and their numbers are known.
+    pub(crate) fn record(&self, hold: Hold<'_>) {
+        if let Some(permit) = hold.share.and_then(|permits| permits.numbers.first()) {
+            self.place(hold.lock).store(*permit, Ordering::Relaxed);
+        }
+    }
+
+    /// Takes the permit that was released last out of the table, so that only one request proposes it.
+    pub(crate) fn take(&self, key: &Resource) -> Option<u16> {
+        Some(self.place(key).swap(0, Ordering::Relaxed)).filter(|permit| *permit > 0)
     }
 }

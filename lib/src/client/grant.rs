@@ -1,4 +1,9 @@
-//! A lock that was acquired, without automatic renewal and release.
+//! The values that describe a held lock, without automatic renewal and release.
+//!
+//! A [`Grant`] is a lock that was acquired, and its clones share one [`Validity`]. A [`LockRef`] names the lock that an
+//! extension or a release is for. It begins as the caller's description, and `client/hold.rs` turns a name or a number
+//! of permits into the keys and entries on the nodes. The code after that only asks for the [`Keys`], and whether there
+//! is a grant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -199,32 +204,6 @@ impl Grant {
     }
 }
 
-impl From<&Grant> for LockRef {
-    fn from(grant: &Grant) -> Self {
-        Self {
-            resource: grant.key.clone(),
-            owner: grant.owner.clone(),
-            source: Source::Grant(grant.validity.clone()),
-            keys: if grant.parts.is_empty() {
-                Keys::One
-            } else {
-                Keys::All(Arc::clone(&grant.parts))
-            },
-            share: grant.share.clone(),
-            min_hold: Duration::ZERO,
-            stated: Stated::default(),
-            follows: None,
-            is_reported: false,
-            token: Some(grant.token),
-            permits: None,
-        }
-    }
-}
-
-//~ The end of a grant's validity, which its clones share.
-//~
-//~ Invariant: a validity that has ended is never extended, and none is extended beyond its time limit.
-
 /// The value of `Shared::until` after a release or a loss. It never changes again.
 const ENDED: u64 = 0;
 const NO_LIMIT: u64 = u64::MAX;
@@ -232,22 +211,13 @@ const NO_LIMIT: u64 = u64::MAX;
 /// The end of a grant's validity. Clones of the grant share it, and extensions move it.
 ///
 /// Sections that pass a lock on share it, too, but only the last one is valid.
+///
+/// Invariant: a validity that has ended is never extended, and none is extended beyond its time limit.
 #[derive(Clone)]
 pub(crate) struct Validity {
     shared: Arc<Shared>,
     /// How often the lock was passed on before this section got it.
     section: u64,
-}
-
-struct Shared {
-    until: AtomicU64,
-    /// The time limit of the section that has the lock.
-    limit: AtomicU64,
-    /// The highest sequence number with which nodes may have stored the lock: that of the round that acquired it, of
-    /// the last extension that was sent, or of the release.
-    number: AtomicU64,
-    /// The section that has the lock.
-    section: AtomicU64,
 }
 
 impl Validity {
@@ -312,8 +282,8 @@ impl Validity {
         let _ = self.shared.until.try_update(Ordering::AcqRel, Ordering::Acquire, longer);
     }
 
-    /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock was
-    /// passed on to another section, which keeps it.
+    /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock
+    /// was passed on to another section, which keeps it.
     pub(crate) fn end(&self, up_to: u64) -> bool {
         if self.was_passed_on() {
             return false;
@@ -333,14 +303,20 @@ impl Validity {
     }
 }
 
+struct Shared {
+    until: AtomicU64,
+    /// The time limit of the section that has the lock.
+    limit: AtomicU64,
+    /// The highest sequence number with which nodes may have stored the lock: that of the round that acquired it, of
+    /// the last extension that was sent, or of the release.
+    number: AtomicU64,
+    /// The section that has the lock.
+    section: AtomicU64,
+}
+
 fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.since_origin().as_nanos()).unwrap_or(u64::MAX)
 }
-
-//~ The lock that an extension or a release is for.
-//~
-//~ A [`LockRef`] begins as the caller's description. `client/hold.rs` turns a name or a number of permits into the
-//~ keys and entries on the nodes. The code after that only asks for the [`Keys`], and whether there is a grant.
 
 /// The lock that an extension or a release is for: a grant, or the name of a lock and its owner id.
 #[derive(Clone, derive_more::Debug)]
@@ -364,53 +340,6 @@ pub struct LockRef {
     pub(crate) permits: Option<Want>,
     /// Whether the observer was already told that the lock is lost. Its release then causes no event.
     pub(crate) is_reported: bool,
-}
-
-/// How this process knows the lock.
-#[derive(Clone)]
-pub(crate) enum Source {
-    /// By its name, as a proxy does. The owner may hold it in another form than the caller says.
-    Name,
-    /// By its key on the nodes, without a grant.
-    Key,
-    /// By a grant, which has the key and this validity.
-    Grant(Validity),
-}
-
-/// The keys that an extension or a release goes to.
-#[derive(Clone)]
-pub(crate) enum Keys {
-    /// The reference's own key.
-    One,
-    /// Locks that are held together. The request must succeed for each.
-    All(Arc<[Part]>),
-}
-
-/// What a caller who has no grant states about the lock. Only extensions read this, and a grant takes precedence.
-#[derive(Clone, Default)]
-pub(crate) struct Stated {
-    pub(crate) valid_until: Option<Moment>,
-    /// This lock's part of the receipt, for a reclaim.
-    pub(crate) receipt: Option<Arc<ReceiptPart>>,
-}
-
-/// One of several locks that are held together.
-#[derive(Clone)]
-pub(crate) struct Part {
-    pub(crate) held: LockRef,
-    /// The sequence number of the round that acquired it; zero without a grant.
-    pub(crate) number: u64,
-}
-
-impl Part {
-    pub(crate) const fn new(held: LockRef) -> Self {
-        Self { held, number: 0 }
-    }
-
-    /// A lock that a round with this sequence number has acquired.
-    pub(crate) const fn granted(held: LockRef, number: u64) -> Self {
-        Self { held, number }
-    }
 }
 
 impl LockRef {
@@ -580,8 +509,8 @@ impl LockRef {
         }
     }
 
-    /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock was
-    /// passed on to another section of this process, which has the same owner id.
+    /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock
+    /// was passed on to another section of this process, which has the same owner id.
     pub(crate) fn end(&self, up_to: u64) -> bool {
         self.validity().is_none_or(|validity| validity.end(up_to))
     }
@@ -597,17 +526,10 @@ impl LockRef {
     }
 }
 
-impl From<(&Resource, &OwnerId)> for LockRef {
-    fn from((resource, owner): (&Resource, &OwnerId)) -> Self {
-        Self { source: Source::Name, ..Self::by_key(resource.clone(), owner.clone()) }
-    }
-}
-
-//~ Ties a [`LockRef`] to one acquisition of its owner: by a receipt, by a step or by a token.
-
+// These methods tie a `LockRef` to one acquisition of its owner: by a receipt, by a step or by a token.
 impl LockRef {
-    /// Lets an extension with [`LockRef::valid_until`] store the lock again on a single server that has lost it. It must
-    /// come after [`LockRef::also`]. A receipt for another number of locks has no effect.
+    /// Lets an extension with [`LockRef::valid_until`] store the lock again on a single server that has lost it. It
+    /// must come after [`LockRef::also`]. A receipt for another number of locks has no effect.
     ///
     /// The server can't check the receipt: that of another grant can give the lock a second holder.
     #[must_use]
@@ -675,5 +597,80 @@ impl LockRef {
     pub(crate) fn up_to(self, number: u64) -> Self {
         let source = Source::Grant(Validity::new(Moment::default(), number));
         Self { source, ..self }.map_parts(|part| part.up_to(number))
+    }
+}
+
+impl From<&Grant> for LockRef {
+    fn from(grant: &Grant) -> Self {
+        Self {
+            resource: grant.key.clone(),
+            owner: grant.owner.clone(),
+            source: Source::Grant(grant.validity.clone()),
+            keys: if grant.parts.is_empty() {
+                Keys::One
+            } else {
+                Keys::All(Arc::clone(&grant.parts))
+            },
+            share: grant.share.clone(),
+            min_hold: Duration::ZERO,
+            stated: Stated::default(),
+            follows: None,
+            is_reported: false,
+            token: Some(grant.token),
+            permits: None,
+        }
+    }
+}
+
+impl From<(&Resource, &OwnerId)> for LockRef {
+    fn from((resource, owner): (&Resource, &OwnerId)) -> Self {
+        Self { source: Source::Name, ..Self::by_key(resource.clone(), owner.clone()) }
+    }
+}
+
+/// How this process knows the lock.
+#[derive(Clone)]
+pub(crate) enum Source {
+    /// By its name, as a proxy does. The owner may hold it in another form than the caller says.
+    Name,
+    /// By its key on the nodes, without a grant.
+    Key,
+    /// By a grant, which has the key and this validity.
+    Grant(Validity),
+}
+
+/// The keys that an extension or a release goes to.
+#[derive(Clone)]
+pub(crate) enum Keys {
+    /// The reference's own key.
+    One,
+    /// Locks that are held together. The request must succeed for each.
+    All(Arc<[Part]>),
+}
+
+/// What a caller who has no grant states about the lock. Only extensions read this, and a grant takes precedence.
+#[derive(Clone, Default)]
+pub(crate) struct Stated {
+    pub(crate) valid_until: Option<Moment>,
+    /// This lock's part of the receipt, for a reclaim.
+    pub(crate) receipt: Option<Arc<ReceiptPart>>,
+}
+
+/// One of several locks that are held together.
+#[derive(Clone)]
+pub(crate) struct Part {
+    pub(crate) held: LockRef,
+    /// The sequence number of the round that acquired it; zero without a grant.
+    pub(crate) number: u64,
+}
+
+impl Part {
+    pub(crate) const fn new(held: LockRef) -> Self {
+        Self { held, number: 0 }
+    }
+
+    /// A lock that a round with this sequence number has acquired.
+    pub(crate) const fn granted(held: LockRef, number: u64) -> Self {
+        Self { held, number }
     }
 }

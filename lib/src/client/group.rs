@@ -2,6 +2,10 @@
 //! deployment has one.
 //!
 //! This is the lowest part of the client. It sends commands and collects replies, and keeps no state about any lock.
+//!
+//! The methods of a [`Group`] send commands, bound leases, read markers and locks, keep the token clock, probe the
+//! nodes and repeat requests. The task [`run`] maintains the nodes, and [`PerGroup`] finds the part of the client that
+//! serves a lock's group.
 
 pub(crate) mod concurrency;
 pub(crate) mod driver;
@@ -114,8 +118,8 @@ impl Group {
         }
     }
 
-    /// Sends a command to all nodes, and waits until their replies give a `verdict`. After the node timeout, the missing
-    /// ones count as failures.
+    /// Sends a command to all nodes, and waits until their replies give a `verdict`. After the node timeout, the
+    /// missing ones count as failures.
     pub(crate) async fn ask_until<T>(
         &self,
         op: &Op,
@@ -148,8 +152,7 @@ impl Group {
     }
 }
 
-//~ The bounds and the defaults of leases, by what the client knows of its nodes now.
-
+/// The bounds and the defaults of leases, by what the client knows of its nodes now.
 impl Group {
     /// The longest lease that any client of the cluster may have.
     pub(crate) fn cluster_max_lease(&self) -> Duration {
@@ -197,16 +200,15 @@ impl Group {
     }
 }
 
-//~ Lets the first request after an idle time wait for its look-ups before its round begins.
-//~
-//~ A look-up opens a connection, which takes 0.4 s with slow DNS. Inside the round, that would use up the node timeout
-//~ of 0.3 s, and a healthy server would count as dead.
-//~
-//~ Safety does not depend on this file: a node sends no command for a lock before the look-up that it needs.
-
+/// Lets the first request after an idle time wait for its look-ups before its round begins.
+///
+/// A look-up opens a connection, which takes 0.4 s with slow DNS. Inside the round, that would use up the node timeout
+/// of 0.3 s, and a healthy server would count as dead.
+///
+/// Safety does not depend on this wait: a node sends no command for a lock before the look-up that it needs.
 impl Group {
-    /// The wait until a quorum of nodes can vote on an acquire, or on a renewal for this lease. `None` if no node needs a
-    /// look-up. The wait also ends if the look-ups fail: the round then reports that.
+    /// The wait until a quorum of nodes can vote on an acquire, or on a renewal for this lease. `None` if no node needs
+    /// a look-up. The wait also ends if the look-ups fail: the round then reports that.
     pub(crate) fn due_look_ups(&self, renews_for: Option<Duration>) -> Option<BoxFuture<'_, ()>> {
         let now = self.now();
         if self.nodes.iter().all(|node| node.due_look_up(now, renews_for).is_none()) {
@@ -230,188 +232,7 @@ impl Group {
     }
 }
 
-//~ The task that looks after the nodes for as long as the client exists.
-//~
-//~ It makes a round of `cluster/maintenance.rs` every few seconds, and soon after a vote that did not count. While
-//~ a node waits, the rounds are more frequent. A rebuild runs beside them.
-
-/// The shortest time between two rounds.
-const SHORTEST_INTERVAL: Duration = Duration::from_millis(200);
-/// The additional interval while nothing gives a reason to check.
-const LONGEST_INTERVAL: Duration = Duration::from_millis(4_800);
-/// The additional interval while a node waits. Its peers may return, or its rebuilder may die.
-const RECOVERY_INTERVAL: Duration = Duration::from_millis(300);
-/// The back-off after a rebuild that failed. It doubles with each failure, since the cause may be a permission.
-const SHORTEST_BACK_OFF: Duration = Duration::from_millis(100);
-const LONGEST_BACK_OFF: Duration = Duration::from_secs(10);
-
-pub(crate) async fn run(group: Weak<Group>) {
-    let mut rebuild = Box::pin(Fuse::terminated());
-    let (mut interval, mut backoff) = (LONGEST_INTERVAL, SHORTEST_BACK_OFF);
-    // While the task sleeps, it must not keep the client or its nodes alive.
-    while let Some(due) = group.upgrade().map(|group| Arc::clone(&group.env.maintenance_due)) {
-        let (group, longest) = (&group, interval);
-        let mut round = std::pin::pin!(async move {
-            tokio::time::sleep(SHORTEST_INTERVAL).await;
-            let _ = tokio::time::timeout(longest, due.notified()).await;
-            let maintenance = Arc::clone(&group.upgrade()?.maintenance);
-            Some((maintenance.round().await, maintenance))
-        });
-        let round = loop {
-            tokio::select! {
-                biased;
-                has_failed = &mut rebuild => {
-                    backoff = if has_failed { LONGEST_BACK_OFF.min(backoff * 2) } else { SHORTEST_BACK_OFF };
-                }
-                round = &mut round => break round,
-            }
-        };
-        let Some((markers, maintenance)) = round else { return };
-        let all = Markers(&markers);
-        if let Some(group) = group.upgrade() {
-            group.catch_up_with(all);
-        }
-        interval = if all.is_recovering() { RECOVERY_INTERVAL } else { LONGEST_INTERVAL };
-        if rebuild.is_terminated() && (0..markers.len()).any(|node| all.can_rebuild(node)) {
-            let rebuilding = async move {
-                let has_failed = !rebuild_nodes(&maintenance, markers).await.is_empty();
-                drop(maintenance);
-                if has_failed {
-                    tokio::time::sleep(backoff).await;
-                }
-                has_failed
-            };
-            rebuild.set(rebuilding.fuse());
-        }
-    }
-}
-
-//~ Finds the part of the client that serves a lock's group of nodes.
-
-/// One `T` for each group of nodes, in their order. There is at least one. Clones share them.
-pub(crate) struct PerGroup<T>(Arc<[Arc<T>]>);
-
-impl<T> PerGroup<T> {
-    /// The one for the group that has the lock with this key.
-    pub(crate) fn of(&self, key: &Resource) -> &Arc<T> {
-        &self.0[group_of(key, self.0.len())]
-    }
-
-    /// The one for the first group. It serves for what all groups share: the settings, the clock and the names.
-    pub(crate) fn first(&self) -> &Arc<T> {
-        &self.0[0]
-    }
-
-    pub(crate) fn map<U>(&self, each: impl FnMut(&Arc<T>) -> Arc<U>) -> PerGroup<U> {
-        self.iter().map(each).collect()
-    }
-}
-
-impl<T> FromIterator<Arc<T>> for PerGroup<T> {
-    fn from_iter<I: IntoIterator<Item = Arc<T>>>(all: I) -> Self {
-        Self(all.into_iter().collect())
-    }
-}
-
-impl<T> Clone for PerGroup<T> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
-impl<T> Deref for PerGroup<T> {
-    type Target = [Arc<T>];
-
-    fn deref(&self) -> &[Arc<T>] {
-        &self.0
-    }
-}
-
-//~ Asks whether the nodes of a group can grant locks.
-
-/// How long a probe waits for a quorum, whatever the node timeout is. Load balancers give up after one to three seconds.
-const PROBE_TIME: Duration = Duration::from_millis(1_500);
-/// How long it then waits for the other nodes, and for the causes of guards.
-const PROBE_GRACE: Duration = Duration::from_millis(400);
-
-/// Whether each node responds and may vote.
-#[derive(Clone, Debug)]
-pub struct Readiness {
-    /// The response of each node, in the order of the configuration.
-    pub nodes: Vec<(NodeId, Vote)>,
-    /// Why nodes are guarded, for the nodes that reported a cause.
-    pub guards: Vec<(NodeId, Cause)>,
-    /// Whether too many clocks jumped. No lock can be acquired until ten seconds and the cluster's maximum lease
-    /// have passed.
-    pub clocks_disagree: bool,
-    /// The size of a quorum.
-    pub quorum: usize,
-}
-
-impl Readiness {
-    /// Whether locks can be acquired: a quorum of nodes votes, and their clocks agree.
-    pub fn is_ready(&self) -> bool {
-        !self.clocks_disagree && self.votes() >= self.quorum
-    }
-
-    pub(crate) fn votes(&self) -> usize {
-        self.nodes.iter().filter(|(_, vote)| *vote == Vote::Pong).count()
-    }
-}
-
-impl Group {
-    pub(crate) async fn readiness(&self) -> Readiness {
-        self.readiness_by(self.ask(&Op::Ping).await, self.env.settings.node_timeout).await
-    }
-
-    /// Like [`Group::readiness`], but in time for a health check. A node that hangs does not hide the answers of the others.
-    pub(crate) async fn probe(&self) -> Readiness {
-        let (started, mut broadcast) = (self.now(), self.broadcast());
-        let mut replies = Replies::new(self.nodes.len(), started);
-        self.send_to_known(&broadcast, &Op::Ping);
-        let is_complete = |replies: &Replies| replies.pending() == 0;
-        let is_decided = |replies: &Replies| {
-            let votes = replies.votes().filter(|vote| *vote == Some(&Vote::Pong));
-            (votes.count() >= self.quorum() || is_complete(replies)).then_some(())
-        };
-        let end = started + PROBE_TIME;
-        broadcast.wait_until(end);
-        broadcast.decide(&*self.env.clock, &mut replies, |all, _, _| is_decided(all)).await;
-        broadcast.wait_until(end.min(self.now() + PROBE_GRACE));
-        broadcast
-            .outcome(&*self.env.clock, &mut replies, |all| is_complete(all).then_some(()))
-            .await;
-        let replies = replies.iter().flatten().cloned().collect();
-        self.readiness_by(replies, self.env.settings.node_timeout.min(PROBE_GRACE)).await
-    }
-
-    /// Guarded nodes have this `time` to name the cause.
-    async fn readiness_by(&self, replies: Vec<Reply>, time: Duration) -> Readiness {
-        let nodes = self.nodes.iter().zip(replies);
-        let nodes: Vec<_> = nodes.map(|(node, reply)| (node.id().clone(), reply.vote)).collect();
-        Readiness {
-            guards: self.guards(&nodes, time).await,
-            nodes,
-            clocks_disagree: self.maintenance.clocks_disagree(),
-            quorum: self.quorum(),
-        }
-    }
-
-    /// Asks the guarded nodes for the cause.
-    async fn guards(&self, nodes: &[(NodeId, Vote)], time: Duration) -> Vec<(NodeId, Cause)> {
-        let asked = self.nodes.iter().zip(nodes);
-        let guarded = asked.filter(|(_, (_, vote))| matches!(vote, Vote::Guarded { .. }));
-        let all = guarded.map(|(node, (id, _))| async move {
-            let state = within(time, node.mark(MarkerCommand::Read)).await.ok()?;
-            Some((id.clone(), state.marker?.cause?))
-        });
-        let causes = join_all(all).await;
-        causes.into_iter().flatten().collect()
-    }
-}
-
-//~ Reads markers and locks from the nodes of a group. Only `record_step` changes anything.
-
+/// Reads markers and locks from the nodes of a group. Only `record_step` changes anything.
 impl Group {
     pub(crate) fn reader(&self, node: usize, timeout: Duration) -> RecoveryClient<'_> {
         RecoveryClient { node: &*self.nodes[node], timeout, run_id: None }
@@ -515,7 +336,8 @@ impl Group {
         (seen(&replies), replies)
     }
 
-    /// The step for a sequence number that nodes have shown. Only one of them may know it, so a quorum records it first.
+    /// The step for a sequence number that nodes have shown. Only one of them may know it, so a quorum records it
+    /// first.
     pub(crate) async fn record_step(&self, key: &Resource, number: u64) -> Result<Step, Error> {
         let replies =
             self.ask_for(&Op::RecordStep { lock: key.clone(), number }, is_recorded).await;
@@ -526,77 +348,10 @@ impl Group {
     }
 }
 
-//~ What a client does when the runtime of its tasks is gone, or is too busy to run them in time.
-//~
-//~ Connections end with their runtime, and so do the requests that callers in other runtimes have under way. The nodes are
-//~ healthy, and the shared thread connects again, so these requests are repeated. The child of a fork has no such remedy.
-
-/// Together, these give the shared thread a second to connect again.
-const MAX_REPETITIONS: u32 = 40;
-const INTERVAL: Duration = Duration::from_millis(25);
-/// How often a request is repeated if the client's own backlog has made it time out.
-const MAX_REPETITIONS_IN_BACKLOG: u32 = 5;
-
-impl Group {
-    /// Fails if a fork has left the client's thread behind. A waiter would wait for that for ever.
-    pub(crate) fn require_thread(&self) -> Result<(), Error> {
-        let Some(advice) = self.env.background.origin().advice() else { return Ok(()) };
-        let detail = format!("no request was sent; {advice}");
-        let vote = Vote::Failed(Fault::unsent(FaultKind::Unreachable, detail));
-        Err(self.unavailable(repeat(Some(&vote))))
-    }
-
-    /// Whether the end of the client's runtime may have caused this error.
-    pub(crate) fn is_cut_off(&self, error: &Error) -> bool {
-        let Error::Unavailable { report, .. } = error else { return false };
-        Obstacle::of(report) == Obstacle::Disconnected && self.env.background.has_outlived_runtime()
-    }
-
-    /// Makes a request, and repeats it while it [is cut off](Self::is_cut_off).
-    pub(crate) async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        for _ in 1..MAX_REPETITIONS {
-            match request().await {
-                Err(error) if self.is_cut_off(&error) => {}
-                result => return result,
-            }
-            tokio::time::sleep(INTERVAL).await;
-        }
-        request().await
-    }
-
-    /// Repeats a request that began at `started` and has got no answer, for as long as the client's own
-    /// [backlog](crate::protocol::waiting::retry) may have used up its timeout. Returns whether it has succeeded.
-    pub(crate) async fn repeat_in_backlog<F>(
-        &self,
-        mut started: Moment,
-        request: impl Fn() -> F,
-    ) -> bool
-    where
-        F: Future<Output = Result<(), Error>>,
-    {
-        for _ in 0..MAX_REPETITIONS_IN_BACKLOG {
-            let now = self.now();
-            let has_timed_out = started + self.env.settings.node_timeout <= now;
-            if !has_timed_out || !self.env.backlog.lock().has_delayed_tasks(started, now) {
-                break;
-            }
-            started = now;
-            if request().await.is_ok() {
-                return true;
-            }
-        }
-        false
-    }
-}
-
-//~ Keeps the token clock of a group on the time of its nodes.
-//~
-//~ A new client aligns it before it proposes the first token, since the clock of this machine may be wrong. The replies
-//~ of that first round also show how far away the nodes are.
-
+/// Keeps the token clock of a group on the time of its nodes.
+///
+/// A new client aligns it before it proposes the first token, since the clock of this machine may be wrong. The replies
+/// of that first round also show how far away the nodes are.
 impl Group {
     /// The next sequence number of the token clock, for a round, a release or an extension.
     pub(crate) fn number(&self) -> u64 {
@@ -616,8 +371,8 @@ impl Group {
 
     /// Sets the token clock forward if it is behind the times in these answers.
     ///
-    /// Acquires align that clock, but an idle client makes none. If its own clock is 0.5 % slow, its first lock after ten
-    /// minutes would be dated 3 s too early, and a minimum hold would end that much too soon.
+    /// Acquires align that clock, but an idle client makes none. If its own clock is 0.5 % slow, its first lock after
+    /// ten minutes would be dated 3 s too early, and a minimum hold would end that much too soon.
     fn catch_up_with(&self, all: Markers<'_>) {
         let voting = all.0.iter().enumerate().filter(|(node, _)| all.votes(*node));
         let times: Vec<_> = voting.filter_map(|(_, it)| Some(it.as_ref()?.time)).collect();
@@ -682,5 +437,251 @@ impl Group {
         if let Some(median) = median(times) {
             self.align(started, median);
         }
+    }
+}
+
+/// How long a probe waits for a quorum, whatever the node timeout is. Load balancers give up after one to three
+/// seconds.
+const PROBE_TIME: Duration = Duration::from_millis(1_500);
+/// How long it then waits for the other nodes, and for the causes of guards.
+const PROBE_GRACE: Duration = Duration::from_millis(400);
+
+/// Asks whether the nodes of a group can grant locks.
+impl Group {
+    pub(crate) async fn readiness(&self) -> Readiness {
+        self.readiness_by(self.ask(&Op::Ping).await, self.env.settings.node_timeout).await
+    }
+
+    /// Like [`Group::readiness`], but in time for a health check. A node that hangs does not hide the answers of the
+    /// others.
+    pub(crate) async fn probe(&self) -> Readiness {
+        let (started, mut broadcast) = (self.now(), self.broadcast());
+        let mut replies = Replies::new(self.nodes.len(), started);
+        self.send_to_known(&broadcast, &Op::Ping);
+        let is_complete = |replies: &Replies| replies.pending() == 0;
+        let is_decided = |replies: &Replies| {
+            let votes = replies.votes().filter(|vote| *vote == Some(&Vote::Pong));
+            (votes.count() >= self.quorum() || is_complete(replies)).then_some(())
+        };
+        let end = started + PROBE_TIME;
+        broadcast.wait_until(end);
+        broadcast.decide(&*self.env.clock, &mut replies, |all, _, _| is_decided(all)).await;
+        broadcast.wait_until(end.min(self.now() + PROBE_GRACE));
+        broadcast
+            .outcome(&*self.env.clock, &mut replies, |all| is_complete(all).then_some(()))
+            .await;
+        let replies = replies.iter().flatten().cloned().collect();
+        self.readiness_by(replies, self.env.settings.node_timeout.min(PROBE_GRACE)).await
+    }
+
+    /// Guarded nodes have this `time` to name the cause.
+    async fn readiness_by(&self, replies: Vec<Reply>, time: Duration) -> Readiness {
+        let nodes = self.nodes.iter().zip(replies);
+        let nodes: Vec<_> = nodes.map(|(node, reply)| (node.id().clone(), reply.vote)).collect();
+        Readiness {
+            guards: self.guards(&nodes, time).await,
+            nodes,
+            clocks_disagree: self.maintenance.clocks_disagree(),
+            quorum: self.quorum(),
+        }
+    }
+
+    /// Asks the guarded nodes for the cause.
+    async fn guards(&self, nodes: &[(NodeId, Vote)], time: Duration) -> Vec<(NodeId, Cause)> {
+        let asked = self.nodes.iter().zip(nodes);
+        let guarded = asked.filter(|(_, (_, vote))| matches!(vote, Vote::Guarded { .. }));
+        let all = guarded.map(|(node, (id, _))| async move {
+            let state = within(time, node.mark(MarkerCommand::Read)).await.ok()?;
+            Some((id.clone(), state.marker?.cause?))
+        });
+        let causes = join_all(all).await;
+        causes.into_iter().flatten().collect()
+    }
+}
+
+/// Together, these give the shared thread a second to connect again.
+const MAX_REPETITIONS: u32 = 40;
+const INTERVAL: Duration = Duration::from_millis(25);
+/// How often a request is repeated if the client's own backlog has made it time out.
+const MAX_REPETITIONS_IN_BACKLOG: u32 = 5;
+
+/// What a client does when the runtime of its tasks is gone, or is too busy to run them in time.
+///
+/// Connections end with their runtime, and so do the requests that callers in other runtimes have under way. The nodes
+/// are healthy, and the shared thread connects again, so these requests are repeated. The child of a fork has no such
+/// remedy.
+impl Group {
+    /// Fails if a fork has left the client's thread behind. A waiter would wait for that for ever.
+    pub(crate) fn require_thread(&self) -> Result<(), Error> {
+        let Some(advice) = self.env.background.origin().advice() else { return Ok(()) };
+        let detail = format!("no request was sent; {advice}");
+        let vote = Vote::Failed(Fault::unsent(FaultKind::Unreachable, detail));
+        Err(self.unavailable(repeat(Some(&vote))))
+    }
+
+    /// Whether the end of the client's runtime may have caused this error.
+    pub(crate) fn is_cut_off(&self, error: &Error) -> bool {
+        let Error::Unavailable { report, .. } = error else { return false };
+        Obstacle::of(report) == Obstacle::Disconnected && self.env.background.has_outlived_runtime()
+    }
+
+    /// Makes a request, and repeats it while it [is cut off](Self::is_cut_off).
+    pub(crate) async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        for _ in 1..MAX_REPETITIONS {
+            match request().await {
+                Err(error) if self.is_cut_off(&error) => {}
+                result => return result,
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+        request().await
+    }
+
+    /// Repeats a request that began at `started` and has got no answer, for as long as the client's own
+    /// [backlog](crate::protocol::waiting::retry) may have used up its timeout. Returns whether it has succeeded.
+    pub(crate) async fn repeat_in_backlog<F>(
+        &self,
+        mut started: Moment,
+        request: impl Fn() -> F,
+    ) -> bool
+    where
+        F: Future<Output = Result<(), Error>>,
+    {
+        for _ in 0..MAX_REPETITIONS_IN_BACKLOG {
+            let now = self.now();
+            let has_timed_out = started + self.env.settings.node_timeout <= now;
+            if !has_timed_out || !self.env.backlog.lock().has_delayed_tasks(started, now) {
+                break;
+            }
+            started = now;
+            if request().await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Whether each node responds and may vote.
+#[derive(Clone, Debug)]
+pub struct Readiness {
+    /// The response of each node, in the order of the configuration.
+    pub nodes: Vec<(NodeId, Vote)>,
+    /// Why nodes are guarded, for the nodes that reported a cause.
+    pub guards: Vec<(NodeId, Cause)>,
+    /// Whether too many clocks jumped. No lock can be acquired until ten seconds and the cluster's maximum lease
+    /// have passed.
+    pub clocks_disagree: bool,
+    /// The size of a quorum.
+    pub quorum: usize,
+}
+
+impl Readiness {
+    /// Whether locks can be acquired: a quorum of nodes votes, and their clocks agree.
+    pub fn is_ready(&self) -> bool {
+        !self.clocks_disagree && self.votes() >= self.quorum
+    }
+
+    pub(crate) fn votes(&self) -> usize {
+        self.nodes.iter().filter(|(_, vote)| *vote == Vote::Pong).count()
+    }
+}
+
+/// The shortest time between two rounds.
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(200);
+/// The additional interval while nothing gives a reason to check.
+const LONGEST_INTERVAL: Duration = Duration::from_millis(4_800);
+/// The additional interval while a node waits. Its peers may return, or its rebuilder may die.
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(300);
+/// The back-off after a rebuild that failed. It doubles with each failure, since the cause may be a permission.
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(100);
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(10);
+
+/// The task that looks after the nodes for as long as the client exists.
+///
+/// It makes a round of `cluster/maintenance.rs` every few seconds, and soon after a vote that did not count. While a
+/// node waits, the rounds are more frequent. A rebuild runs beside them.
+pub(crate) async fn run(group: Weak<Group>) {
+    let mut rebuild = Box::pin(Fuse::terminated());
+    let (mut interval, mut backoff) = (LONGEST_INTERVAL, SHORTEST_BACK_OFF);
+    // While the task sleeps, it must not keep the client or its nodes alive.
+    while let Some(due) = group.upgrade().map(|group| Arc::clone(&group.env.maintenance_due)) {
+        let (group, longest) = (&group, interval);
+        let mut round = std::pin::pin!(async move {
+            tokio::time::sleep(SHORTEST_INTERVAL).await;
+            let _ = tokio::time::timeout(longest, due.notified()).await;
+            let maintenance = Arc::clone(&group.upgrade()?.maintenance);
+            Some((maintenance.round().await, maintenance))
+        });
+        let round = loop {
+            tokio::select! {
+                biased;
+                has_failed = &mut rebuild => {
+                    backoff = if has_failed { LONGEST_BACK_OFF.min(backoff * 2) } else { SHORTEST_BACK_OFF };
+                }
+                round = &mut round => break round,
+            }
+        };
+        let Some((markers, maintenance)) = round else { return };
+        let all = Markers(&markers);
+        if let Some(group) = group.upgrade() {
+            group.catch_up_with(all);
+        }
+        interval = if all.is_recovering() { RECOVERY_INTERVAL } else { LONGEST_INTERVAL };
+        if rebuild.is_terminated() && (0..markers.len()).any(|node| all.can_rebuild(node)) {
+            let rebuilding = async move {
+                let has_failed = !rebuild_nodes(&maintenance, markers).await.is_empty();
+                drop(maintenance);
+                if has_failed {
+                    tokio::time::sleep(backoff).await;
+                }
+                has_failed
+            };
+            rebuild.set(rebuilding.fuse());
+        }
+    }
+}
+
+/// One `T` for each group of nodes, in their order. There is at least one. Clones share them.
+///
+/// It finds the part of the client that serves a lock's group of nodes.
+pub(crate) struct PerGroup<T>(Arc<[Arc<T>]>);
+
+impl<T> PerGroup<T> {
+    /// The one for the group that has the lock with this key.
+    pub(crate) fn of(&self, key: &Resource) -> &Arc<T> {
+        &self.0[group_of(key, self.0.len())]
+    }
+
+    /// The one for the first group. It serves for what all groups share: the settings, the clock and the names.
+    pub(crate) fn first(&self) -> &Arc<T> {
+        &self.0[0]
+    }
+
+    pub(crate) fn map<U>(&self, each: impl FnMut(&Arc<T>) -> Arc<U>) -> PerGroup<U> {
+        self.iter().map(each).collect()
+    }
+}
+
+impl<T> FromIterator<Arc<T>> for PerGroup<T> {
+    fn from_iter<I: IntoIterator<Item = Arc<T>>>(all: I) -> Self {
+        Self(all.into_iter().collect())
+    }
+}
+
+impl<T> Clone for PerGroup<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> Deref for PerGroup<T> {
+    type Target = [Arc<T>];
+
+    fn deref(&self) -> &[Arc<T>] {
+        &self.0
     }
 }

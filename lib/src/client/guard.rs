@@ -1,6 +1,9 @@
-//! A lock that is renewed automatically while it is held, and released when the guard is dropped.
+//! The [`Guard`] of a lock, which renews the lock while it is held, and releases it when the guard is dropped.
 //!
-//! `guard/holding.rs` has the state machine. A guard is its only owner.
+//! A guard also converts its lock, and reports how the run of a job has ended. [`Held`] is the work's view of the lock,
+//! with the [`Signal`] of a loss. [`Owners`] allows only one valid guard for each name and owner id.
+//!
+//! `client/guard/holding.rs` has the state machine. A guard is its only owner.
 
 mod holding;
 mod renewal;
@@ -40,7 +43,8 @@ use crate::runtime::thread::block_on;
 
 /// A held lock that is renewed in the background until it is released or dropped.
 ///
-/// **Low-level.** The guards of the [handles](crate::sync) are built on this one, and have a type for each kind of lock.
+/// **Low-level.** The guards of the [handles](crate::sync) are built on this one, and have a type for each kind of
+/// lock.
 ///
 /// [`Guard::release`] is the reliable way to release the lock: it waits for the nodes, and returns
 /// an error if the lock may still be held. Dropping the guard releases the lock in the background.
@@ -84,8 +88,8 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the same
-    /// owner id.
+    /// Acquires locks and begins to renew them. Fails if another request for a guard may get the same lock with the
+    /// same owner id.
     pub(crate) fn acquire(
         renewer: &Arc<Renewer>,
         locks: Locks,
@@ -146,10 +150,10 @@ impl Guard {
 
     /// Ends the renewal and releases the lock.
     ///
-    /// The error is [`Error::Lost`] if the lock was lost before, else one of [`Redlock::release`](crate::Redlock::release). All clones
-    /// of [`Guard::held`] are no longer valid, even after an error. Within
-    /// [`min_hold`](crate::AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
-    /// continues in the background.
+    /// The error is [`Error::Lost`] if the lock was lost before, else one of
+    /// [`Redlock::release`](crate::Redlock::release). All clones of [`Guard::held`] are no longer valid, even after an
+    /// error. Within [`min_hold`](crate::AcquireOptions::min_hold), the lock stays until that is over. If the future is
+    /// dropped, the release continues in the background.
     pub async fn release(mut self) -> Result<(), Error> {
         let kept = if self.run.is_some() { Box::pin(self.end_run()).await } else { None };
         self.end_hold();
@@ -179,77 +183,12 @@ impl Guard {
     }
 }
 
-impl Deref for Guard {
-    type Target = Held;
-
-    fn deref(&self) -> &Held {
-        &self.held
-    }
-}
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        self.end_run_in_background();
-        self.end_hold();
-        self.hold.abandon();
-        self.hold.renewer.owners.remove(&self.hold, &self.held.grant);
-    }
-}
-
-//~ Turns the guard of a reader into that of a writer, and back.
-//~
-//~ Invariant: the owner has one of the two locks on a quorum at all times, so no other writer gets in between.
-
-/// An upgrade that has failed, with the guard of its reader.
-///
-/// The reader still has its lock, unless the cause is [`Error::Lost`] or [`Error::Revoked`]. `?` turns this into its
-/// cause, and releases the lock.
-pub struct UpgradeError<G>(Box<(G, Error)>);
-
-impl<G> UpgradeError<G> {
-    /// Why the upgrade has failed: [`Error::Contended`] if other readers have stayed.
-    pub fn cause(&self) -> &Error {
-        &self.0.1
-    }
-
-    /// The guard of the reader, which may upgrade again.
-    pub fn into_reader(self) -> G {
-        self.0.0
-    }
-
-    pub(crate) fn new(reader: G, cause: Error) -> Self {
-        Self(Box::new((reader, cause)))
-    }
-
-    pub(crate) fn map<H>(self, wrap: impl FnOnce(G) -> H) -> UpgradeError<H> {
-        let (reader, cause) = *self.0;
-        UpgradeError::new(wrap(reader), cause)
-    }
-}
-
-impl<G> fmt::Debug for UpgradeError<G> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self.cause(), f)
-    }
-}
-
-impl<G> fmt::Display for UpgradeError<G> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self.cause(), f)
-    }
-}
-
-impl<G> std::error::Error for UpgradeError<G> {}
-
-impl<G> From<UpgradeError<G>> for Error {
-    fn from(error: UpgradeError<G>) -> Self {
-        error.0.1
-    }
-}
-
+// These methods turn the guard of a reader into that of a writer, and back.
+//
+// Invariant: the owner has one of the two locks on a quorum at all times, so no other writer gets in between.
 impl Guard {
-    /// Waits until the other readers have left, and makes this [upgradable](crate::AcquireOptions::upgradable) reader the
-    /// writer. New readers wait meanwhile, and no other writer gets the lock in between. The wait has no limit.
+    /// Waits until the other readers have left, and makes this [upgradable](crate::AcquireOptions::upgradable) reader
+    /// the writer. New readers wait meanwhile, and no other writer gets the lock in between. The wait has no limit.
     ///
     /// The new guard has a higher token. The signals of a loss, the time limit, `min_hold` and `max_hold` stay those
     /// of the acquisition.
@@ -373,35 +312,12 @@ impl Guard {
     }
 }
 
-/// If the error of a conversion shows that the lock is lost, returns the error for the caller and that loss. Any other
-/// error is returned as `Err`.
-fn with_loss(error: Error) -> Result<(Error, Loss), Error> {
-    match error {
-        Error::NotHeld { .. } => Ok((Error::Lost, Loss::GONE)),
-        Error::Revoked { .. } => Ok((error, Loss::REVOKED)),
-        error => Err(error),
-    }
-}
-
-//~ The guard of a scheduled job, which reports how its run has ended.
-//~
-//~ Invariant: if the lock is lost, the run is recorded as stopped, whatever outcome the job has set.
-
 /// How long the guard of a successful run waits at most for the nodes to confirm that they keep its lock.
 const KEEP_WITHIN: Duration = Duration::from_secs(5);
 
-struct Run {
-    job: Schedule,
-    /// The outcome that the job has set, if any.
-    outcome: Option<RunOutcome>,
-}
-
-impl Run {
-    const fn new(job: Schedule) -> Self {
-        Self { job, outcome: None }
-    }
-}
-
+// With these methods, the guard of a scheduled job reports how its run has ended.
+//
+// Invariant: if the lock is lost, the run is recorded as stopped, whatever outcome the job has set.
 impl Guard {
     /// Like [`Self::release`]. The run of a job gets this outcome.
     pub(crate) async fn finish(mut self, outcome: RunOutcome) -> Result<(), Error> {
@@ -460,9 +376,91 @@ impl Guard {
     }
 }
 
-//~ The holder's view of a lock: its grant, and the signal that tells of a loss.
-//~
-//~ Invariant: a signal ends once, by a release or by a loss, and each handler runs at most once.
+impl Deref for Guard {
+    type Target = Held;
+
+    fn deref(&self) -> &Held {
+        &self.held
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        self.end_run_in_background();
+        self.end_hold();
+        self.hold.abandon();
+        self.hold.renewer.owners.remove(&self.hold, &self.held.grant);
+    }
+}
+
+/// If the error of a conversion shows that the lock is lost, returns the error for the caller and that loss. Any other
+/// error is returned as `Err`.
+fn with_loss(error: Error) -> Result<(Error, Loss), Error> {
+    match error {
+        Error::NotHeld { .. } => Ok((Error::Lost, Loss::GONE)),
+        Error::Revoked { .. } => Ok((error, Loss::REVOKED)),
+        error => Err(error),
+    }
+}
+
+struct Run {
+    job: Schedule,
+    /// The outcome that the job has set, if any.
+    outcome: Option<RunOutcome>,
+}
+
+impl Run {
+    const fn new(job: Schedule) -> Self {
+        Self { job, outcome: None }
+    }
+}
+
+/// An upgrade that has failed, with the guard of its reader.
+///
+/// The reader still has its lock, unless the cause is [`Error::Lost`] or [`Error::Revoked`]. `?` turns this into its
+/// cause, and releases the lock.
+pub struct UpgradeError<G>(Box<(G, Error)>);
+
+impl<G> UpgradeError<G> {
+    /// Why the upgrade has failed: [`Error::Contended`] if other readers have stayed.
+    pub fn cause(&self) -> &Error {
+        &self.0.1
+    }
+
+    /// The guard of the reader, which may upgrade again.
+    pub fn into_reader(self) -> G {
+        self.0.0
+    }
+
+    pub(crate) fn new(reader: G, cause: Error) -> Self {
+        Self(Box::new((reader, cause)))
+    }
+
+    pub(crate) fn map<H>(self, wrap: impl FnOnce(G) -> H) -> UpgradeError<H> {
+        let (reader, cause) = *self.0;
+        UpgradeError::new(wrap(reader), cause)
+    }
+}
+
+impl<G> fmt::Debug for UpgradeError<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.cause(), f)
+    }
+}
+
+impl<G> fmt::Display for UpgradeError<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self.cause(), f)
+    }
+}
+
+impl<G> std::error::Error for UpgradeError<G> {}
+
+impl<G> From<UpgradeError<G>> for Error {
+    fn from(error: UpgradeError<G>) -> Self {
+        error.0.1
+    }
+}
 
 /// A held lock, for the work that needs it: the token, the validity, and a signal if the lock is lost.
 ///
@@ -510,8 +508,8 @@ impl Held {
         self.signal.notify();
     }
 
-    /// Moves the [time limit](crate::Mutex::time_limit) to this time from now, or gives the lock one. It renews the lock
-    /// at once, and returns when the nodes have confirmed that. Call it whenever the work has made progress.
+    /// Moves the [time limit](crate::Mutex::time_limit) to this time from now, or gives the lock one. It renews the
+    /// lock at once, and returns when the nodes have confirmed that. Call it whenever the work has made progress.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -529,12 +527,12 @@ impl Held {
     /// # }
     /// ```
     ///
-    /// A limit that is moved closer does not shorten [`remaining`](Grant::remaining). The lock then ends with its present
-    /// lease.
+    /// A limit that is moved closer does not shorten [`remaining`](Grant::remaining). The lock then ends with its
+    /// present lease.
     ///
-    /// The error is [`Error::Lost`] if the lock is lost or released. After [`Error::Unavailable`], the limit has moved, and
-    /// the renewals go on towards it. [`Error::Config`] changes nothing: the time is below
-    /// 10 ms or the rest of `min_hold`, or the lock has a `max_hold`.
+    /// The error is [`Error::Lost`] if the lock is lost or released. After [`Error::Unavailable`], the limit has moved,
+    /// and the renewals go on towards it. [`Error::Config`] changes nothing: the time is below 10 ms or the rest of
+    /// `min_hold`, or the lock has a `max_hold`.
     ///
     /// Without an async runtime, call [`blocking_set_time_limit`](Self::blocking_set_time_limit).
     ///
@@ -602,6 +600,14 @@ impl Held {
     }
 }
 
+impl Deref for Held {
+    type Target = Grant;
+
+    fn deref(&self) -> &Grant {
+        &self.grant
+    }
+}
+
 /// Why a lock is lost, in more detail than [`LossReason`] has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
@@ -640,14 +646,6 @@ trait Control: Send + Sync {
     fn disown(&self);
 }
 
-impl Deref for Held {
-    type Target = Grant;
-
-    fn deref(&self) -> &Grant {
-        &self.grant
-    }
-}
-
 /// How a lock was lost.
 #[derive(Clone, Copy)]
 struct Loss {
@@ -662,6 +660,8 @@ impl Loss {
 }
 
 /// Tells the work how its acquisition has ended.
+///
+/// Invariant: a signal ends once, by a release or by a loss, and each handler runs at most once.
 #[derive(Default)]
 struct Signal {
     /// Empty while the lock is held. Then it has the loss, or `None` after a release.
@@ -670,8 +670,6 @@ struct Signal {
     token: OnceLock<CancellationToken>,
     handlers: Mutex<Vec<Handler>>,
 }
-
-type Handler = Box<dyn FnOnce(LossReason) + Send>;
 
 impl Signal {
     /// Records how the acquisition has ended, unless it has ended before. Returns whether it has recorded that. The
@@ -713,34 +711,21 @@ impl Signal {
     }
 }
 
-//~ Lets a client have at most one valid guard for each name and owner id.
-//~
-//~ The nodes take all requests with one owner id for those of one holder. So the release of one guard would free the
-//~ lock of the other.
-//~
-//~ Invariants:
-//~ - A guard is lost before another guard is requested with its owner id and one of its names. For an upgrade, it is
-//~   lost at the grant. An invalid request makes no claim, so it ends no guard.
-//~ - Of such requests that overlap in time, only the one that ends last gets a guard.
+type Handler = Box<dyn FnOnce(LossReason) + Send>;
 
 type Key = (OwnerId, Resource);
 
 /// The guards of one client, and its requests for guards with an owner id of the caller.
+///
+/// It lets the client have at most one valid guard for each name and owner id. The nodes take all requests with one
+/// owner id for those of one holder. So the release of one guard would free the lock of the other.
+///
+/// Invariants:
+/// - A guard is lost before another guard is requested with its owner id and one of its names. For an upgrade, it is
+///   lost at the grant. An invalid request makes no claim, so it ends no guard.
+/// - Of such requests that overlap in time, only the one that ends last gets a guard.
 #[derive(Default)]
 pub(crate) struct Owners(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    guards: HashMap<Key, Weak<Holding>, RandomState>,
-    /// The number of requests in progress.
-    claims: HashMap<Key, usize, RandomState>,
-}
-
-/// A request for a guard that is in progress. It has no keys if its owner id is new.
-pub(crate) struct Claim<'a> {
-    owners: &'a Owners,
-    keys: Vec<Key>,
-}
 
 impl Owners {
     /// Records that a request for a guard begins, and marks the earlier guards with its owner id and one of its names
@@ -780,6 +765,32 @@ impl Owners {
     }
 }
 
+#[derive(Default)]
+struct State {
+    guards: HashMap<Key, Weak<Holding>, RandomState>,
+    /// The number of requests in progress.
+    claims: HashMap<Key, usize, RandomState>,
+}
+
+impl State {
+    fn end_claim(&mut self, keys: &[Key]) {
+        for key in keys {
+            match self.claims.get_mut(key) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => {
+                    self.claims.remove(key);
+                }
+            }
+        }
+    }
+}
+
+/// A request for a guard that is in progress. It has no keys if its owner id is new.
+pub(crate) struct Claim<'a> {
+    owners: &'a Owners,
+    keys: Vec<Key>,
+}
+
 impl Claim<'_> {
     /// Ends the request, and records its guard. Returns `false` instead if another request may get the same lock.
     fn grant(mut self, hold: &Arc<Holding>, grant: &Grant) -> bool {
@@ -804,19 +815,6 @@ impl Drop for Claim<'_> {
     fn drop(&mut self) {
         if !self.keys.is_empty() {
             self.owners.0.lock().end_claim(&self.keys);
-        }
-    }
-}
-
-impl State {
-    fn end_claim(&mut self, keys: &[Key]) {
-        for key in keys {
-            match self.claims.get_mut(key) {
-                Some(count) if *count > 1 => *count -= 1,
-                _ => {
-                    self.claims.remove(key);
-                }
-            }
         }
     }
 }

@@ -2,7 +2,8 @@
 //! that lack them, and deletes the values of owners that are gone.
 //!
 //! This work outlives the request that has caused it. Only undos and releases also outlive the client.
-//! Each job has its own type. All that can't be done at once is a [`Chore`] in one table, and one task does these (`THIS.rs`).
+//! Each job has its own type. All that can't be done at once is a [`Chore`] in the [`Agenda`], whose one task does the
+//! chores.
 
 pub(crate) mod cleanup;
 pub(crate) mod copies;
@@ -39,6 +40,46 @@ pub(crate) struct Healer {
     pub(crate) missed: MissedReleases,
     listener: Weak<dyn ReleaseListener>,
     agenda: Arc<Agenda>,
+}
+
+impl Healer {
+    pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
+        Arc::new_cyclic(|healer| {
+            let agenda = Agenda::new(&group.env, healer);
+            let cleanup = Arc::new(Cleanup::new(&group.nodes, &group.env, healer, &agenda));
+            let leftovers = Arc::new(Leftovers::new(group, &cleanup, &agenda));
+            Self {
+                group: Arc::clone(group),
+                overdue: Overdue::new(group, &agenda),
+                copies: Arc::new(Copies::new(group, &cleanup, &leftovers, &agenda)),
+                missed: MissedReleases::new(group, &cleanup, &agenda),
+                cleanup,
+                leftovers,
+                listener,
+                agenda,
+            }
+        })
+    }
+
+    /// Begins a sweep of the locks whose keys begin with `prefix`.
+    pub(crate) fn sweep(&self, prefix: &str) {
+        if let Some(sweep) = Sweep::new(&self.group, prefix) {
+            self.agenda.add(Duration::ZERO, Chore::Sweep(sweep));
+        }
+    }
+
+    /// Whether a copy or an urgent search for a leftover is in its first tries. The end of a program waits for those.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.copies.is_busy() || self.leftovers.is_busy()
+    }
+}
+
+/// Sends a cutoff to all nodes. Returns their replies if a quorum has confirmed it, so that no round up to it can
+/// win any more. Only then may a stale value or a leftover be deleted.
+async fn confirm_cutoff(group: &Group, cut_off: &Op) -> Option<Replies> {
+    let (outcome, replies) =
+        group.ask_until(cut_off, |all| Counts::of(all.counted()).extend()).await;
+    (outcome == Some(HoldOutcome::Done)).then_some(replies)
 }
 
 /// One piece of the healer's work.
@@ -97,69 +138,14 @@ pub(crate) trait ReleaseListener: Send + Sync {
     fn published_to(self: Arc<Self>, key: &Resource, node: usize, subscribers: u32);
 }
 
-impl Healer {
-    pub(crate) fn new(group: &Arc<Group>, listener: Weak<dyn ReleaseListener>) -> Arc<Self> {
-        Arc::new_cyclic(|healer| {
-            let agenda = Agenda::new(&group.env, healer);
-            let cleanup = Arc::new(Cleanup::new(&group.nodes, &group.env, healer, &agenda));
-            let leftovers = Arc::new(Leftovers::new(group, &cleanup, &agenda));
-            Self {
-                group: Arc::clone(group),
-                overdue: Overdue::new(group, &agenda),
-                copies: Arc::new(Copies::new(group, &cleanup, &leftovers, &agenda)),
-                missed: MissedReleases::new(group, &cleanup, &agenda),
-                cleanup,
-                leftovers,
-                listener,
-                agenda,
-            }
-        })
-    }
-
-    /// Begins a sweep of the locks whose keys begin with `prefix`.
-    pub(crate) fn sweep(&self, prefix: &str) {
-        if let Some(sweep) = Sweep::new(&self.group, prefix) {
-            self.agenda.add(Duration::ZERO, Chore::Sweep(sweep));
-        }
-    }
-
-    /// Whether a copy or an urgent search for a leftover is in its first tries. The end of a program waits for those.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.copies.is_busy() || self.leftovers.is_busy()
-    }
-}
-
-/// Sends a cutoff to all nodes. Returns their replies if a quorum has confirmed it, so that no round up to it can
-/// win any more. Only then may a stale value or a leftover be deleted.
-async fn confirm_cutoff(group: &Group, cut_off: &Op) -> Option<Replies> {
-    let (outcome, replies) =
-        group.ask_until(cut_off, |all| Counts::of(all.counted()).extend()).await;
-    (outcome == Some(HoldOutcome::Done)).then_some(replies)
-}
-
-//~ The table of the healer's chores, and the one task that does them. They run side by side, so none delays another.
-//~
-//~ Invariant: a chore stays in the table until it is done. So a task that is dropped with its runtime can begin again.
-
+/// The table of the healer's chores, and the one task that does them. They run side by side, so none delays another.
+///
+/// Invariant: a chore stays in the table until it is done. So a task that is dropped with its runtime can begin again.
 struct Agenda {
     environment: Arc<Environment>,
     healer: Weak<Healer>,
     /// The task owns the table, and ends when that is empty.
     table: Mutex<Weak<Table>>,
-}
-
-struct Table {
-    clock: Arc<dyn Clock>,
-    chores: Mutex<Chores>,
-    added: Notify,
-}
-
-#[derive(Default)]
-struct Chores {
-    /// Each chore with the time at which it is due, in the order in which they were added. A chore without a time
-    /// begins at once.
-    all: BTreeMap<u64, (Option<Moment>, Chore)>,
-    last_number: u64,
 }
 
 impl Agenda {
@@ -193,11 +179,10 @@ impl Agenda {
     }
 }
 
-impl Chores {
-    fn add(&mut self, clock: &dyn Clock, delay: Duration, chore: Chore) {
-        self.last_number += 1;
-        self.all.insert(self.last_number, ((!delay.is_zero()).then(|| clock.now() + delay), chore));
-    }
+struct Table {
+    clock: Arc<dyn Clock>,
+    chores: Mutex<Chores>,
+    added: Notify,
 }
 
 impl Table {
@@ -221,6 +206,21 @@ impl Table {
         let done = chores.all.remove(&number);
         drop(chores);
         drop(done);
+    }
+}
+
+#[derive(Default)]
+struct Chores {
+    /// Each chore with the time at which it is due, in the order in which they were added. A chore without a time
+    /// begins at once.
+    all: BTreeMap<u64, (Option<Moment>, Chore)>,
+    last_number: u64,
+}
+
+impl Chores {
+    fn add(&mut self, clock: &dyn Clock, delay: Duration, chore: Chore) {
+        self.last_number += 1;
+        self.all.insert(self.last_number, ((!delay.is_zero()).then(|| clock.now() + delay), chore));
     }
 }
 

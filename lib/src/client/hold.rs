@@ -1,6 +1,7 @@
 //! Extends and releases locks that are held, by their grants or by their names.
 //!
 //! The [`Extender`] and the [`Releaser`] do that. Both ask the [`Resolver`] which key and which entry the caller means.
+//! The [`HoldHost`] connects their machines to the client.
 
 mod extend;
 mod release;
@@ -42,18 +43,18 @@ use crate::protocol::token::FencingToken;
 use crate::protocol::vote::Vote;
 use crate::protocol::want::Want;
 
-/// Finds the group of nodes, the key and the entry of a held lock. Clones share all state.
+/// Finds the group of nodes, the key and the entry that an extension or a release is for. Clones share all state.
+///
+/// A grant has both. A name does not show how the nodes store the lock, so the request first goes to the likely form.
+/// If that fails, it goes to at most one other form:
+///
+/// | the caller names | first | then |
+/// |---|---|---|
+/// | a plain lock | the whole lock | the entry of an upgrade, if the nodes show a shared lock |
+/// | a permit or a read lock | the owner's entry | |
+/// | a read lock, to extend it | the reader's entry | the entry of an upgrade, if the owner has one |
 #[derive(Clone)]
 pub(crate) struct Resolver(PerGroup<HoldContext>);
-
-/// The parts of the client that an extension or a release uses on one group of nodes.
-struct HoldContext {
-    group: Arc<Group>,
-    healer: Arc<Healer>,
-    /// A release lets the next waiter of this client try.
-    waiters: Arc<Waiters>,
-    freed_permits: Arc<FreedPermits>,
-}
 
 impl Resolver {
     pub(crate) fn new(waiters: &PerGroup<Waiters>) -> Self {
@@ -80,66 +81,7 @@ impl Resolver {
     fn first(&self) -> &Group {
         &self.0.first().group
     }
-}
 
-impl HoldContext {
-    /// The error of an extension or a release with this outcome.
-    fn hold_error(&self, outcome: HoldOutcome, replies: &Replies) -> Error {
-        let attempts = 0;
-        let report = self.group.report(replies.counted());
-        let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
-        match outcome {
-            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld
-                if is_holder_refused(replies.votes()) =>
-            {
-                Error::Revoked { report }
-            }
-            HoldOutcome::HeldByAnother => {
-                Error::HeldByAnother { retry_after: replies.free_in(), report }
-            }
-            HoldOutcome::NotHeld if usable < self.group.quorum() => {
-                Error::NotALock { attempts, report }
-            }
-            HoldOutcome::NotHeld => Error::NotHeld { report },
-            HoldOutcome::Done | HoldOutcome::Unavailable => Error::unavailable(report),
-        }
-    }
-}
-
-//~ Finds the key and the entry that an extension or a release is for.
-//~
-//~ A grant has both. A name does not show how the nodes store the lock, so the request first goes to the likely form.
-//~ If that fails, it goes to at most one other form:
-//~
-//~ | the caller names | first | then |
-//~ |---|---|---|
-//~ | a plain lock | the whole lock | the entry of an upgrade, if the nodes show a shared lock |
-//~ | a permit or a read lock | the owner's entry | |
-//~ | a read lock, to extend it | the reader's entry | the entry of an upgrade, if the owner has one |
-
-/// The request that a lock is resolved for.
-#[derive(Clone, Copy)]
-enum HoldPurpose {
-    Extend,
-    Release,
-}
-
-impl HoldPurpose {
-    const fn is_release(self) -> bool {
-        matches!(self, Self::Release)
-    }
-}
-
-/// Chooses the result of a request that went to two forms of a lock. The second result counts, unless it says that the
-/// owner does not hold that form.
-fn second_if_held<T>(first: Result<T, Error>, second: Result<T, Error>) -> Result<T, Error> {
-    match second {
-        Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => first,
-        second => second,
-    }
-}
-
-impl Resolver {
     /// Replaces a name by the key, and a number of permits by the owner's permit. Each of several locks is resolved by
     /// its own request.
     async fn resolve(&self, held: LockRef, purpose: HoldPurpose) -> Result<LockRef, Error> {
@@ -161,9 +103,9 @@ impl Resolver {
 
     /// Sends the `request` for a `named` lock to its other form, after the form that was `tried` has given this error.
     ///
-    /// The other form keeps the caller's validity, but not the receipt. For example, a reader has upgraded, has lost the
-    /// response, and extends with the reader's receipt. A reclaim with that receipt would store the writer's entry with
-    /// the token and the single permit of a reader.
+    /// The other form keeps the caller's validity, but not the receipt. For example, a reader has upgraded, has lost
+    /// the response, and extends with the reader's receipt. A reclaim with that receipt would store the writer's entry
+    /// with the token and the single permit of a reader.
     async fn retry_elsewhere<T, F: Future<Output = Result<T, Error>>>(
         &self,
         named: LockRef,
@@ -268,6 +210,28 @@ impl Resolver {
     }
 }
 
+/// The request that a lock is resolved for.
+#[derive(Clone, Copy)]
+enum HoldPurpose {
+    Extend,
+    Release,
+}
+
+impl HoldPurpose {
+    const fn is_release(self) -> bool {
+        matches!(self, Self::Release)
+    }
+}
+
+/// Chooses the result of a request that went to two forms of a lock. The second result counts, unless it says that the
+/// owner does not hold that form.
+fn second_if_held<T>(first: Result<T, Error>, second: Result<T, Error>) -> Result<T, Error> {
+    match second {
+        Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => first,
+        second => second,
+    }
+}
+
 /// The shortest lease that an inspection shows for a holder that `counts`, if a quorum of nodes has one.
 async fn lease_on_quorum(group: &Group, op: Op, counts: fn(&str) -> bool) -> Option<Duration> {
     let leases = |replies: &Replies| -> Vec<_> {
@@ -305,8 +269,41 @@ async fn has_upgraded(group: &Group, writer: &LockRef, error: &Error) -> bool {
     seen.is_held() == Some(true) || may_have_it && matches!(error, Error::NotHeld { .. })
 }
 
-//~ Connects the machine of an extension or a release to the client. The host answers its questions, and performs its effects.
+/// The parts of the client that an extension or a release uses on one group of nodes.
+struct HoldContext {
+    group: Arc<Group>,
+    healer: Arc<Healer>,
+    /// A release lets the next waiter of this client try.
+    waiters: Arc<Waiters>,
+    freed_permits: Arc<FreedPermits>,
+}
 
+impl HoldContext {
+    /// The error of an extension or a release with this outcome.
+    fn hold_error(&self, outcome: HoldOutcome, replies: &Replies) -> Error {
+        let attempts = 0;
+        let report = self.group.report(replies.counted());
+        let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
+        match outcome {
+            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld
+                if is_holder_refused(replies.votes()) =>
+            {
+                Error::Revoked { report }
+            }
+            HoldOutcome::HeldByAnother => {
+                Error::HeldByAnother { retry_after: replies.free_in(), report }
+            }
+            HoldOutcome::NotHeld if usable < self.group.quorum() => {
+                Error::NotALock { attempts, report }
+            }
+            HoldOutcome::NotHeld => Error::NotHeld { report },
+            HoldOutcome::Done | HoldOutcome::Unavailable => Error::unavailable(report),
+        }
+    }
+}
+
+/// Connects the machine of an extension or a release to the client. It answers the machine's questions, and performs
+/// its effects.
 struct HoldHost {
     context: Arc<HoldContext>,
     held: LockRef,
@@ -401,17 +398,6 @@ where
     }
 }
 
-impl<M> PendingRelease for Operation<HoldHost, M>
-where
-    M: Machine<HoldHost, Count = Replies, Needs = NeedsNumber, Input = u64, Effect = Effect>
-        + Send
-        + 'static,
-{
-    fn overdue(self: Arc<Self>) {
-        self.step(Machine::overdue);
-    }
-}
-
 impl HolderView for HoldHost {
     fn nodes(&self) -> usize {
         self.context.group.nodes.len()
@@ -449,5 +435,16 @@ impl HolderView for HoldHost {
         let acquisition =
             self.held.acquisition().filter(|_| self.context.group.maintenance.has_reclaims());
         Some((acquisition?, self.context.group.max_lease()))
+    }
+}
+
+impl<M> PendingRelease for Operation<HoldHost, M>
+where
+    M: Machine<HoldHost, Count = Replies, Needs = NeedsNumber, Input = u64, Effect = Effect>
+        + Send
+        + 'static,
+{
+    fn overdue(self: Arc<Self>) {
+        self.step(Machine::overdue);
     }
 }

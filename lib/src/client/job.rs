@@ -1,4 +1,6 @@
-//! Begins and ends the runs of scheduled jobs. `protocol/locks/job.rs` has the rules.
+//! Begins and ends the runs of scheduled jobs, and reads and writes the records of their last runs.
+//!
+//! `protocol/locks/job.rs` has the rules, and the form of the records.
 //!
 //! Invariant: a record that can't be read or written changes nothing about a lock.
 //!
@@ -32,17 +34,6 @@ const RETRY_EVERY: Duration = Duration::from_millis(250);
 pub(crate) struct Jobs {
     groups: PerGroup<Group>,
     acquirer: Acquirer,
-}
-
-/// The end of a run, as its holder reports it.
-#[derive(Clone, Copy)]
-pub(crate) struct End<'a> {
-    pub(crate) lock: &'a Resource,
-    pub(crate) owner: &'a OwnerId,
-    pub(crate) job: Schedule,
-    pub(crate) outcome: RunOutcome,
-    /// The grant, if the release will name that.
-    pub(crate) grant: Option<&'a Grant>,
 }
 
 impl Jobs {
@@ -98,8 +89,8 @@ impl Jobs {
         }
     }
 
-    /// Begins a run under this grant, whose holder renews it with this `lease`. After an error, the caller must undo the
-    /// grant. [`Error::Contended`] means that the period has no try left.
+    /// Begins a run under this grant, whose holder renews it with this `lease`. After an error, the caller must undo
+    /// the grant. [`Error::Contended`] means that the period has no try left.
     pub(crate) async fn begin(
         &self,
         grant: &Grant,
@@ -195,8 +186,8 @@ impl Jobs {
         Ok(job.after_refusal(is_standby, occupancy, first_try, owner_of(group, &last).is_none()))
     }
 
-    /// Records the end of a run, before its release. After a success with retries, it also gives the lock its minimum hold,
-    /// and tries that `within` this time. Only that can fail. Returns `false` if the lock was lost before.
+    /// Records the end of a run, before its release. After a success with retries, it also gives the lock its minimum
+    /// hold, and tries that `within` this time. Only that can fail. Returns `false` if the lock was lost before.
     pub(crate) async fn end(&self, end: End<'_>, within: Duration) -> Result<bool, Error> {
         let (group, must_keep) = (self.groups.of(end.lock), end.job.keeps_lock_after(end.outcome));
         let until = group.now() + within;
@@ -215,7 +206,8 @@ impl Jobs {
         }
     }
 
-    /// Records an end, unless the owner has neither the last run nor the lock. Returns what the nodes have of that lock.
+    /// Records an end, unless the owner has neither the last run nor the lock. Returns what the nodes have of that
+    /// lock.
     pub(crate) async fn record_end(&self, end: End<'_>) -> Result<Vec<Seen>, Error> {
         let End { lock, owner, job, outcome, .. } = end;
         let (group, key) = (self.groups.of(lock), job::key(lock)?);
@@ -257,6 +249,17 @@ impl Jobs {
     }
 }
 
+/// The end of a run, as its holder reports it.
+#[derive(Clone, Copy)]
+pub(crate) struct End<'a> {
+    pub(crate) lock: &'a Resource,
+    pub(crate) owner: &'a OwnerId,
+    pub(crate) job: Schedule,
+    pub(crate) outcome: RunOutcome,
+    /// The grant, if the release will name that.
+    pub(crate) grant: Option<&'a Grant>,
+}
+
 /// Whether the cause of an error may end by itself.
 fn may_pass(error: &Error) -> bool {
     matches!(error, Error::Unavailable { report, .. } if !report.needs_remedy())
@@ -272,8 +275,6 @@ fn held_since(group: &Group, seen: &[Seen], owner: &OwnerId) -> Option<u64> {
     let all = owners(&Vec::from_iter(seen), group.nodes.len());
     all.iter().find(|it| it.id == owner.as_str())?.acquired_at()
 }
-
-//~ Reads and writes the records of last runs. `protocol/locks/job.rs` has their form.
 
 /// What each node that answers has under these keys. It reads them in one step. Fails unless these nodes are a quorum.
 async fn read<const N: usize>(group: &Group, keys: [Resource; N]) -> Result<[Vec<Seen>; N], Error> {

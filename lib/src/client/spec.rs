@@ -1,10 +1,13 @@
 //! The typed description of an acquire request, which is all that the client knows of its caller.
 //!
 //! Handles, leases, the proxy and the packages for Python and Node.js build a [`Spec`] directly. For the low-level
-//! methods, `THIS.rs` makes one from their options. A `Spec` is plain data, and an [`AcquireState`] has what
-//! changes while the acquire runs.
+//! methods, [`Spec::of`] makes one from their options. A `Spec` is plain data, and its [`Wait`] says how long the
+//! request waits. An [`AcquireState`] has what the requests of one acquire share with each other and with their caller
+//! while they run.
 //!
-//! Invariant: a `Spec` that reaches the client has passed [`Spec::checked`].
+//! Invariants:
+//! - A `Spec` that reaches the client has passed [`Spec::checked`].
+//! - Below the public methods, only the functions that make a `Spec` from [`AcquireOptions`] read these.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -33,8 +36,8 @@ use crate::protocol::want::Want;
 pub struct Spec {
     /// The kind of lock.
     pub want: Want,
-    /// Whether the caller has asked for the whole lock as a writer, so that the name may have readers or permits. Its rounds
-    /// use the script, which also finds unconverted ones.
+    /// Whether the caller has asked for the whole lock as a writer, so that the name may have readers or permits. Its
+    /// rounds use the script, which also finds unconverted ones.
     pub is_writer: bool,
     /// The owner id that the caller has chosen. Without one, each request gets a new one.
     pub owner: Option<OwnerId>,
@@ -60,52 +63,14 @@ pub struct Spec {
     pub is_renewed: bool,
     /// How long it waits, and how often it tries.
     pub wait: Wait,
-    /// Whether it waits through any outage that may end by itself, whatever the client's patience is. A single try outlasts
-    /// only a short one.
+    /// Whether it waits through any outage that may end by itself, whatever the client's patience is. A single try
+    /// outlasts only a short one.
     pub is_patient: bool,
     /// Whether it waits with a ticket, in the strict order of all processes.
     pub fifo: bool,
     /// Who makes the request. That decides what it waits for besides a busy lock, such as an outage or a full queue.
     pub caller: Caller,
     pub(crate) role: Role,
-}
-
-/// The locks that a request is for, by their names.
-#[derive(Clone, Debug)]
-pub enum Locks<N = Resource> {
-    /// A single lock.
-    One(N),
-    /// All of them or none. The caller may have named any number, and some of them twice.
-    Several(Vec<N>),
-}
-
-/// The minimum hold of a lock, and what enforces it. Its time is never zero.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Minimum {
-    /// The lock is free after its release.
-    None,
-    /// The nodes keep the lock for this time, also after its release.
-    OnNodes(Duration),
-    /// The nodes don't know the minimum, so the first lease of a guard covers it. A lock without a guard can't have
-    /// this.
-    ByLease(Duration),
-}
-
-/// How a request is related to others of its client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    Alone,
-    /// It is for a section of `with_lock`, which can pass the lock on without the nodes.
-    Section,
-    /// It is for one of several keys that its caller needs together.
-    Part {
-        /// Whether the caller has another of them already.
-        holds_other: bool,
-        /// When it adopts the values of other requests of its owner.
-        adoption: Adoption,
-        /// The id of an earlier request whose lock this one replaces, unless another request has adopted it.
-        renews: Option<u64>,
-    },
 }
 
 impl Spec {
@@ -190,8 +155,9 @@ impl Spec {
         self.want == Want::Whole && !self.is_writer
     }
 
-    /// Makes it the request for a section of `with_lock`, if sections can pass such a lock on. They share one owner id, and each
-    /// ends when its work does. A time limit needs a request of its own, since a lock that is passed on keeps its lease.
+    /// Makes it the request for a section of `with_lock`, if sections can pass such a lock on. They share one owner id,
+    /// and each ends when its work does. A time limit needs a request of its own, since a lock that is passed on keeps
+    /// its lease.
     pub(super) fn for_section(mut self: Box<Self>) -> Box<Self> {
         let is_plain = self.is_plain() && self.minimum == Minimum::None;
         if is_plain && self.owner.is_none() && !self.fifo && self.time_limit.is_none() {
@@ -229,96 +195,7 @@ impl Spec {
     pub(super) const fn renews(&self) -> Option<u64> {
         if let Role::Part { renews, .. } = self.role { renews } else { None }
     }
-}
 
-/// The schedule of a job. Fails if a value is out of its bounds.
-pub fn schedule(period: Duration, retries: u32) -> Result<Schedule, ConfigError> {
-    ConfigError::check("period", period, MIN_PERIOD..=MAX_PERIOD)?;
-    ConfigError::check_number("retries", retries, 0..=MAX_JOB_RETRIES)?;
-    Ok(Schedule { period, retries })
-}
-
-impl From<Vec<Resource>> for Locks {
-    fn from(names: Vec<Resource>) -> Self {
-        <[Resource; 1]>::try_from(names).map_or_else(Self::Several, |[name]| Self::One(name))
-    }
-}
-
-impl Locks {
-    /// The names as the caller has given them.
-    pub(super) fn names(&self) -> &[Resource] {
-        match self {
-            Self::One(name) => std::slice::from_ref(name),
-            Self::Several(names) => names,
-        }
-    }
-}
-
-impl Minimum {
-    /// The minimum hold that a caller has asked for. The nodes don't know of it yet.
-    pub const fn of(time: Duration) -> Self {
-        if time.is_zero() { Self::None } else { Self::ByLease(time) }
-    }
-
-    /// Leaves the minimum to the nodes, so that it also applies without a guard.
-    #[must_use]
-    pub const fn on_nodes(self) -> Self {
-        if let Self::ByLease(time) = self { Self::OnNodes(time) } else { self }
-    }
-
-    /// Its time; zero if there is none.
-    pub(super) const fn time(self) -> Duration {
-        match self {
-            Self::None => Duration::ZERO,
-            Self::OnNodes(time) | Self::ByLease(time) => time,
-        }
-    }
-}
-
-//~ What the requests of one acquire share with each other and with their caller while they run.
-
-/// The state of one acquire, which may need several requests. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub struct AcquireState {
-    /// Counts the attempts for the caller and the observer.
-    pub(crate) counter: Option<AttemptCounter>,
-    /// The waiter's place from an earlier call, or for a later one. Without `fifo`, it keeps the waiter's precedence over
-    /// later readers and permits.
-    pub(crate) place: Option<QueuePlace>,
-    /// Whether the caller has waited for any of its locks, if its other requests or the observer must know that.
-    pub(crate) has_waited: Option<Arc<AtomicBool>>,
-    pub(crate) cut: Option<Arc<LeaseCut>>,
-}
-
-/// Keeps the lease of a conversion within the lock's limit. A conversion may wait, so each of its rounds asks for a
-/// shorter lease than the one before.
-#[derive(Debug)]
-pub(crate) struct LeaseCut {
-    pub(crate) limit: Arc<Mutex<Limit>>,
-    /// The validity that the holder had when it asked.
-    pub(crate) valid_until: Moment,
-}
-
-impl AcquireState {
-    /// Creates the state for a caller that reads the `counter` itself, because it may drop the future before a result.
-    /// `place` keeps the waiter's place in the queue from one acquire to the next.
-    pub fn new(counter: AttemptCounter, place: Option<QueuePlace>) -> Self {
-        Self { counter: Some(counter), place, ..Self::default() }
-    }
-
-    /// The lease of a round that begins `now`, if the request asks for the `full` one.
-    pub(crate) fn lease_at(&self, full: Duration, now: Moment, drift: Drift) -> Duration {
-        let Some(cut) = &self.cut else { return full };
-        let leases = Leases { full, shortest: MIN_LEASE, drift };
-        cut.limit.lock().lease(leases, cut.valid_until, now)
-    }
-}
-
-//~ Turns the options of a low-level method into a [`Spec`].
-//~
-//~ Invariant: no other code below the public methods reads [`AcquireOptions`].
-
-impl Spec {
     /// The request that these options describe. Fails if they contradict each other.
     pub fn of(options: AcquireOptions) -> Result<Self, ConfigError> {
         let kind = options.kind();
@@ -347,8 +224,91 @@ impl Spec {
     }
 }
 
-//~ How long a request waits, and how often it tries. `protocol/waiting/retry.rs` turns that into the times of attempts.
+/// The schedule of a job. Fails if a value is out of its bounds.
+pub fn schedule(period: Duration, retries: u32) -> Result<Schedule, ConfigError> {
+    ConfigError::check("period", period, MIN_PERIOD..=MAX_PERIOD)?;
+    ConfigError::check_number("retries", retries, 0..=MAX_JOB_RETRIES)?;
+    Ok(Schedule { period, retries })
+}
 
+/// The locks that a request is for, by their names.
+#[derive(Clone, Debug)]
+pub enum Locks<N = Resource> {
+    /// A single lock.
+    One(N),
+    /// All of them or none. The caller may have named any number, and some of them twice.
+    Several(Vec<N>),
+}
+
+impl Locks {
+    /// The names as the caller has given them.
+    pub(super) fn names(&self) -> &[Resource] {
+        match self {
+            Self::One(name) => std::slice::from_ref(name),
+            Self::Several(names) => names,
+        }
+    }
+}
+
+impl From<Vec<Resource>> for Locks {
+    fn from(names: Vec<Resource>) -> Self {
+        <[Resource; 1]>::try_from(names).map_or_else(Self::Several, |[name]| Self::One(name))
+    }
+}
+
+/// The minimum hold of a lock, and what enforces it. Its time is never zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Minimum {
+    /// The lock is free after its release.
+    None,
+    /// The nodes keep the lock for this time, also after its release.
+    OnNodes(Duration),
+    /// The nodes don't know the minimum, so the first lease of a guard covers it. A lock without a guard can't have
+    /// this.
+    ByLease(Duration),
+}
+
+impl Minimum {
+    /// The minimum hold that a caller has asked for. The nodes don't know of it yet.
+    pub const fn of(time: Duration) -> Self {
+        if time.is_zero() { Self::None } else { Self::ByLease(time) }
+    }
+
+    /// Leaves the minimum to the nodes, so that it also applies without a guard.
+    #[must_use]
+    pub const fn on_nodes(self) -> Self {
+        if let Self::ByLease(time) = self { Self::OnNodes(time) } else { self }
+    }
+
+    /// Its time; zero if there is none.
+    pub(super) const fn time(self) -> Duration {
+        match self {
+            Self::None => Duration::ZERO,
+            Self::OnNodes(time) | Self::ByLease(time) => time,
+        }
+    }
+}
+
+/// How a request is related to others of its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Alone,
+    /// It is for a section of `with_lock`, which can pass the lock on without the nodes.
+    Section,
+    /// It is for one of several keys that its caller needs together.
+    Part {
+        /// Whether the caller has another of them already.
+        holds_other: bool,
+        /// When it adopts the values of other requests of its owner.
+        adoption: Adoption,
+        /// The id of an earlier request whose lock this one replaces, unless another request has adopted it.
+        renews: Option<u64>,
+    },
+}
+
+// `protocol/waiting/retry.rs` turns this into the times of attempts.
+/// How long a request waits, and how often it tries.
+///
 /// A request ends at the earlier of its two limits. If it has neither, it has `DEFAULT_RETRIES`.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
@@ -453,4 +413,41 @@ impl Wait {
             deadline: self.time.map(|time| now + time),
         }
     }
+}
+
+/// The state of one acquire, which may need several requests. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct AcquireState {
+    /// Counts the attempts for the caller and the observer.
+    pub(crate) counter: Option<AttemptCounter>,
+    /// The waiter's place from an earlier call, or for a later one. Without `fifo`, it keeps the waiter's precedence
+    /// over later readers and permits.
+    pub(crate) place: Option<QueuePlace>,
+    /// Whether the caller has waited for any of its locks, if its other requests or the observer must know that.
+    pub(crate) has_waited: Option<Arc<AtomicBool>>,
+    pub(crate) cut: Option<Arc<LeaseCut>>,
+}
+
+impl AcquireState {
+    /// Creates the state for a caller that reads the `counter` itself, because it may drop the future before a result.
+    /// `place` keeps the waiter's place in the queue from one acquire to the next.
+    pub fn new(counter: AttemptCounter, place: Option<QueuePlace>) -> Self {
+        Self { counter: Some(counter), place, ..Self::default() }
+    }
+
+    /// The lease of a round that begins `now`, if the request asks for the `full` one.
+    pub(crate) fn lease_at(&self, full: Duration, now: Moment, drift: Drift) -> Duration {
+        let Some(cut) = &self.cut else { return full };
+        let leases = Leases { full, shortest: MIN_LEASE, drift };
+        cut.limit.lock().lease(leases, cut.valid_until, now)
+    }
+}
+
+/// Keeps the lease of a conversion within the lock's limit. A conversion may wait, so each of its rounds asks for a
+/// shorter lease than the one before.
+#[derive(Debug)]
+pub(crate) struct LeaseCut {
+    pub(crate) limit: Arc<Mutex<Limit>>,
+    /// The validity that the holder had when it asked.
+    pub(crate) valid_until: Moment,
 }

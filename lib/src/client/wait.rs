@@ -1,5 +1,8 @@
 //! The retries of this client's requests, and the queues of its waiters, one for each contended lock.
 //!
+//! [`Waiters`] retries each request, also through an outage. A request that waits has a [`PlaceInQueue`], and may keep
+//! a [`SentReservation`] on the nodes.
+//!
 //! Here, a *process* is one client: two clients in one process share a lock like two processes.
 //!
 //! A request joins the lock's queue if its first attempt failed, or if others wait already. From then on,
@@ -7,10 +10,10 @@
 //!
 //! Invariant: a waiter's future always uses a timeout when it waits for the task.
 //!
-//! An uncontended lock has no queue. Between processes, each Redis node keeps a waiting list (`protocol/waiting/list.rs`).
-//! With FIFO, each node also has a queue of tickets (`node/memory/state/records.rs`),
-//! whose order it enforces. The queue here has the same order, and only decides which request of
-//! this process tries next.
+//! An uncontended lock has no queue. Between processes, each Redis node keeps a waiting list
+//! (`protocol/waiting/list.rs`). With FIFO, each node also has a queue of tickets (`node/memory/state/records.rs`),
+//! whose order it enforces. The queue here has the same order, and only decides which request of this process tries
+//! next.
 
 mod queue;
 
@@ -51,21 +54,6 @@ pub(crate) struct Waiters {
     list_senders: OnceLock<Vec<Arc<ListSender>>>,
     /// Tells whether a request follows a long time in which the client had none.
     rests: Mutex<Rests>,
-}
-
-impl ReleaseListener for Waiters {
-    fn published_to(self: Arc<Self>, key: &Resource, node: usize, subscribers: u32) {
-        // If nobody has subscribed, no queue is created. But a queue that exists must learn that it has no rival, so
-        // that it does not back off.
-        let queue = if subscribers == 0 {
-            self.queue(key)
-        } else {
-            Some(with_queue(&self, key, Arc::clone))
-        };
-        if let Some(queue) = queue {
-            queue.published_to(node, subscribers);
-        }
-    }
 }
 
 impl Waiters {
@@ -128,157 +116,13 @@ impl Waiters {
     }
 }
 
-/// A request's place in a queue. When it is dropped, the request leaves the queue.
-struct PlaceInQueue {
-    queue: Arc<LockQueue>,
-    position: Position,
-}
-
-/// Uses the queue of a lock. It is created if there is none.
-fn with_queue<T>(
-    waiters: &Arc<Waiters>,
-    key: &Resource,
-    use_queue: impl FnOnce(&Arc<LockQueue>) -> T,
-) -> T {
-    let mut is_new = false;
-    let mut queues = waiters.queues.lock();
-    let queue = queues.entry(key.clone()).or_insert_with(|| {
-        is_new = true;
-        Arc::new(LockQueue::new(waiters, key))
-    });
-    let queue = Arc::clone(queue);
-    let result = use_queue(&queue);
-    drop(queues);
-    if is_new {
-        queue::start(waiters, &queue);
-    }
-    result
-}
-
-impl PlaceInQueue {
-    fn join(waiters: &Arc<Waiters>, request: &Arc<Request>, ticket: Option<&Arc<Ticket>>) -> Self {
-        with_queue(waiters, &request.goal.key, |queue| Self {
-            queue: Arc::clone(queue),
-            position: queue.add(request, ticket),
-        })
-    }
-}
-
-impl Drop for PlaceInQueue {
-    fn drop(&mut self) {
-        self.queue.leave(self.position);
-    }
-}
-
-/// Makes a shutdown wait for the undo of the request's attempt. It must be dropped after the request's place in the
-/// queue.
-struct Leaving<'a>(&'a Request);
-
-impl Drop for Leaving<'_> {
-    fn drop(&mut self) {
-        self.0.group().env.background.wait_at_end_for_attempts();
-    }
-}
-
-/// Waits until the queue's task has acquired the lock, or the retry plan is over. Returns `None` if the request must
-/// begin again, since its future was not polled in time to take the lock.
-async fn wait(
-    waiters: &Arc<Waiters>,
-    request: &Arc<Request>,
-    ticket: Option<&Arc<Ticket>>,
-) -> Option<Result<Acquired, Error>> {
-    let _leaving = Leaving(request);
-    let mut place = PlaceInQueue::join(waiters, request, ticket);
-    let group = request.group();
-    // The last attempt ends within this time after the plan. The waiter needs this limit because, with custom nodes,
-    // the queue's task may have ended with its runtime.
-    let longest =
-        request.spec.wait.jitter + group.env.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
-    // The ticket is not renewed within this time of the plan's end. Such a renewal could arrive after the waiter's next
-    // request has left the queue.
-    let quiet = group.env.settings.node_timeout.min(RENEW_EVERY / 2);
-    let is_ending =
-        || request.state.place.is_some() && group.remaining(request.history.end()) <= quiet;
-    let (mut overdue, mut reservation) = (None, None);
-    loop {
-        let left = group.remaining(request.history.end());
-        // `longest` counts from when the request notices the end of its plan, because the process may have been
-        // suspended.
-        overdue = left.is_zero().then(|| overdue.unwrap_or_else(|| group.now() + longest));
-        let deadline = match overdue {
-            None => Deadline::Ahead,
-            Some(overdue) if group.remaining(overdue).is_zero() => Deadline::Overdue,
-            Some(_) => Deadline::Reached,
-        };
-        let polled = Event::Polled { position: place.position, deadline };
-        if let Some(Action::Return(exit)) = place.queue.handle(polled) {
-            if let ControlFlow::Break(result) = result_of(exit, request) {
-                return result;
-            }
-            // Both places have the same position, so the old one must end first.
-            drop(place);
-            place = PlaceInQueue::join(waiters, request, ticket);
-            continue;
-        }
-        if request.history.is_revoked() {
-            // No later attempt can succeed.
-            return Some(Err(request.give_up()));
-        }
-        // The task makes the last attempt at the end of the plan, and responds after that.
-        let mut time = if left.is_zero() { RENEW_EVERY } else { left };
-        if ticket.is_some() {
-            time = time.min(RENEW_EVERY);
-        }
-        reservation = reservation.or_else(|| SentReservation::of(request, place.position.0));
-        if let Some(reservation) = &mut reservation {
-            reservation.keep().await;
-            let due = if left.is_zero() {
-                reservation.due
-            } else {
-                reservation.due.min(request.history.end())
-            };
-            time = time.min(group.remaining(due));
-        }
-        let changed = tokio::time::timeout(time, request.waiting.woken()).await;
-        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending())
-            && let Some(slot) = request.slot_for_renewal().await
-            && !is_ending()
-        {
-            ticket.renew(slot);
-            place.queue.handle(Event::TicketRenewed);
-        }
-    }
-}
-
-/// The result of [`wait`], unless the request must join the queue again.
-fn result_of(
-    exit: Exit<Acquired>,
-    request: &Request,
-) -> ControlFlow<Option<Result<Acquired, Error>>> {
-    let is_refused = matches!(exit, Exit::Refused(_)) || request.history.has_missed_slot();
-    ControlFlow::Break(match exit {
-        Exit::Rejoin(progress) => {
-            request.history.set_progress(progress);
-            return ControlFlow::Continue(());
-        }
-        Exit::Acquired(acquired) => Some(acquired).filter(Acquired::is_valid).map(Ok),
-        Exit::Refused(progress) | Exit::Dismissed(progress) => {
-            if let Some(progress) = progress {
-                request.history.set_progress(progress);
-            }
-            (is_refused || request.history.next_attempt().is_none()).then(|| Err(request.give_up()))
-        }
-    })
-}
-
-//~ The retries of a request: another [`Attempt`] after the delay and a random part of the jitter, as
-//~ `protocol/waiting/retry.rs` plans them.
-//~
-//~ The first attempt is made in the caller's future, unless other requests or processes are known to wait for the
-//~ lock. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
-//~ `THIS.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
-//~ Each attempt needs a slot of the client's concurrency limit (`client/group/concurrency.rs`).
-
+/// The retries of a request: another [`Attempt`] after the delay and a random part of the jitter, as
+/// `protocol/waiting/retry.rs` plans them.
+///
+/// The first attempt is made in the caller's future, unless other requests or processes are known to wait for the lock.
+/// If it fails, the request joins the lock's queue, which makes the attempts from then on. With FIFO, it joins the
+/// queue only once a quorum of nodes has accepted its ticket. Each attempt needs a slot of the client's concurrency
+/// limit (`client/group/concurrency.rs`).
 impl Waiters {
     /// Acquires one key, or an entry of it. It follows the retry plan, and goes on if that ends without a decision.
     pub(crate) fn acquire(
@@ -389,12 +233,11 @@ impl Waiters {
     }
 }
 
-//~ Continues a request that has got no decision, for as long as `protocol/waiting/retry.rs` says.
-
 /// A patient request that tries only once still outlasts an outage of this length, as the request of an HTTP client
 /// does.
 const GRACE: Duration = Duration::from_millis(1_500);
 
+/// Continues a request that has got no decision, for as long as `protocol/waiting/retry.rs` says.
 impl Waiters {
     fn outage_retry(&self, request: &Request) -> OutageRetry {
         let settings = &self.group().env.settings;
@@ -428,7 +271,8 @@ impl Waiters {
         let (group, mut outage_retry) = (self.group(), self.outage_retry(request));
         while let Some(cause) = obstacle(request, &error) {
             if request.spec.is_patient {
-                // A client that has started in an outage learns the maximum only now. No wait would get it a longer lease.
+                // A client that has started in an outage learns the maximum only now. No wait would get it a longer
+                // lease.
                 ConfigError::check_lease(
                     "lease",
                     request.spec.lease,
@@ -450,6 +294,21 @@ impl Waiters {
             }
         }
         Err(error)
+    }
+}
+
+impl ReleaseListener for Waiters {
+    fn published_to(self: Arc<Self>, key: &Resource, node: usize, subscribers: u32) {
+        // If nobody has subscribed, no queue is created. But a queue that exists must learn that it has no rival, so
+        // that it does not back off.
+        let queue = if subscribers == 0 {
+            self.queue(key)
+        } else {
+            Some(with_queue(&self, key, Arc::clone))
+        };
+        if let Some(queue) = queue {
+            queue.published_to(node, subscribers);
+        }
     }
 }
 
@@ -482,16 +341,157 @@ fn is_hopeless(request: &Request, report: &Report) -> bool {
     report.needs_remedy() || request.spec.wait.is_single_try() && is_paused_for_long()
 }
 
-//~ A waiter's reservation on the nodes, which keeps later readers and permits from starving it.
-//~
-//~ It holds nothing, and no promise of safety depends on it. It expires like a ticket unless it is renewed.
-//~ Over HTTP, a wait has several requests. They share one reservation through their [`QueuePlace`].
-//~
-//~ Invariant: reservations restrict only requests with a higher priority number, which is also the order of the waiters in a
-//~ process. So no two waiters wait for each other.
+/// Waits until the queue's task has acquired the lock, or the retry plan is over. Returns `None` if the request must
+/// begin again, since its future was not polled in time to take the lock.
+async fn wait(
+    waiters: &Arc<Waiters>,
+    request: &Arc<Request>,
+    ticket: Option<&Arc<Ticket>>,
+) -> Option<Result<Acquired, Error>> {
+    let _leaving = Leaving(request);
+    let mut place = PlaceInQueue::join(waiters, request, ticket);
+    let group = request.group();
+    // The last attempt ends within this time after the plan. The waiter needs this limit because, with custom nodes,
+    // the queue's task may have ended with its runtime.
+    let longest =
+        request.spec.wait.jitter + group.env.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
+    // The ticket is not renewed within this time of the plan's end. Such a renewal could arrive after the waiter's next
+    // request has left the queue.
+    let quiet = group.env.settings.node_timeout.min(RENEW_EVERY / 2);
+    let is_ending =
+        || request.state.place.is_some() && group.remaining(request.history.end()) <= quiet;
+    let (mut overdue, mut reservation) = (None, None);
+    loop {
+        let left = group.remaining(request.history.end());
+        // `longest` counts from when the request notices the end of its plan, because the process may have been
+        // suspended.
+        overdue = left.is_zero().then(|| overdue.unwrap_or_else(|| group.now() + longest));
+        let deadline = match overdue {
+            None => Deadline::Ahead,
+            Some(overdue) if group.remaining(overdue).is_zero() => Deadline::Overdue,
+            Some(_) => Deadline::Reached,
+        };
+        let polled = Event::Polled { position: place.position, deadline };
+        if let Some(Action::Return(exit)) = place.queue.handle(polled) {
+            if let ControlFlow::Break(result) = result_of(exit, request) {
+                return result;
+            }
+            // Both places have the same position, so the old one must end first.
+            drop(place);
+            place = PlaceInQueue::join(waiters, request, ticket);
+            continue;
+        }
+        if request.history.is_revoked() {
+            // No later attempt can succeed.
+            return Some(Err(request.give_up()));
+        }
+        // The task makes the last attempt at the end of the plan, and responds after that.
+        let mut time = if left.is_zero() { RENEW_EVERY } else { left };
+        if ticket.is_some() {
+            time = time.min(RENEW_EVERY);
+        }
+        reservation = reservation.or_else(|| SentReservation::of(request, place.position.0));
+        if let Some(reservation) = &mut reservation {
+            reservation.keep().await;
+            let due = if left.is_zero() {
+                reservation.due
+            } else {
+                reservation.due.min(request.history.end())
+            };
+            time = time.min(group.remaining(due));
+        }
+        let changed = tokio::time::timeout(time, request.waiting.woken()).await;
+        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending())
+            && let Some(slot) = request.slot_for_renewal().await
+            && !is_ending()
+        {
+            ticket.renew(slot);
+            place.queue.handle(Event::TicketRenewed);
+        }
+    }
+}
 
-/// A reservation that this request keeps on the nodes. When it is dropped, it is removed from all nodes, unless another
-/// request continues the wait.
+/// The result of [`wait`], unless the request must join the queue again.
+fn result_of(
+    exit: Exit<Acquired>,
+    request: &Request,
+) -> ControlFlow<Option<Result<Acquired, Error>>> {
+    let is_refused = matches!(exit, Exit::Refused(_)) || request.history.has_missed_slot();
+    ControlFlow::Break(match exit {
+        Exit::Rejoin(progress) => {
+            request.history.set_progress(progress);
+            return ControlFlow::Continue(());
+        }
+        Exit::Acquired(acquired) => Some(acquired).filter(Acquired::is_valid).map(Ok),
+        Exit::Refused(progress) | Exit::Dismissed(progress) => {
+            if let Some(progress) = progress {
+                request.history.set_progress(progress);
+            }
+            (is_refused || request.history.next_attempt().is_none()).then(|| Err(request.give_up()))
+        }
+    })
+}
+
+/// A request's place in a queue. When it is dropped, the request leaves the queue.
+struct PlaceInQueue {
+    queue: Arc<LockQueue>,
+    position: Position,
+}
+
+impl PlaceInQueue {
+    fn join(waiters: &Arc<Waiters>, request: &Arc<Request>, ticket: Option<&Arc<Ticket>>) -> Self {
+        with_queue(waiters, &request.goal.key, |queue| Self {
+            queue: Arc::clone(queue),
+            position: queue.add(request, ticket),
+        })
+    }
+}
+
+impl Drop for PlaceInQueue {
+    fn drop(&mut self) {
+        self.queue.leave(self.position);
+    }
+}
+
+/// Uses the queue of a lock. It is created if there is none.
+fn with_queue<T>(
+    waiters: &Arc<Waiters>,
+    key: &Resource,
+    use_queue: impl FnOnce(&Arc<LockQueue>) -> T,
+) -> T {
+    let mut is_new = false;
+    let mut queues = waiters.queues.lock();
+    let queue = queues.entry(key.clone()).or_insert_with(|| {
+        is_new = true;
+        Arc::new(LockQueue::new(waiters, key))
+    });
+    let queue = Arc::clone(queue);
+    let result = use_queue(&queue);
+    drop(queues);
+    if is_new {
+        queue::start(waiters, &queue);
+    }
+    result
+}
+
+/// Makes a shutdown wait for the undo of the request's attempt. It must be dropped after the request's place in the
+/// queue.
+struct Leaving<'a>(&'a Request);
+
+impl Drop for Leaving<'_> {
+    fn drop(&mut self) {
+        self.0.group().env.background.wait_at_end_for_attempts();
+    }
+}
+
+/// A waiter's reservation on the nodes, which keeps later readers and permits from starving it. When it is dropped, it
+/// is removed from all nodes, unless another request continues the wait.
+///
+/// It holds nothing, and no promise of safety depends on it. It expires like a ticket unless it is renewed. Over HTTP,
+/// a wait has several requests. They share one reservation through their [`QueuePlace`].
+///
+/// Invariant: reservations restrict only requests with a higher priority number, which is also the order of the waiters
+/// in a process. So no two waiters wait for each other.
 struct SentReservation {
     request: Arc<Request>,
     limit: u16,

@@ -99,8 +99,8 @@ impl Application {
         self.ended.run_until_cancelled(polling).await?
     }
 
-    /// Whether the runtime still exists, but has run no probe for a whole `lease`. The time before `since` does not count.
-    /// Each renewal asks this, and so spawns the probe for the next one.
+    /// Whether the runtime still exists, but has run no probe for a whole `lease`. The time before `since` does not
+    /// count. Each renewal asks this, and so spawns the probe for the next one.
     pub(crate) fn hangs(self: &Arc<Self>, since: Moment, lease: Duration) -> bool {
         self.probe()
             .is_some_and(|it| it.is_waiting && it.ran.max(since) + lease <= SystemClock.now())

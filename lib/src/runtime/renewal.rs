@@ -1,10 +1,11 @@
-//! Renews a lock or a lease until it is lost.
+//! Renews a lock or a lease until it is lost, and wakes the guards whose renewals are due.
 //!
-//! **Low-level.** The [handles](crate::sync) and [leases](crate::lease) renew themselves.
+//! [`Renewal`] is low-level, since the [handles](crate::sync) and [leases](crate::lease) renew themselves. It starts no
+//! task: the caller polls the future, and drops it to end the renewals. [`Alarms`] is the one timer of a client's
+//! guards.
 //!
-//! Invariant: a loss is reported when the validity that this process knows ends, also while a
-//! renewal is under way; and a validity that has ended is never extended. This module starts no
-//! task: the caller polls the future, and drops it to end the renewals.
+//! Invariant: a loss is reported when the validity that this process knows ends, also while a renewal is under way; and
+//! a validity that has ended is never extended.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -46,13 +47,6 @@ pub struct Renewal {
     not_after: Option<Moment>,
     longest_retry: Duration,
     grid: Option<Duration>,
-}
-
-/// What to do at a *turn*, which is a time at which a renewal may be due.
-pub(crate) enum RenewalAction {
-    Renew,
-    /// No renewal follows any more: the time at which the validity ends, or the loss.
-    Rest(Result<Moment, LossReason>),
 }
 
 impl Renewal {
@@ -105,8 +99,8 @@ impl Renewal {
         self
     }
 
-    /// Begins the next renewal by this moment, whether the present one succeeds or fails. A renewal that takes longer is
-    /// not given up. `None` removes the limit.
+    /// Begins the next renewal by this moment, whether the present one succeeds or fails. A renewal that takes longer
+    /// is not given up. `None` removes the limit.
     ///
     /// To follow [`Redlock::renew_within`](crate::Redlock::renew_within), call this before
     /// [`until_lost`](Self::until_lost), and in each renewal.
@@ -239,6 +233,13 @@ impl Renewal {
     }
 }
 
+/// What to do at a *turn*, which is a time at which a renewal may be due.
+pub(crate) enum RenewalAction {
+    Renew,
+    /// No renewal follows any more: the time at which the validity ends, or the loss.
+    Rest(Result<Moment, LossReason>),
+}
+
 pub(crate) async fn sleep_until(clock: &dyn Clock, moment: Moment) {
     loop {
         let left = moment.saturating_since(clock.now());
@@ -248,11 +249,6 @@ pub(crate) async fn sleep_until(clock: &dyn Clock, moment: Moment) {
         tokio::time::sleep(left.min(READ_CLOCK_EVERY)).await;
     }
 }
-
-//~ One timer for the renewals of all guards of a client. So a guard needs no task until it is renewed.
-//~
-//~ Invariant: an alarm rings at its time by the client's clock, and within [`READ_CLOCK_EVERY`] after a suspension of the
-//~ machine that has passed that time. If the client's thread is blocked, the watchdog notices that.
 
 /// Something that an alarm wakes when its time has come. It must not block.
 pub(crate) trait Sleeper: Send + Sync {
@@ -267,24 +263,16 @@ pub(crate) trait Sleeper: Send + Sync {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Alarm(Moment, u64);
 
+/// One timer for the renewals of all guards of a client. So a guard needs no task until it is renewed.
+///
+/// Invariant: an alarm rings at its time by the client's clock, and within [`READ_CLOCK_EVERY`] after a suspension of
+/// the machine that has passed that time. If the client's thread is blocked, the watchdog notices that.
 pub(crate) struct Alarms {
     clock: Arc<dyn Clock>,
     background: Arc<Background>,
     state: Mutex<State>,
     /// Tells the task that an alarm is due before it would look again.
     is_sooner: Arc<Notify>,
-}
-
-#[derive(Default)]
-struct State {
-    set: BTreeMap<Alarm, Arc<dyn Sleeper>>,
-    /// The alarms that have rung, while their renewals are under way.
-    rung: BTreeMap<Alarm, Arc<dyn Sleeper>>,
-    last_number: u64,
-    /// The value of `last_number` when the task has last looked for alarms.
-    seen_number: u64,
-    has_task: bool,
-    has_watch: bool,
 }
 
 impl Alarms {
@@ -375,6 +363,18 @@ impl Alarms {
         let ends = sleepers.into_iter().filter_map(|(_, sleeper)| sleeper.expire(now - GRACE));
         Some(ends.min().unwrap_or(next) + GRACE)
     }
+}
+
+#[derive(Default)]
+struct State {
+    set: BTreeMap<Alarm, Arc<dyn Sleeper>>,
+    /// The alarms that have rung, while their renewals are under way.
+    rung: BTreeMap<Alarm, Arc<dyn Sleeper>>,
+    last_number: u64,
+    /// The value of `last_number` when the task has last looked for alarms.
+    seen_number: u64,
+    has_task: bool,
+    has_watch: bool,
 }
 
 /// The task that rings the alarms. It ends soon after the last one, and does not keep the client alive while it sleeps.

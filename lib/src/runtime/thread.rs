@@ -1,4 +1,22 @@
-//! The library's thread, whose runtime all clients of a process share.
+//! The library's threads: the one whose runtime all clients of a process share, the helpers, and the watchdog.
+//!
+//! [`shared_runtime`] starts the first, and [`block_on`] lets blocking callers use it. [`Helpers`] make the calls that
+//! may block, and [`watch`] gives the watchdog something to check.
+//!
+//! The library calls the application's code on these threads:
+//!
+//! | code | runs on |
+//! |---|---|
+//! | handlers of a loss | a helper thread for each lock |
+//! | a provider of credentials, the hooks of a pool | a blocking thread |
+//! | an observer | the thread that has caused the event, or a helper in place of the watchdog |
+//!
+//! Handlers must run while the application hangs, and must delay neither a renewal nor another lock's handlers.
+//! Providers and hooks may block, and a backlog must delay no new connection. An observer stays on its thread because
+//! events borrow their values, and each command has one.
+//!
+//! Invariant: a task that such code spawns runs in the application's runtime, for as long as that exists. A pool is the
+//! exception, since its connection must run on the library's thread.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -81,10 +99,6 @@ impl<T> PerProcess<T> {
     }
 }
 
-//~ Runs a future on the caller's thread, with the timers and connections of the library's thread.
-//~
-//~ Tokio's own `block_on` panics in async code, where this one returns an error.
-
 const IN_ASYNC_CODE: &str =
     "this thread runs async code. Use the async API, or call this in `tokio::task::spawn_blocking`";
 const THREAD_ENDS: &str =
@@ -95,15 +109,11 @@ const NO_THREAD: &str =
 /// Why the calling thread must not block, with the remedy.
 pub(crate) struct CannotBlock(pub(crate) &'static str);
 
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-/// Blocks until the future has completed. After an error, it is dropped without a poll.
+/// Runs a future on the caller's thread, with the timers and connections of the library's thread, and blocks until it
+/// has completed.
+///
+/// Tokio's own `block_on` panics in async code, where this one returns an error. After an error, the future is dropped
+/// without a poll.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> Result<T, CannotBlock> {
     match Handle::try_current() {
         Ok(_) if has_budget() => return Err(CannotBlock(IN_ASYNC_CODE)),
@@ -132,10 +142,74 @@ fn has_budget() -> bool {
     (0..UNITS).any(|_| poll_proceed(&mut context).map(|unit| unit.made_progress()).is_pending())
 }
 
-//~ Threads for calls that may block. They exist only while there are such calls.
-//~
-//~ Invariant: a call that blocks delays no other, unless the calls are made in turn. While calls wait, exactly one
-//~ thread is ready for them: it is starting, or between two calls. So a burst of quick calls needs few threads.
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Calls the handlers of one loss on another thread, with the context of this runtime. It does not wait for them.
+pub(crate) fn call_handlers(runtime: Handle, handlers: impl FnOnce() + Send + 'static) {
+    call_at_once(in_context(runtime, handlers));
+}
+
+/// Tells the observer of a loss that the watchdog has found. The call runs on another thread, which many of these calls
+/// share, and has the context of this runtime.
+pub(crate) fn call_observer(runtime: Handle, report: impl FnOnce() + Send + 'static) {
+    call_in_turn(in_context(runtime, report));
+}
+
+/// Drops a reference on the watchdog's thread. Dropping the last reference may call the application's code, so another
+/// thread does that.
+pub(crate) fn let_go<T: Send + 'static>(value: Arc<T>) {
+    if let Some(last) = Arc::into_inner(value) {
+        call_observer(Handle::current(), move || drop(last));
+    }
+}
+
+/// Polls a future on a blocking thread, with the context of this runtime. Dropping the result drops that future.
+pub(crate) async fn on_blocking_thread<T: Send + 'static>(
+    runtime: Handle,
+    scope: Scope,
+    future: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let dropped = CancellationToken::new();
+    let _guard = dropped.clone().drop_guard();
+    let run = move || scope.run(|| runtime.block_on(dropped.run_until_cancelled(future)));
+    match tokio::task::spawn_blocking(run).await {
+        Ok(value) => value.expect("only the drop of this future cancels it"),
+        Err(error) => resume_unwind(error.into_panic()),
+    }
+}
+
+/// Polls the future of `start` on a blocking thread, with the context of the application's runtime. If that ends
+/// meanwhile, or if there is none, a new future gets the context of the present one.
+pub(crate) async fn call_provider<T, F>(
+    application: Option<Arc<Application>>,
+    scope: Scope,
+    start: impl Fn() -> F,
+) -> T
+where
+    T: Send + 'static,
+    F: Future<Output = T> + Send + 'static,
+{
+    if let Some(application) = application.filter(|it| !it.has_ended()) {
+        let (runtime, call) = (application.runtime(), application.until_shutdown(start()));
+        if let Some(value) = on_blocking_thread(runtime, scope.clone(), call).await {
+            return value;
+        }
+    }
+    on_blocking_thread(Handle::current(), scope, start()).await
+}
+
+fn in_context(runtime: Handle, call: impl FnOnce()) -> impl FnOnce() {
+    move || {
+        let _entered = runtime.enter();
+        call();
+    }
+}
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -151,16 +225,13 @@ fn call_in_turn(call: impl FnOnce() + Send + 'static) {
     Helpers::add(&HELPERS, true, Box::new(call));
 }
 
+/// Threads for calls that may block. They exist only while there are such calls.
+///
+/// Invariant: a call that blocks delays no other, unless the calls are made in turn. While calls wait, exactly one
+/// thread is ready for them: it is starting, or between two calls. So a burst of quick calls needs few threads.
 struct Helpers {
     is_in_turn: bool,
     state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    calls: VecDeque<Job>,
-    /// The threads that will take the next call.
-    ready: usize,
 }
 
 impl Helpers {
@@ -202,86 +273,12 @@ impl Helpers {
     }
 }
 
-//~ Decides where the library's threads call the application's code.
-//~
-//~ | code | runs on | because |
-//~ |---|---|---|
-//~ | handlers of a loss | a helper thread for each lock | they must run while the application hangs, and must delay neither a renewal nor another lock's handlers |
-//~ | a provider of credentials, the hooks of a pool | a blocking thread | they may block, and a backlog must delay no new connection |
-//~ | an observer | the thread that has caused the event, or a helper in place of the watchdog | events borrow their values, and each command has one |
-//~
-//~ Invariant: a task that such code spawns runs in the application's runtime, for as long as that exists. A pool is the
-//~ exception, since its connection must run on the library's thread.
-
-/// Calls the handlers of one loss on another thread, with the context of this runtime. It does not wait for them.
-pub(crate) fn call_handlers(runtime: Handle, handlers: impl FnOnce() + Send + 'static) {
-    call_at_once(in_context(runtime, handlers));
+#[derive(Default)]
+struct State {
+    calls: VecDeque<Job>,
+    /// The threads that will take the next call.
+    ready: usize,
 }
-
-/// Tells the observer of a loss that the watchdog has found. The call runs on another thread, which many of these calls
-/// share, and has the context of this runtime.
-pub(crate) fn call_observer(runtime: Handle, report: impl FnOnce() + Send + 'static) {
-    call_in_turn(in_context(runtime, report));
-}
-
-/// Drops a reference on the watchdog's thread. Dropping the last reference may call the application's code, so another
-/// thread does that.
-pub(crate) fn let_go<T: Send + 'static>(value: Arc<T>) {
-    if let Some(last) = Arc::into_inner(value) {
-        call_observer(Handle::current(), move || drop(last));
-    }
-}
-
-fn in_context(runtime: Handle, call: impl FnOnce()) -> impl FnOnce() {
-    move || {
-        let _entered = runtime.enter();
-        call();
-    }
-}
-
-/// Polls a future on a blocking thread, with the context of this runtime. Dropping the result drops that future.
-pub(crate) async fn on_blocking_thread<T: Send + 'static>(
-    runtime: Handle,
-    scope: Scope,
-    future: impl Future<Output = T> + Send + 'static,
-) -> T {
-    let dropped = CancellationToken::new();
-    let _guard = dropped.clone().drop_guard();
-    let run = move || scope.run(|| runtime.block_on(dropped.run_until_cancelled(future)));
-    match tokio::task::spawn_blocking(run).await {
-        Ok(value) => value.expect("only the drop of this future cancels it"),
-        Err(error) => resume_unwind(error.into_panic()),
-    }
-}
-
-/// Polls the future of `start` on a blocking thread, with the context of the application's runtime. If that ends meanwhile,
-/// or if there is none, a new future gets the context of the present one.
-pub(crate) async fn call_provider<T, F>(
-    application: Option<Arc<Application>>,
-    scope: Scope,
-    start: impl Fn() -> F,
-) -> T
-where
-    T: Send + 'static,
-    F: Future<Output = T> + Send + 'static,
-{
-    if let Some(application) = application.filter(|it| !it.has_ended()) {
-        let (runtime, call) = (application.runtime(), application.until_shutdown(start()));
-        if let Some(value) = on_blocking_thread(runtime, scope.clone(), call).await {
-            return value;
-        }
-    }
-    on_blocking_thread(Handle::current(), scope, start()).await
-}
-
-//~ A thread that signals each loss in time, since the application's code may block the thread that should do so.
-//~
-//~ If a client stays in the application's runtime, it also moves overdue renewals to a free worker. It starts with the first
-//~ guard or lease, and sleeps while there is none.
-//~
-//~ Invariants:
-//~ - It never renews a lock itself. So locks end if all workers hang, and stay while any worker is free.
-//~ - It calls no observer, handler or subscriber, and sends no command, since that takes mutexes under which observers run.
 
 /// The longest time between two checks.
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
@@ -295,8 +292,17 @@ struct Watch {
     check: Box<dyn Fn(Moment) -> Option<Moment> + Send>,
 }
 
-/// Calls `check` with the time of [`SystemClock`], until it returns `None`. Otherwise it returns the latest time for the
-/// next call. It has the context of the `runtime`.
+/// Calls `check` with the time of [`SystemClock`], until it returns `None`. Otherwise it returns the latest time for
+/// the next call. It has the context of the `runtime`.
+///
+/// The checks run on the *watchdog*, a thread that signals each loss in time, since the application's code may block
+/// the thread that should do so. If a client stays in the application's runtime, it also moves overdue renewals to a
+/// free worker. It starts with the first guard or lease, and sleeps while there is none.
+///
+/// Invariants:
+/// - It never renews a lock itself. So locks end if all workers hang, and stay while any worker is free.
+/// - It calls no observer, handler or subscriber, and sends no command, since that takes mutexes under which observers
+///   run.
 pub(crate) fn watch(runtime: Handle, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
     static THREAD: PerProcess<Sender<Watch>> = PerProcess::new();
     let thread = THREAD.get_or_start(|| {

@@ -1,5 +1,8 @@
 //! A request to acquire one key, from its first attempt to its grant or its error.
 //!
+//! A [`Request`] keeps what changes in its [`History`], [`Waiting`], [`Reservation`] and [`RoundNumbers`]. The
+//! [`PermitThrottle`] slows down the requests that ask for many permits.
+//!
 //! Invariant: a request knows the last attempt that failed, also if another waiter of this process made it. So its
 //! error is up to date.
 
@@ -40,7 +43,8 @@ use crate::protocol::waiting::retry::{FailedAttempt, Progress, Schedule, collisi
 /// skip one.
 const MAX_COLLISIONS: u32 = 4;
 const MAX_SHARED_COLLISIONS: u32 = 16;
-/// An upgrade has a priority below this, so it goes before all waiters. They wait for its read lock.
+/// An upgrade gets a priority number below this, so it goes before all other waiters. They could not get the lock
+/// anyway while its owner has the read lock.
 const UPGRADE_PRIORITIES: u64 = 1_000_000;
 /// Each attempt may wait this long for its slot, or as long as its rounds could take. So a short burst refuses nobody,
 /// and callers that repeat a refused request at once can't keep the process busy.
@@ -49,7 +53,11 @@ const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 /// The name that the caller gave, and its key on the nodes.
 pub(crate) type Names = (Resource, Resource);
 
-/// The first fields describe the request, and are never replaced. The last four are the parts that own what changes.
+/// A request to acquire one key.
+///
+/// The first fields describe the request, and are never replaced. The last four are the parts that change while it
+/// runs. The caller's future, the task of the lock's queue and the handlers of late replies share a request, so each of
+/// these parts has its own lock or atomics.
 pub(crate) struct Request {
     pub(crate) context: Arc<AttemptContext>,
     /// The name that the caller gave.
@@ -145,7 +153,7 @@ impl Request {
         self.spec.role == Role::Section
     }
 
-    /// Waits until the client knows the nodes' time. Each try that no node answers counts as an attempt.
+    /// Waits until the client knows the nodes' time. Each try that no node answers counts as a failed attempt.
     pub(crate) async fn await_time(&self) -> Result<(), Error> {
         while let Err(Error::Unavailable { report, .. }) = self.group().learn_time().await {
             self.count_attempt(self.group().now());
@@ -166,7 +174,8 @@ impl Request {
         }
     }
 
-    /// Records an attempt that has failed. Its last round has got these `votes`, and was `proposed` at this event index.
+    /// Records an attempt that has failed. `votes` are the replies to its last round, and `proposed` is the event index
+    /// at which that round began.
     pub(super) fn record_failure(
         &self,
         reason: Failure,
@@ -185,7 +194,8 @@ impl Request {
         length_if_full(&votes, self.group().quorum())
     }
 
-    /// Ends a request that has failed, with the error of its last attempt. Its place in the queue may stay from now on.
+    /// Ends a request that has failed, and returns the error of its last attempt. If the lock was held, the waiter's
+    /// place in the queue may stay on the nodes for its next request.
     pub(crate) fn give_up(&self) -> Error {
         let (attempts, group) = (self.attempts(), self.group());
         let last = if self.history.has_missed_slot() {
@@ -259,7 +269,8 @@ impl Request {
         slot
     }
 
-    /// Waits for a slot to renew the ticket or the reservation. `None` if the request is woken first, or its time is over.
+    /// Waits for a slot to renew the ticket or the reservation. `None` if the request is woken first, or its time is
+    /// over.
     pub(crate) async fn slot_for_renewal(&self) -> Option<Slot> {
         let place =
             match self.group().concurrency.waiter_renewals.slot_or_queue(Rank::Ordinary, None) {
@@ -280,7 +291,7 @@ impl Request {
         .await
     }
 
-    /// Sends the renewal of a ticket or a reservation to all nodes. Its slot ends with the replies of a quorum.
+    /// Sends the renewal of a ticket or a reservation to all nodes. The slot is freed when a quorum has replied.
     pub(crate) fn send_renewal(&self, op: &Op, slot: Slot) {
         let group = self.group();
         let sent = group.now();
@@ -293,7 +304,7 @@ impl Request {
     }
 }
 
-/// How a request deals with others for the same lock.
+/// How a request competes with other requests for the same lock.
 impl Request {
     /// The request's place among the waiters: lower numbers go first.
     pub(crate) fn priority(&self, turn: Option<Turn>) -> u64 {
@@ -312,7 +323,8 @@ impl Request {
     }
 
     /// How long a request without retries waits before it repeats an attempt that may have failed only because of other
-    /// attempts. `None` if it must not repeat it. That attempt has `started` then, after so many `earlier` collisions.
+    /// attempts. `None` if it must not repeat it. `started` is the time at which that attempt began, and `earlier` is
+    /// the number of collisions before it.
     pub(crate) fn back_off_after_collision(
         &self,
         earlier: u32,
@@ -322,8 +334,8 @@ impl Request {
         let most = if persists { MAX_SHARED_COLLISIONS } else { MAX_COLLISIONS };
         let FailedAttempt { reason, votes, at, roll, .. } = self.history.last_failure();
         let votes = votes?;
-        // Many requests at once can delay the write that keeps the highest time in a node's marker ahead of its clock.
-        // The node then does not vote for a moment.
+        // A node's marker stores a time that must stay ahead of the node's clock. Many requests at once can delay the
+        // write that moves this time, and the node then does not vote for a moment.
         let is_behind = |vote| matches!(vote, Some(&Vote::Guarded { remaining: None, .. }));
         let has_collided = match reason {
             Failure::Contended { .. } => votes.is_refused_by_quorum() != Some(true),
@@ -336,8 +348,9 @@ impl Request {
             .then(|| collision_back_off(earlier, at.saturating_since(started), roll))
     }
 
-    /// Whether it may wait behind other processes without a first attempt, which could take the lock from them. Some requests
-    /// need that attempt: with `fifo` it takes the ticket, and otherwise it may find the reservation of an earlier request.
+    /// Whether the request may skip its first attempt, which could take the lock ahead of other processes that wait.
+    /// Some requests need that attempt: with `fifo` it takes the ticket, and otherwise it may find the reservation of
+    /// an earlier request.
     pub(crate) fn may_yield(&self) -> bool {
         let spec = &self.spec;
         spec.wait.most_retries() > 0
@@ -348,7 +361,8 @@ impl Request {
             && self.state.place.as_ref().is_none_or(|place| place.turn().is_none())
     }
 
-    /// Whether a quorum shows that the given owner does not hold the lock. A holder that repeats its request must not wait.
+    /// Reads the lock, and returns whether a quorum shows that the request's owner does not hold it. A holder that
+    /// repeats its request must not wait, since it would wait for itself.
     pub(crate) async fn holds_nothing(&self, slot: &mut Slot) -> bool {
         let (group, hold) = (self.group(), self.goal.hold());
         let (sent, mut broadcast) = (group.now(), group.broadcast().traced(self.trace.as_ref()));
@@ -388,11 +402,6 @@ fn length_if_full(count: &VoteCount, quorum: usize) -> Option<u32> {
     });
     (votes.count() - full.clone().count() < quorum).then(|| full.max())?
 }
-
-//~ The parts of a request that change while it runs.
-//~
-//~ The caller's future, the task of the lock's queue and the handlers of late replies share a request. So each part has its
-//~ own lock or atomics.
 
 /// What the attempts of a request have found so far. It decides when the next one is due, and what the error says.
 pub(crate) struct History {
@@ -514,7 +523,7 @@ impl History {
         self.conversions.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records that all nodes have refused such a round.
+    /// Records that all nodes have refused a round of a downgrade, so that none has executed it.
     pub(crate) fn record_refused_conversion(&self) {
         self.conversions.fetch_sub(1, Ordering::Relaxed);
     }
@@ -523,7 +532,8 @@ impl History {
 /// The request as one of the waiters for its lock.
 #[derive(Default)]
 pub(crate) struct Waiting {
-    /// Whether it has waited, unless the [`AcquireState`] records that for several requests.
+    /// Whether the request has waited. If an acquire has several requests, they use the flag in their [`AcquireState`]
+    /// instead.
     has_begun: AtomicBool,
     /// Its place among the waiters, unless it has a ticket.
     priority: OnceLock<u64>,
@@ -568,7 +578,8 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// The highest permit that later requests may get. `None` until an attempt has shown that they could starve this one.
+    /// The highest permit that later requests may get. `None` until an attempt has shown that they could starve this
+    /// one.
     pub(crate) fn limit(&self) -> Option<u16> {
         self.limit.get().copied()
     }
@@ -591,7 +602,7 @@ impl Reservation {
 /// Gives each round of a request its own sequence number.
 #[derive(Default)]
 pub(crate) struct RoundNumbers {
-    /// The number of the last round that a node's highest token has put ahead of the clock.
+    /// The sequence number of the last round that had to run ahead of the clock to exceed a node's highest token.
     last: AtomicU64,
 }
 
@@ -611,22 +622,24 @@ impl RoundNumbers {
     }
 }
 
-//~ Throttles the attempts that take many permits. A node needs about 3 µs for each permit, and serves nobody else meanwhile.
-//~
-//~ Invariants:
-//~ - The first attempts of one client ask a group of nodes for at most 10,000 of these permits at once.
-//~ - After a slow round for very many permits, no such attempt begins until the nodes have caught up, and a cooldown is over.
-
 /// Requests for up to this many permits cost a node little more than any other.
 const FEW: u16 = 10;
-/// If an attempt for all permits has had to wait, it waits further for this many times as long as the last one took. So
-/// the nodes have time for extensions, releases and other clients, and more of it when they are slow.
+/// An attempt that had to wait for the throttle then pauses for this many times as long as the last attempt took, or
+/// for a share of that if it asks for only a share of the permits. So the nodes have time for extensions, releases and
+/// other clients, and more of it when they are slow.
 const BACK_OFF_FACTOR: u32 = 4;
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(1);
 /// From this number of permits on, a request can itself be the reason why its round is slow.
 const VERY_MANY: u16 = 1_000;
 const LONGEST_COOLDOWN: Duration = Duration::from_secs(5);
 
+/// Throttles the attempts that take many permits. A node needs about 3 µs for each permit, and serves nobody else
+/// meanwhile.
+///
+/// Invariants:
+/// - The first attempts of one client ask a group of nodes for at most 10,000 of these permits at once.
+/// - After a slow round for very many permits, no such attempt begins until the nodes have caught up, and a cooldown is
+///   over.
 pub(crate) struct PermitThrottle {
     permits: Semaphore,
     /// How long the last attempt took.
@@ -646,7 +659,8 @@ impl Default for PermitThrottle {
 }
 
 impl PermitThrottle {
-    /// Waits until an attempt may be sent. Its permits count until the result is dropped. `None` if it asks for only a few.
+    /// Waits until an attempt may be sent. Its permits count until the result is dropped. `None` if it asks for only a
+    /// few.
     pub(crate) async fn reserve(&self, access: Option<Access>) -> Option<SemaphorePermit<'_>> {
         let count = u32::from(access.map(Access::count).filter(|count| *count > FEW)?);
         // The box keeps the future of each request small.
@@ -686,8 +700,8 @@ impl PermitThrottle {
 
     /// Begins a cooldown if this round was slow, and has asked for very many permits.
     ///
-    /// On a tenth of a core, Redis needs about 0.3 s for 10,000 permits, and as long for their undo. The caller times out
-    /// sooner. If it asked again at once, the server's backlog would grow until no renewal got through.
+    /// On a tenth of a core, Redis needs about 0.3 s for 10,000 permits, and as long for their undo. The caller times
+    /// out sooner. If it asked again at once, the server's backlog would grow until no renewal got through.
     pub(crate) fn cool_down_if_slow(
         &self,
         group: &Arc<Group>,

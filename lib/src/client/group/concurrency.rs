@@ -1,8 +1,8 @@
-//! Limits how many requests a client has under way on a group of nodes. Each of them has a [`Slot`], and the others wait
-//! for one in a queue. The number of slots [follows the nodes' speed](crate::protocol::waiting::window).
+//! Limits how many requests a client has under way on a group of nodes. Each of them has a [`Slot`], and the others
+//! wait for one in a queue. The number of slots [follows the nodes' speed](crate::protocol::waiting::window).
 //!
-//! Each kind of request has its own limit, so that a flood of one kind does not make the others wait here. Undos need no
-//! slot, and neither do the extensions of grants. No submitted command is reordered.
+//! Each kind of request has its own limit, so that a flood of one kind does not make the others wait here. Undos need
+//! no slot, and neither do the extensions of grants. No submitted command is reordered.
 //!
 //! Invariants:
 //! - A request that waits here has sent nothing, and neither its lease nor its node timeout has begun.
@@ -102,7 +102,8 @@ pub(crate) struct Slot {
     has_found_outage: bool,
 }
 
-/// The slot of commands that no future waits for. It ends with the replies of a quorum, so a dead node does not hold it.
+/// The slot of commands that no future waits for. It ends with the replies of a quorum, so a dead node does not hold
+/// it.
 pub(crate) struct DetachedSlot {
     since: Moment,
     /// The number of replies that are missing, and the slot until then.
@@ -172,9 +173,9 @@ impl ConcurrencyLimit {
 
     /// The last attempt, if the queue is slow because no quorum of nodes replies.
     ///
-    /// If the process stalls, all attempts that are under way fail together, too. So it is an outage only if a later attempt
-    /// has also failed, or if none has got its replies for a period. The second case is for nodes that hang: they confirm
-    /// no undo, so the next attempts begin only after two periods.
+    /// If the process stalls, all attempts that are under way fail together, too. So it is an outage only if a later
+    /// attempt has also failed, or if none has got its replies for a period. The second case is for nodes that hang:
+    /// they confirm no undo, so the next attempts begin only after two periods.
     pub(crate) fn outage(&self) -> Option<FailedAttempt> {
         let Environment { settings, clock, .. } = &*self.environment;
         let (least, now) = (settings.node_timeout.min(settings.patience), clock.now());
@@ -284,7 +285,8 @@ impl Slot {
         DetachedSlot { since, open: Mutex::new((replies, Some(self))) }
     }
 
-    /// Records that the request has `waited` in vain for a quorum's replies: it has timed out, or the caller `has_left`.
+    /// Records that the request has `waited` in vain for a quorum's replies: it has timed out, or the caller
+    /// `has_left`.
     pub(crate) fn cancel(&mut self, waited: Duration, has_left: bool) {
         (self.is_cancelled, self.took) = (true, None);
         let mut state = self.limit.state.lock();

@@ -1,8 +1,11 @@
 //! The one driver of the [machines](crate::protocol::machine): it sends their rounds, passes on the replies and the
 //! timeouts, and has a [`Host`] perform their effects. It runs in the future of its caller.
 //!
+//! A [`Driver`] runs one [`Operation`]. A [`Broadcast`] sends one command, for a machine or for any other caller.
+//!
 //! Invariants:
-//! - Each reply reaches the machine, in time or late, also if the future is dropped. The machine then learns of the drop first.
+//! - Each reply reaches the machine, in time or late, also if the future is dropped. The machine then learns of the
+//!   drop first.
 //! - The machine is not locked while a command is sent, since a node may reply within that call.
 
 use std::sync::Arc;
@@ -181,13 +184,11 @@ impl<H: Host<M>, M: Machine<H> + Send + 'static> Drop for Driver<H, M> {
     }
 }
 
-//~ Sends one command to the nodes, and collects their replies until there is a verdict.
-//~
-//~ Replies that arrive after the verdict go to a handler of late replies, which may undo, repeat or copy.
-//~
-//~ Invariant: each reply is either counted or passed to that handler, also if the future is dropped.
-
-/// One command to several nodes.
+/// Sends one command to the nodes, and collects their replies until there is a verdict.
+///
+/// Replies that arrive after the verdict go to a handler of late replies, which may undo, repeat or copy.
+///
+/// Invariant: each reply is either counted or passed to that handler, also if the future is dropped.
 pub(crate) struct Broadcast {
     receiver: ReplyReceiver,
     /// Commands are not sent later than this.
@@ -318,7 +319,8 @@ impl Broadcast {
         replies.iter().flatten().cloned().collect()
     }
 
-    /// Waits for the replies to different commands for one node. These are no votes on one question, so they are not compared.
+    /// Waits for the replies to different commands for one node. These are no votes on one question, so they are not
+    /// compared.
     pub(crate) async fn each(mut self, clock: &dyn Clock, count: usize) -> Vec<Reply> {
         let mut replies = vec![Reply::failed(Fault::maybe_executed(FaultKind::Timeout, "")); count];
         let receive = async {
@@ -344,8 +346,8 @@ pub(super) fn report<'a>(
     report
 }
 
-/// A healthy node refuses a request because too many others are down. That may decide the request before all of those have
-/// replied, but the error must name them.
+/// A healthy node refuses a request because too many others are down. That may decide the request before all of those
+/// have replied, but the error must name them.
 fn name_unreachable(nodes: &[Arc<dyn Node>], report: &mut Report) {
     let blames_others = |vote: &Vote| matches!(vote, Vote::Failed(fault) if fault.kind == FaultKind::UnknownCluster);
     if !report.nodes.iter().any(|(_, vote)| vote.as_ref().is_some_and(blames_others)) {

@@ -52,54 +52,6 @@ pub(super) struct Holding {
     has_successor: AtomicBool,
 }
 
-/// The part of an acquisition from one grant to the next conversion. A lock that is never converted has one term.
-pub(super) struct Term {
-    pub(super) grant: Arc<Grant>,
-    since: Moment,
-    hold: Weak<Holding>,
-    renewals: Renewals,
-    /// The last alarm for its next renewal.
-    alarm: Mutex<Option<Alarm>>,
-    /// When its validity would have ended, had the lock not been lost. The holder may have read that time.
-    promised: OnceLock<Moment>,
-    /// Ends a renewal that is under way.
-    over: Notify,
-    /// The caller's span shows which lock was renewed or lost.
-    scope: Scope,
-}
-
-impl Sleeper for Term {
-    fn wake(self: Arc<Self>) {
-        let Some(hold) = self.hold.upgrade() else { return };
-        let background = Arc::clone(&hold.renewer.group.env.background);
-        background.spawn(move || {
-            let (hold, term) = (Arc::clone(&hold), Arc::clone(&self));
-            async move { term.scope.poll(hold.renew(Arc::clone(&term))).await }
-        });
-    }
-
-    fn expire(self: Arc<Self>, by: Moment) -> Option<Moment> {
-        let end = self.renewals.end(&self.grant, by);
-        if let Err(reason) = end
-            && let Some(hold) = self.hold.upgrade()
-        {
-            hold.expire(&self, Loss { reason, is_revoked: false });
-        }
-        let_go(self);
-        end.ok()
-    }
-}
-
-enum State {
-    Held(Arc<Term>),
-    /// The owner may have the lock of this term, or that of the next one.
-    Converting(Arc<Term>),
-    /// The lock is lost, but keeps others out while the work ends.
-    Revoked(Arc<Term>),
-    /// Nothing is left to release.
-    Ended,
-}
-
 impl Holding {
     /// Begins to hold a lock. The caller must end that with [`Self::release`] or [`Self::abandon`].
     pub(super) fn begin(
@@ -483,23 +435,48 @@ impl Holding {
             group.env.event(&Event::Released { outcome, held, took: Duration::ZERO });
         }
     }
+
+    /// Renews the present term, and the next one if a conversion has ended it meanwhile. The holder may have chosen a
+    /// `lease`.
+    async fn renew_now(&self, lease: Option<Duration>) -> Result<(), Error> {
+        loop {
+            let Some(term) = self.term() else {
+                if !matches!(*self.state.lock(), State::Converting(_)) {
+                    return Err(Error::Lost);
+                }
+                tokio::time::sleep(SHORTEST_INTERVAL).await;
+                continue;
+            };
+            self.limit.apply_to(&term.grant);
+            let (renewer, renewals, grant) = (&*self.renewer, &term.renewals, &term.grant);
+            let extended = match lease {
+                Some(lease) => renewals.extend_to(renewer, grant, self.limit.time(), lease).await,
+                None => renewals.extend(renewer, grant, self.limit.get()).await,
+            };
+            if self.term().is_none_or(|present| !Arc::ptr_eq(&present, &term)) {
+                continue;
+            }
+            return match extended {
+                Ok(_) => Ok(()),
+                Err(error) => match loss_of(&error, &term.grant) {
+                    Some(loss) => {
+                        self.lose(&term, loss);
+                        Err(Error::Lost)
+                    }
+                    // The reply took longer than the short lease that the nodes have confirmed. The earlier validity
+                    // still holds.
+                    None if matches!(error, Error::Lost) && term.grant.is_valid() => Ok(()),
+                    None => Err(error),
+                },
+            };
+        }
+    }
 }
 
-impl State {
-    fn holds(&self, term: &Arc<Term>) -> bool {
-        matches!(self, Self::Held(present) if Arc::ptr_eq(present, term))
-    }
-
-    fn converts(&self, term: &Arc<Term>) -> bool {
-        matches!(self, Self::Converting(present) if Arc::ptr_eq(present, term))
-    }
-}
-
-//~ Lets a `Held` act on its acquisition: it can move the time limit, extend the lease, or give the lock up as lost.
-//~
-//~ Invariant: these methods change no alarm. A guard's alarm rings after each third of its validity, and the renewal
-//~ then reads the limit. So the renewals go on towards a new limit even if the caller's future is dropped.
-
+/// Lets a `Held` act on its acquisition: it can move the time limit, extend the lease, or give the lock up as lost.
+///
+/// Invariant: these methods change no alarm. A guard's alarm rings after each third of its validity, and the renewal
+/// then reads the limit. So the renewals go on towards a new limit even if the caller's future is dropped.
 impl Control for Holding {
     fn move_limit(&self, time: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
@@ -542,40 +519,61 @@ impl Control for Holding {
     }
 }
 
-impl Holding {
-    /// Renews the present term, and the next one if a conversion has ended it meanwhile. The holder may have chosen a `lease`.
-    async fn renew_now(&self, lease: Option<Duration>) -> Result<(), Error> {
-        loop {
-            let Some(term) = self.term() else {
-                if !matches!(*self.state.lock(), State::Converting(_)) {
-                    return Err(Error::Lost);
-                }
-                tokio::time::sleep(SHORTEST_INTERVAL).await;
-                continue;
-            };
-            self.limit.apply_to(&term.grant);
-            let (renewer, renewals, grant) = (&*self.renewer, &term.renewals, &term.grant);
-            let extended = match lease {
-                Some(lease) => renewals.extend_to(renewer, grant, self.limit.time(), lease).await,
-                None => renewals.extend(renewer, grant, self.limit.get()).await,
-            };
-            if self.term().is_none_or(|present| !Arc::ptr_eq(&present, &term)) {
-                continue;
-            }
-            return match extended {
-                Ok(_) => Ok(()),
-                Err(error) => match loss_of(&error, &term.grant) {
-                    Some(loss) => {
-                        self.lose(&term, loss);
-                        Err(Error::Lost)
-                    }
-                    // The reply took longer than the short lease that the nodes have confirmed. The earlier validity
-                    // still holds.
-                    None if matches!(error, Error::Lost) && term.grant.is_valid() => Ok(()),
-                    None => Err(error),
-                },
-            };
+/// The part of an acquisition from one grant to the next conversion. A lock that is never converted has one term.
+pub(super) struct Term {
+    pub(super) grant: Arc<Grant>,
+    since: Moment,
+    hold: Weak<Holding>,
+    renewals: Renewals,
+    /// The last alarm for its next renewal.
+    alarm: Mutex<Option<Alarm>>,
+    /// When its validity would have ended, had the lock not been lost. The holder may have read that time.
+    promised: OnceLock<Moment>,
+    /// Ends a renewal that is under way.
+    over: Notify,
+    /// The caller's span shows which lock was renewed or lost.
+    scope: Scope,
+}
+
+impl Sleeper for Term {
+    fn wake(self: Arc<Self>) {
+        let Some(hold) = self.hold.upgrade() else { return };
+        let background = Arc::clone(&hold.renewer.group.env.background);
+        background.spawn(move || {
+            let (hold, term) = (Arc::clone(&hold), Arc::clone(&self));
+            async move { term.scope.poll(hold.renew(Arc::clone(&term))).await }
+        });
+    }
+
+    fn expire(self: Arc<Self>, by: Moment) -> Option<Moment> {
+        let end = self.renewals.end(&self.grant, by);
+        if let Err(reason) = end
+            && let Some(hold) = self.hold.upgrade()
+        {
+            hold.expire(&self, Loss { reason, is_revoked: false });
         }
+        let_go(self);
+        end.ok()
+    }
+}
+
+enum State {
+    Held(Arc<Term>),
+    /// The owner may have the lock of this term, or that of the next one.
+    Converting(Arc<Term>),
+    /// The lock is lost, but keeps others out while the work ends.
+    Revoked(Arc<Term>),
+    /// Nothing is left to release.
+    Ended,
+}
+
+impl State {
+    fn holds(&self, term: &Arc<Term>) -> bool {
+        matches!(self, Self::Held(present) if Arc::ptr_eq(present, term))
+    }
+
+    fn converts(&self, term: &Arc<Term>) -> bool {
+        matches!(self, Self::Converting(present) if Arc::ptr_eq(present, term))
     }
 }
 

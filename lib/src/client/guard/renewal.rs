@@ -1,4 +1,7 @@
-//! Renews a grant until it is lost.
+//! Renews the grant of a guard until it is lost, and applies the guard's options and time limit.
+//!
+//! The [`Renewer`] serves all guards of a client, and prepares their requests. Each guard has its [`Renewals`], its
+//! [`GuardOptions`] and a [`SharedLimit`]. A [`LastRelease`] ends a lost lock at its time limit.
 //!
 //! If the future is dropped during an extension, nodes may still execute that. The release of the grant covers it.
 
@@ -62,6 +65,111 @@ impl Renewer {
     async fn renew(&self, grant: &Grant, lease: Duration) -> Result<Extension, Error> {
         self.extender.extend_to(grant.with_minimum(), NewLease::AtLeast(lease)).await
     }
+
+    /// Releases an expired grant at this time, even if its guard is dropped before.
+    pub(super) fn release_at(self: &Arc<Self>, time: Moment, grant: &Grant) {
+        let (renewer, grant) = (Arc::clone(self), grant.clone());
+        let release = Arc::new(LastRelease { renewer, grant, alarm: Mutex::default() });
+        // The alarm may ring on another thread at once.
+        let mut alarm = release.alarm.lock();
+        *alarm = Some(self.alarms.set(self.group.now(), time, Arc::<LastRelease>::clone(&release)));
+    }
+
+    /// Acquires locks, runs `work`, and releases them. A single one may be passed on to the next section.
+    pub(crate) async fn run_section<T>(
+        self: &Arc<Self>,
+        locks: Locks,
+        spec: Box<Spec>,
+        work: impl AsyncFnOnce(Held) -> T,
+    ) -> Result<Outcome<T>, Error> {
+        let guard = Guard::acquire(self, locks, spec.for_section()).await?;
+        let value = work(guard.held()).await;
+        let valid_to_the_end = guard.is_valid();
+        let release = guard.release().await;
+        Ok(Outcome { value, valid_to_the_end, release })
+    }
+}
+
+/// The changes that a guard makes to its request before that is sent.
+impl Renewer {
+    /// Prepares a request for a guard, and returns the options that the guard keeps. The request may get the note of
+    /// this process and a longer default lease, and its lease is adjusted to its time limit and its minimum hold.
+    pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<GuardOptions, ConfigError> {
+        // The nodes keep no minimum hold for a shared lock. If its guard ends within the minimum, it stays until its
+        // lease ends, so a longer default lease would keep others out for longer.
+        let may_stay_for_lease = spec.minimum != Minimum::None && !spec.is_plain();
+        let mut options = GuardOptions {
+            lease: spec.lease,
+            has_default_lease: spec.has_default_lease && spec.is_renewed && !may_stay_for_lease,
+            is_renewed: spec.is_renewed,
+            min_hold: spec.minimum.time(),
+            max_hold: spec.max_hold,
+            time_limit: None,
+            max_wait: spec.wait.longest(),
+            is_upgradable: spec.want == Want::UpgradableRead,
+        };
+        options.follow_default(self);
+        spec.lease = options.lease;
+        if spec.owner.is_none() && spec.note.is_none() {
+            spec.note =
+                self.group.env.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));
+        }
+        self.secure_minimum(spec)?;
+        if let Some(time) = spec.time_limit {
+            check_time_limit(time, options.min_hold, options.max_hold)?;
+            spec.lease = spec.lease.min(time);
+            options.time_limit = Some((time, spec.lease));
+        }
+        Ok(options)
+    }
+
+    /// Decides what enforces the minimum hold. The nodes do so for a plain lock. For any other lock, the first lease is
+    /// lengthened to cover it.
+    fn secure_minimum(&self, spec: &mut Spec) -> Result<(), ConfigError> {
+        if spec.minimum == Minimum::None || spec.is_plain() {
+            spec.minimum = spec.minimum.on_nodes();
+            // Without renewals, the holder itself has the lock only for its first lease.
+            if !spec.is_renewed && spec.minimum.time() <= self.group.max_lease() {
+                spec.lease = spec.lease.max(spec.minimum.time());
+            }
+            return Ok(());
+        }
+        let (field, time) = ("min_hold with permits, shared or exclusive", spec.minimum.time());
+        ConfigError::check_lease(field, time, Duration::ZERO..=self.group.max_lease())?;
+        spec.lease = spec.lease.max(time);
+        Ok(())
+    }
+}
+
+/// Checks a time limit for a lock that must stay for `min_hold` from now.
+pub(super) fn check_time_limit(
+    time: Duration,
+    min_hold: Duration,
+    max_hold: Option<Duration>,
+) -> Result<(), ConfigError> {
+    let bounds = if max_hold.is_some() {
+        "no value if max_hold is set, too; remove max_hold".to_owned()
+    } else if time < MIN_LEASE {
+        format!("at least {} ms; for a lock without a limit, leave it out", MIN_LEASE.as_millis())
+    } else if time < min_hold {
+        format!("at least the {} ms for which min_hold keeps the lock", min_hold.as_millis())
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::out_of_bounds("time_limit", &format!("{} ms", time.as_millis()), bounds))
+}
+
+/// The result of [`Redlock::with_lock`](crate::Redlock::with_lock).
+#[derive(Debug)]
+#[must_use]
+pub struct Outcome<T> {
+    /// The return value of the work, also if the release failed.
+    pub value: T,
+    /// Whether the lock was valid until the work ended. If not, another client may have held the lock at the
+    /// same time. The later holder has the higher fencing token.
+    pub valid_to_the_end: bool,
+    /// The result of the release. It is `Ok` if the lock was passed on to the next section.
+    pub release: Result<(), Error>,
 }
 
 /// The renewals of a guard's grant.
@@ -166,7 +274,8 @@ impl Renewals {
         Ok(extension)
     }
 
-    /// Sends an extension that the holder has asked for. It does not reach beyond a time limit, but outlasts a maximum hold.
+    /// Sends an extension that the holder has asked for. It does not reach beyond a time limit, but outlasts a maximum
+    /// hold.
     pub(super) async fn extend_to(
         &self,
         renewer: &Renewer,
@@ -247,48 +356,6 @@ pub(super) fn loss_of(error: &Error, grant: &Grant) -> Option<Loss> {
     }
 }
 
-//~ Releases a lost lock at its time limit, if a revocation or a minimum hold keeps it on the nodes until then. Without
-//~ this release, a request that the nodes have executed late would keep the lock beyond the limit.
-//~
-//~ Invariant: the grant has expired, so its release ends no later acquisition of its owner.
-
-struct LastRelease {
-    renewer: Arc<Renewer>,
-    grant: Grant,
-    alarm: Mutex<Option<Alarm>>,
-}
-
-impl Sleeper for LastRelease {
-    fn wake(self: Arc<Self>) {
-        if let Some(alarm) = self.alarm.lock().take() {
-            self.renewer.alarms.cancel(alarm);
-        }
-        // If the grant has several locks, each has its own validity, which has not ended yet.
-        for held in LockRef::from(&self.grant).take_apart() {
-            held.end(0);
-        }
-        self.renewer.releaser.release_in_background(&self.grant);
-    }
-
-    fn expire(self: Arc<Self>, _: Moment) -> Option<Moment> {
-        let_go(self);
-        None
-    }
-}
-
-impl Renewer {
-    /// Releases an expired grant at this time, even if its guard is dropped before.
-    pub(super) fn release_at(self: &Arc<Self>, time: Moment, grant: &Grant) {
-        let (renewer, grant) = (Arc::clone(self), grant.clone());
-        let release = Arc::new(LastRelease { renewer, grant, alarm: Mutex::default() });
-        // The alarm may ring on another thread at once.
-        let mut alarm = release.alarm.lock();
-        *alarm = Some(self.alarms.set(self.group.now(), time, Arc::<LastRelease>::clone(&release)));
-    }
-}
-
-//~ The options that a guard keeps of its request, and the changes that it makes to that request before it is sent.
-
 /// How the caller wants the lock to be held. These options also apply after a conversion.
 #[derive(Clone, Copy)]
 pub(super) struct GuardOptions {
@@ -318,79 +385,10 @@ impl GuardOptions {
     }
 }
 
-impl Renewer {
-    /// Prepares a request for a guard, and returns the options that the guard keeps. The request may get the note of
-    /// this process and a longer default lease, and its lease is adjusted to its time limit and its minimum hold.
-    pub(super) fn prepare_guard(&self, spec: &mut Spec) -> Result<GuardOptions, ConfigError> {
-        // The nodes keep no minimum hold for a shared lock. If its guard ends within the minimum, it stays until its
-        // lease ends, so a longer default lease would keep others out for longer.
-        let may_stay_for_lease = spec.minimum != Minimum::None && !spec.is_plain();
-        let mut options = GuardOptions {
-            lease: spec.lease,
-            has_default_lease: spec.has_default_lease && spec.is_renewed && !may_stay_for_lease,
-            is_renewed: spec.is_renewed,
-            min_hold: spec.minimum.time(),
-            max_hold: spec.max_hold,
-            time_limit: None,
-            max_wait: spec.wait.longest(),
-            is_upgradable: spec.want == Want::UpgradableRead,
-        };
-        options.follow_default(self);
-        spec.lease = options.lease;
-        if spec.owner.is_none() && spec.note.is_none() {
-            spec.note =
-                self.group.env.process_note.as_ref().and_then(|it| it.for_guard_of(spec.caller));
-        }
-        self.secure_minimum(spec)?;
-        if let Some(time) = spec.time_limit {
-            check_time_limit(time, options.min_hold, options.max_hold)?;
-            spec.lease = spec.lease.min(time);
-            options.time_limit = Some((time, spec.lease));
-        }
-        Ok(options)
-    }
-
-    /// Decides what enforces the minimum hold. The nodes do so for a plain lock. For any other lock, the first lease is
-    /// lengthened to cover it.
-    fn secure_minimum(&self, spec: &mut Spec) -> Result<(), ConfigError> {
-        if spec.minimum == Minimum::None || spec.is_plain() {
-            spec.minimum = spec.minimum.on_nodes();
-            // Without renewals, the holder itself has the lock only for its first lease.
-            if !spec.is_renewed && spec.minimum.time() <= self.group.max_lease() {
-                spec.lease = spec.lease.max(spec.minimum.time());
-            }
-            return Ok(());
-        }
-        let (field, time) = ("min_hold with permits, shared or exclusive", spec.minimum.time());
-        ConfigError::check_lease(field, time, Duration::ZERO..=self.group.max_lease())?;
-        spec.lease = spec.lease.max(time);
-        Ok(())
-    }
-}
-
-/// Checks a time limit for a lock that must stay for `min_hold` from now.
-pub(super) fn check_time_limit(
-    time: Duration,
-    min_hold: Duration,
-    max_hold: Option<Duration>,
-) -> Result<(), ConfigError> {
-    let bounds = if max_hold.is_some() {
-        "no value if max_hold is set, too; remove max_hold".to_owned()
-    } else if time < MIN_LEASE {
-        format!("at least {} ms; for a lock without a limit, leave it out", MIN_LEASE.as_millis())
-    } else if time < min_hold {
-        format!("at least the {} ms for which min_hold keeps the lock", min_hold.as_millis())
-    } else {
-        return Ok(());
-    };
-    Err(ConfigError::out_of_bounds("time_limit", &format!("{} ms", time.as_millis()), bounds))
-}
-
-//~ The maximum hold or the time limit of an acquisition. `protocol/validity.rs` computes the leases, and
-//~ `client/guard/holding.rs` moves a time limit.
-
-/// The limit of an acquisition, if it has one. A request for a conversion shares it, because the limit may move while
-/// that request waits.
+/// The maximum hold or the time limit of an acquisition, if it has one. A request for a conversion shares it, because
+/// the limit may move while that request waits.
+///
+/// `protocol/validity.rs` computes the leases, and `client/guard/holding.rs` moves a time limit.
 #[derive(Default)]
 pub(super) struct SharedLimit(OnceLock<Arc<Mutex<Limit>>>);
 
@@ -452,33 +450,30 @@ impl SharedLimit {
     }
 }
 
-//~ Runs a function while a lock is held.
-
-/// The result of [`Redlock::with_lock`](crate::Redlock::with_lock).
-#[derive(Debug)]
-#[must_use]
-pub struct Outcome<T> {
-    /// The return value of the work, also if the release failed.
-    pub value: T,
-    /// Whether the lock was valid until the work ended. If not, another client may have held the lock at the
-    /// same time. The later holder has the higher fencing token.
-    pub valid_to_the_end: bool,
-    /// The result of the release. It is `Ok` if the lock was passed on to the next section.
-    pub release: Result<(), Error>,
+/// Releases a lost lock at its time limit, if a revocation or a minimum hold keeps it on the nodes until then. Without
+/// this release, a request that the nodes have executed late would keep the lock beyond the limit.
+///
+/// Invariant: the grant has expired, so its release ends no later acquisition of its owner.
+struct LastRelease {
+    renewer: Arc<Renewer>,
+    grant: Grant,
+    alarm: Mutex<Option<Alarm>>,
 }
 
-impl Renewer {
-    /// Acquires locks, runs `work`, and releases them. A single one may be passed on to the next section.
-    pub(crate) async fn run_section<T>(
-        self: &Arc<Self>,
-        locks: Locks,
-        spec: Box<Spec>,
-        work: impl AsyncFnOnce(Held) -> T,
-    ) -> Result<Outcome<T>, Error> {
-        let guard = Guard::acquire(self, locks, spec.for_section()).await?;
-        let value = work(guard.held()).await;
-        let valid_to_the_end = guard.is_valid();
-        let release = guard.release().await;
-        Ok(Outcome { value, valid_to_the_end, release })
+impl Sleeper for LastRelease {
+    fn wake(self: Arc<Self>) {
+        if let Some(alarm) = self.alarm.lock().take() {
+            self.renewer.alarms.cancel(alarm);
+        }
+        // If the grant has several locks, each has its own validity, which has not ended yet.
+        for held in LockRef::from(&self.grant).take_apart() {
+            held.end(0);
+        }
+        self.renewer.releaser.release_in_background(&self.grant);
+    }
+
+    fn expire(self: Arc<Self>, _: Moment) -> Option<Moment> {
+        let_go(self);
+        None
     }
 }

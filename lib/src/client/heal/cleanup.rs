@@ -5,6 +5,9 @@
 //! sends the command again. While the node fails, it gets one command at a time, after back-offs that double.
 //! The process may end first, so the other nodes get a tombstone for each release that has failed.
 //!
+//! [`Cleanup`] has a [`CleanupQueue`] for each node, and [`Overdue`] watches the releases that a node leaves
+//! unanswered.
+//!
 //! Invariant: each command is executed or given up, and the observer receives one event for it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -52,76 +55,6 @@ pub(crate) struct Cleanup {
     environment: Arc<Environment>,
 }
 
-/// The undos and releases that one node has not executed yet.
-pub(super) struct CleanupQueue {
-    node: Arc<dyn Node>,
-    environment: Arc<Environment>,
-    /// The end of the program waits for the commands, also after the client was dropped.
-    state: Arc<Mutex<State>>,
-    /// Notified when no command is left, and when one has failed.
-    changed: Notify,
-    /// The queues of the other nodes.
-    others: OnceLock<Vec<Weak<Self>>>,
-    healer: Weak<Healer>,
-    agenda: Arc<Agenda>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The commands that were neither executed nor given up. Those that fail move to the end.
-    commands: BTreeMap<u64, PendingCommand>,
-    /// The number of commands whose replies are being handled. Each may cause more commands.
-    ending: usize,
-    /// The number of the last command.
-    last: u64,
-    /// Whether a chore repeats the commands that have failed.
-    repeats: bool,
-    repeat_at: Moment,
-    /// The present back-off; zero while the node responds.
-    back_off: Duration,
-    /// Whether the node could not be reached for the last command.
-    is_down: bool,
-}
-
-struct PendingCommand {
-    op: Op,
-    sent: Moment,
-    /// When the command is given up.
-    until: Moment,
-    has_failed: bool,
-    undone: Undone,
-}
-
-impl State {
-    fn is_idle(&self) -> bool {
-        self.commands.is_empty() && self.ending == 0
-    }
-
-    /// Adds a command, and returns its number. If there are too many, it also returns the oldest one, which is
-    /// given up since its lock expires first.
-    fn add(&mut self, pending: PendingCommand) -> (u64, Option<PendingCommand>) {
-        self.last += 1;
-        self.commands.insert(self.last, pending);
-        let is_full = self.commands.len() > MAX_COMMANDS;
-        let oldest = is_full.then(|| self.commands.pop_first()).flatten();
-        (self.last, oldest.map(|(_, pending)| pending))
-    }
-
-    /// Begins the next back-off after a failure. `roll` is a random number in `0.0..1.0`.
-    fn back_off(&mut self, fault: FaultKind, now: Moment, roll: f64) {
-        if self.repeat_at <= now {
-            let longest = if is_connection_fault(fault) {
-                LONGEST_BACK_OFF_UNREACHABLE
-            } else {
-                LONGEST_BACK_OFF_REFUSED
-            };
-            self.back_off = (self.back_off * 2).clamp(SHORTEST_BACK_OFF, longest);
-            // The random part spreads the retries of clients that failed at the same time.
-            self.repeat_at = now + self.back_off.mul_f64(f64::midpoint(1.0, roll));
-        }
-    }
-}
-
 impl Cleanup {
     pub(super) fn new(
         nodes: &[Arc<dyn Node>],
@@ -163,7 +96,8 @@ impl Cleanup {
         self.queues[node].send(op, retry_for, trace, Undone::default(), None);
     }
 
-    /// Sends the undo of a round to a node, and repeats it for `retry_for` if it fails. The `slot` counts the node's first reply.
+    /// Sends the undo of a round to a node, and repeats it for `retry_for` if it fails. The `slot` counts the node's
+    /// first reply.
     pub(crate) fn undo(
         &self,
         (node, undone): (usize, Undone),
@@ -224,6 +158,20 @@ impl Cleanup {
             }
         }
     }
+}
+
+/// The undos and releases that one node has not executed yet.
+pub(super) struct CleanupQueue {
+    node: Arc<dyn Node>,
+    environment: Arc<Environment>,
+    /// The end of the program waits for the commands, also after the client was dropped.
+    state: Arc<Mutex<State>>,
+    /// Notified when no command is left, and when one has failed.
+    changed: Notify,
+    /// The queues of the other nodes.
+    others: OnceLock<Vec<Weak<Self>>>,
+    healer: Weak<Healer>,
+    agenda: Arc<Agenda>,
 }
 
 impl CleanupQueue {
@@ -422,6 +370,62 @@ impl CleanupQueue {
     }
 }
 
+#[derive(Default)]
+struct State {
+    /// The commands that were neither executed nor given up. Those that fail move to the end.
+    commands: BTreeMap<u64, PendingCommand>,
+    /// The number of commands whose replies are being handled. Each may cause more commands.
+    ending: usize,
+    /// The number of the last command.
+    last: u64,
+    /// Whether a chore repeats the commands that have failed.
+    repeats: bool,
+    repeat_at: Moment,
+    /// The present back-off; zero while the node responds.
+    back_off: Duration,
+    /// Whether the node could not be reached for the last command.
+    is_down: bool,
+}
+
+struct PendingCommand {
+    op: Op,
+    sent: Moment,
+    /// When the command is given up.
+    until: Moment,
+    has_failed: bool,
+    undone: Undone,
+}
+
+impl State {
+    fn is_idle(&self) -> bool {
+        self.commands.is_empty() && self.ending == 0
+    }
+
+    /// Adds a command, and returns its number. If there are too many, it also returns the oldest one, which is
+    /// given up since its lock expires first.
+    fn add(&mut self, pending: PendingCommand) -> (u64, Option<PendingCommand>) {
+        self.last += 1;
+        self.commands.insert(self.last, pending);
+        let is_full = self.commands.len() > MAX_COMMANDS;
+        let oldest = is_full.then(|| self.commands.pop_first()).flatten();
+        (self.last, oldest.map(|(_, pending)| pending))
+    }
+
+    /// Begins the next back-off after a failure. `roll` is a random number in `0.0..1.0`.
+    fn back_off(&mut self, fault: FaultKind, now: Moment, roll: f64) {
+        if self.repeat_at <= now {
+            let longest = if is_connection_fault(fault) {
+                LONGEST_BACK_OFF_UNREACHABLE
+            } else {
+                LONGEST_BACK_OFF_REFUSED
+            };
+            self.back_off = (self.back_off * 2).clamp(SHORTEST_BACK_OFF, longest);
+            // The random part spreads the retries of clients that failed at the same time.
+            self.repeat_at = now + self.back_off.mul_f64(f64::midpoint(1.0, roll));
+        }
+    }
+}
+
 /// Whether the process may end: a quorum of nodes has executed all commands, or no quorum can be reached.
 fn may_end(nodes: &[Arc<Mutex<State>>]) -> bool {
     let quorum = majority(nodes.len());
@@ -449,9 +453,6 @@ const fn is_unreachable(kind: FaultKind) -> bool {
     is_connection_fault(kind) && !matches!(kind, FaultKind::Disconnected | FaultKind::Backlog)
 }
 
-//~ One timer for all releases that some node has not answered. If the answer is still missing when the timer rings, the
-//~ release stores a [tombstone](crate::protocol::healing::rebuild::tombstone).
-
 /// A release that waits for replies. It is dropped when the last node has answered, so a dead weak reference means that
 /// nothing is overdue.
 pub(crate) trait PendingRelease: Send + Sync {
@@ -459,19 +460,13 @@ pub(crate) trait PendingRelease: Send + Sync {
 }
 
 /// The releases of one client that have returned before all nodes have answered.
+///
+/// They share one timer. If an answer is still missing when the timer rings, the release stores a
+/// [tombstone](crate::protocol::healing::rebuild::tombstone).
 pub(crate) struct Overdue {
     group: Arc<Group>,
     agenda: Arc<Agenda>,
     state: Mutex<Unanswered>,
-}
-
-#[derive(Default)]
-struct Unanswered {
-    /// Each release with the time at which it becomes overdue.
-    releases: VecDeque<(Moment, Weak<dyn PendingRelease>)>,
-    has_chore: bool,
-    /// The last release that became overdue. As long as it is alive, some node has still not answered it.
-    last: Option<Weak<dyn PendingRelease>>,
 }
 
 impl Overdue {
@@ -515,6 +510,15 @@ impl Overdue {
             }
         }
     }
+}
+
+#[derive(Default)]
+struct Unanswered {
+    /// Each release with the time at which it becomes overdue.
+    releases: VecDeque<(Moment, Weak<dyn PendingRelease>)>,
+    has_chore: bool,
+    /// The last release that became overdue. As long as it is alive, some node has still not answered it.
+    last: Option<Weak<dyn PendingRelease>>,
 }
 
 fn report(release: &Weak<dyn PendingRelease>) {

@@ -2,9 +2,11 @@
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
 //! and one chore of the healer copies them: it inspects the lock on all nodes (`protocol/healing.rs`), and sends a copy
-//! to those that lack it. It tries again after back-offs that grow, and when a node is back or has another server. Another
-//! process may release the lock while a copy is under way, so the chore looks once more afterwards, and deletes such
-//! copies. If another owner's value stays in the way, the chore deletes it (`THIS.rs`).
+//! to those that lack it. It tries again after back-offs that grow, and when a node is back or has another server.
+//! Another process may release the lock while a copy is under way, so the chore looks once more afterwards, and deletes
+//! such copies. If another owner's value stays in the way, the chore deletes it.
+//!
+//! [`Copies`] sends the commands, and the [`CopyTable`] decides on the next step for each [`HeldLock`].
 //!
 //! Invariant: a copy is sent only within the validity of the lock, and its lease is the rest of that validity.
 
@@ -62,14 +64,6 @@ pub(crate) struct HeldLock {
     confirmation: Confirmation,
 }
 
-impl Deref for HeldLock {
-    type Target = Confirmation;
-
-    fn deref(&self) -> &Confirmation {
-        &self.confirmation
-    }
-}
-
 impl HeldLock {
     pub(crate) fn new(
         hold: Hold<'_>,
@@ -100,6 +94,14 @@ impl HeldLock {
         let lease = self.remaining(now);
         (!lease.is_zero())
             .then(|| self.hold().copy(number, self.acquired_at, lease, self.has_all_permits))
+    }
+}
+
+impl Deref for HeldLock {
+    type Target = Confirmation;
+
+    fn deref(&self) -> &Confirmation {
+        &self.confirmation
     }
 }
 
@@ -284,8 +286,8 @@ impl Copies {
         };
         let (mut replies, mut left) = inspect().await;
         if !left.is_empty() {
-            // A copy may have a sequence number that no quorum knows. Once it is recorded, the owner's next acquire gets a
-            // higher one, or the second inspection shows it.
+            // A copy may have a sequence number that no quorum knows. Once it is recorded, the owner's next acquire
+            // gets a higher one, or the second inspection shows it.
             let is_recorded = self.group.record_step(&lock.key, sent.number).await.is_ok();
             (replies, left) = inspect().await;
             left.retain(|_| is_recorded);
@@ -326,72 +328,12 @@ impl Copies {
     }
 }
 
-/// Copies locks until the table is empty. If the chore is dropped with its task, it begins again with all of them.
-pub(super) async fn run(weak: &Weak<Healer>) {
-    let mut steps = FuturesUnordered::new();
-    let mut were_up: Option<Vec<bool>> = None;
-    let (mut swept, mut last_returns) = (Moment::default(), 0);
-    while let Some(healer) = weak.upgrade() {
-        let are_up: Vec<_> =
-            (0..healer.group.nodes.len()).map(|node| healer.copies.takes_copies(node)).collect();
-        let (now, returns) =
-            (healer.group.now(), healer.group.maintenance.servers(Servers::returns));
-        let time = {
-            let mut table = healer.copies.table.lock();
-            let mut unchecked = healer.copies.unchecked.lock();
-            let mut undecided = healer.copies.undecided.lock();
-            let is_back = |were: &Vec<bool>| were.iter().zip(&are_up).any(|(was, is)| !was && *is);
-            let has_returned = were_up.is_some() && returns != last_returns;
-            if has_returned {
-                table.doubt_copies();
-            }
-            if has_returned || were_up.as_ref().is_none_or(is_back) {
-                table.wake_all(now + FIRST_BACK_OFF);
-            }
-            if swept + SWEEP_EVERY <= now {
-                table.sweep(now);
-                let is_checked = unchecked.is_empty() && undecided.is_empty();
-                if were_up.is_some() && table.is_empty() && steps.is_empty() && is_checked {
-                    table.has_chore = false;
-                    return;
-                }
-                swept = now;
-            }
-            while steps.len() < MAX_INSPECTIONS
-                && let Some(step) = unchecked
-                    .pop()
-                    .map(|(lock, sent)| CopyAction::Check(lock, sent))
-                    .or_else(|| table.next_step(&are_up, now))
-                    .or_else(|| {
-                        undecided.front().filter(|(at, _)| *at <= now)?;
-                        Some(undecided.pop_front()?.1)
-                    })
-            {
-                let healer = Arc::clone(&healer);
-                steps.push(async move { healer.copies.take_step(step).await });
-            }
-            let next = table.next_due().filter(|_| steps.len() < MAX_INSPECTIONS);
-            next.map_or(TICK, |at| at.saturating_since(now).min(TICK))
-        };
-        (were_up, last_returns) = (Some(are_up), returns);
-        // While the chore sleeps, it must not keep the client alive.
-        let changed = Arc::clone(&healer.copies.changed);
-        drop(healer);
-        tokio::select! {
-            biased;
-            Some(()) = steps.next() => {}
-            _ = tokio::time::timeout(time, changed.notified()) => {}
-        }
-    }
-}
-
-//~ Ends the copies of a lock that another process has released, although some nodes still have it.
-
 /// How long the healer waits before it forwards the release. The other process's own release should arrive first, or
 /// that process would be told that the lock was not held. Meanwhile, the tombstone keeps rebuilds from copying the
 /// lock.
 const FORWARD_AFTER: Duration = Duration::from_secs(2);
 
+/// Ends the copies of a lock that another process has released, although some nodes still have it.
 impl Copies {
     /// Looks for the lock's tombstone on a node that has refused a copy, and returns whether it is there. If so, the
     /// copying stops, and the healer later sends the release to all nodes.
@@ -416,12 +358,11 @@ impl Copies {
     }
 }
 
-//~ Deletes the stale values that prevent a holder from storing its copies (`protocol/stored.rs`).
-
 /// A new holder waits at most this long for the previous holder's release to arrive. The wait is short, because one
 /// more failed node could cost the new holder its lock.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
+/// Deletes the stale values that prevent a holder from storing its copies (`protocol/stored.rs`).
 impl Copies {
     /// Deletes the stale values on the `blocked` nodes.
     async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
@@ -542,9 +483,64 @@ impl Copies {
     }
 }
 
-//~ The locks of one client that some nodes lack, and the next step for each. It has no I/O and reads no clock.
-//~
-//~ Invariant: a lock is in `due` exactly if its phase is `Due`, with the same time.
+/// Copies locks until the table is empty. If the chore is dropped with its task, it begins again with all of them.
+pub(super) async fn run(weak: &Weak<Healer>) {
+    let mut steps = FuturesUnordered::new();
+    let mut were_up: Option<Vec<bool>> = None;
+    let (mut swept, mut last_returns) = (Moment::default(), 0);
+    while let Some(healer) = weak.upgrade() {
+        let are_up: Vec<_> =
+            (0..healer.group.nodes.len()).map(|node| healer.copies.takes_copies(node)).collect();
+        let (now, returns) =
+            (healer.group.now(), healer.group.maintenance.servers(Servers::returns));
+        let time = {
+            let mut table = healer.copies.table.lock();
+            let mut unchecked = healer.copies.unchecked.lock();
+            let mut undecided = healer.copies.undecided.lock();
+            let is_back = |were: &Vec<bool>| were.iter().zip(&are_up).any(|(was, is)| !was && *is);
+            let has_returned = were_up.is_some() && returns != last_returns;
+            if has_returned {
+                table.doubt_copies();
+            }
+            if has_returned || were_up.as_ref().is_none_or(is_back) {
+                table.wake_all(now + FIRST_BACK_OFF);
+            }
+            if swept + SWEEP_EVERY <= now {
+                table.sweep(now);
+                let is_checked = unchecked.is_empty() && undecided.is_empty();
+                if were_up.is_some() && table.is_empty() && steps.is_empty() && is_checked {
+                    table.has_chore = false;
+                    return;
+                }
+                swept = now;
+            }
+            while steps.len() < MAX_INSPECTIONS
+                && let Some(step) = unchecked
+                    .pop()
+                    .map(|(lock, sent)| CopyAction::Check(lock, sent))
+                    .or_else(|| table.next_step(&are_up, now))
+                    .or_else(|| {
+                        undecided.front().filter(|(at, _)| *at <= now)?;
+                        Some(undecided.pop_front()?.1)
+                    })
+            {
+                let healer = Arc::clone(&healer);
+                steps.push(async move { healer.copies.take_step(step).await });
+            }
+            let next = table.next_due().filter(|_| steps.len() < MAX_INSPECTIONS);
+            next.map_or(TICK, |at| at.saturating_since(now).min(TICK))
+        };
+        (were_up, last_returns) = (Some(are_up), returns);
+        // While the chore sleeps, it must not keep the client alive.
+        let changed = Arc::clone(&healer.copies.changed);
+        drop(healer);
+        tokio::select! {
+            biased;
+            Some(()) = steps.next() => {}
+            _ = tokio::time::timeout(time, changed.notified()) => {}
+        }
+    }
+}
 
 /// The most locks that wait for nodes that are down. Further locks get their copies with their next extension.
 const MAX_LOCKS: usize = 65_536;
@@ -555,68 +551,14 @@ const LONG_BACK_OFF: Duration = Duration::from_millis(30);
 const FIRST_CHECK: Duration = SETTLE_TIME.checked_div(3).expect("3 is not zero");
 const SECOND_CHECK: Duration = Duration::from_secs(1);
 
+/// The locks of one client that some nodes lack, and the next step for each. It has no I/O and reads no clock.
+///
+/// Invariant: a lock is in `due` exactly if its phase is `Due`, with the same time.
 #[derive(Default)]
 struct CopyTable {
     locks: BTreeMap<Resource, LackedLock>,
     due: BTreeSet<(Moment, Resource)>,
     has_chore: bool,
-}
-
-struct LackedLock {
-    lock: HeldLock,
-    /// The nodes that lack the lock.
-    lacking: BTreeSet<usize>,
-    /// Those of the lacking nodes that had another owner's value at their last answer.
-    blocked: BTreeSet<usize>,
-    /// The copies that were not checked yet.
-    sent: Option<Sent>,
-    /// The last node that has refused a copy for its sequence number.
-    refused_by: Option<usize>,
-    back_off: Duration,
-    phase: CopyPhase,
-}
-
-/// Copies that were sent.
-#[derive(Clone, Default)]
-struct Sent {
-    nodes: BTreeSet<usize>,
-    /// The nodes that have confirmed them.
-    stored: BTreeSet<usize>,
-    /// The highest of their sequence numbers.
-    number: u64,
-    /// How often the check was repeated, since too few nodes answered.
-    repeats: u32,
-    check_at: Moment,
-    was_checked: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CopyPhase {
-    /// Only nodes that are down lack the lock.
-    Parked,
-    Due(Moment),
-    Inspecting,
-}
-
-/// The next step for a lock. Both begin with an inspection.
-enum CopyAction {
-    Copy {
-        lock: HeldLock,
-        /// The node that may have the lock's tombstone.
-        refused_by: Option<usize>,
-        /// The nodes whose stale values are deleted first.
-        blocked: Vec<usize>,
-    },
-    /// Deletes these copies if the lock was released meanwhile.
-    Check(HeldLock, Sent),
-}
-
-/// The key of a lock in the table. Each holder of a shared lock has its own.
-fn id(hold: Hold<'_>) -> Resource {
-    match hold.share {
-        None => hold.lock.clone(),
-        Some(permits) => hold.lock.of_holder(&(hold.owner.as_str().into(), permits.is_exclusive())),
-    }
 }
 
 impl CopyTable {
@@ -842,5 +784,62 @@ impl CopyTable {
         let entry =
             self.locks.get_mut(&id(lock.hold())).filter(|it| it.lock.owner != lock.owner)?;
         Some((entry.lock.clone(), entry.sent.take()?))
+    }
+}
+
+struct LackedLock {
+    lock: HeldLock,
+    /// The nodes that lack the lock.
+    lacking: BTreeSet<usize>,
+    /// Those of the lacking nodes that had another owner's value at their last answer.
+    blocked: BTreeSet<usize>,
+    /// The copies that were not checked yet.
+    sent: Option<Sent>,
+    /// The last node that has refused a copy for its sequence number.
+    refused_by: Option<usize>,
+    back_off: Duration,
+    phase: CopyPhase,
+}
+
+/// Copies that were sent.
+#[derive(Clone, Default)]
+struct Sent {
+    nodes: BTreeSet<usize>,
+    /// The nodes that have confirmed them.
+    stored: BTreeSet<usize>,
+    /// The highest of their sequence numbers.
+    number: u64,
+    /// How often the check was repeated, since too few nodes answered.
+    repeats: u32,
+    check_at: Moment,
+    was_checked: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CopyPhase {
+    /// Only nodes that are down lack the lock.
+    Parked,
+    Due(Moment),
+    Inspecting,
+}
+
+/// The next step for a lock. Both begin with an inspection.
+enum CopyAction {
+    Copy {
+        lock: HeldLock,
+        /// The node that may have the lock's tombstone.
+        refused_by: Option<usize>,
+        /// The nodes whose stale values are deleted first.
+        blocked: Vec<usize>,
+    },
+    /// Deletes these copies if the lock was released meanwhile.
+    Check(HeldLock, Sent),
+}
+
+/// The key of a lock in the table. Each holder of a shared lock has its own.
+fn id(hold: Hold<'_>) -> Resource {
+    match hold.share {
+        None => hold.lock.clone(),
+        Some(permits) => hold.lock.of_holder(&(hold.owner.as_str().into(), permits.is_exclusive())),
     }
 }

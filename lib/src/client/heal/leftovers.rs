@@ -1,4 +1,7 @@
-//! Deletes [leftovers](crate::protocol::healing), like a holder deletes [stale](crate::protocol::stored) keys.
+//! Finds and deletes [leftovers](crate::protocol::healing), and sends nodes the releases that they have missed.
+//!
+//! [`Leftovers`] deletes those of one lock, like a holder deletes [stale](crate::protocol::stored) keys. A [`Sweep`]
+//! looks for them among all locks, and [`MissedReleases`] passes releases on.
 //!
 //! Invariant: values are deleted only up to a cutoff that a quorum of nodes without their owner has confirmed.
 
@@ -40,16 +43,6 @@ pub(crate) struct Leftovers {
     agenda: Arc<Agenda>,
     searches: Mutex<BTreeMap<SuspectedLeftover, Search>>,
     turns: Arc<Semaphore>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Search {
-    /// The number of tries since the leftover was last suspected.
-    tries: u32,
-    /// The highest sequence number that a node has shown.
-    newer: u64,
-    /// Whether a process that ends should wait for the next try.
-    is_urgent: bool,
 }
 
 impl Leftovers {
@@ -119,8 +112,8 @@ impl Leftovers {
 
     /// Makes one try to delete the leftover, with a cutoff of at least `newer`. Returns whether the search is over.
     ///
-    /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing is
-    /// sent: an overload makes many undos late, and their searches would prolong it.
+    /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing
+    /// is sent: an overload makes many undos late, and their searches would prolong it.
     async fn try_to_delete(
         &self,
         leftover: &SuspectedLeftover,
@@ -159,6 +152,16 @@ impl Leftovers {
     }
 }
 
+#[derive(Clone, Copy, Default)]
+struct Search {
+    /// The number of tries since the leftover was last suspected.
+    tries: u32,
+    /// The highest sequence number that a node has shown.
+    newer: u64,
+    /// Whether a process that ends should wait for the next try.
+    is_urgent: bool,
+}
+
 /// Makes the next try of a search, after waiting until fewer than [`TRIES_AT_ONCE`] are under way. Returns the back-off
 /// before another try, or `None` if the search is over.
 pub(super) async fn search(
@@ -190,11 +193,6 @@ pub(super) async fn search(
     Some(FIRST_BACK_OFF * 2_u32.pow(tries))
 }
 
-//~ Looks once through all held locks for [leftovers](self).
-//~
-//~ When a process is killed, nobody repeats the undos and releases that a node has not executed. The process that
-//~ replaces it finds their values with a sweep, before a rebuild spreads them.
-
 /// Each page is read from all nodes. After a failure, the sweep waits for the back-off, and after this many failures it
 /// gives up.
 const MAX_FAILURES: u32 = 120;
@@ -202,7 +200,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// After each page, the sweep rests this many times as long as the page took.
 const REST: u32 = 3;
 
-/// How far a sweep has come.
+/// A sweep looks once through all held locks for leftovers. This value records how far it has come.
+///
+/// When a process is killed, nobody repeats the undos and releases that a node has not executed. The process that
+/// replaces it finds their values with a sweep, before a rebuild spreads them.
 #[derive(Clone)]
 pub(super) struct Sweep {
     prefix: String,
@@ -262,17 +263,16 @@ impl Sweep {
     }
 }
 
-//~ Sends nodes the [releases that they have missed](crate::protocol::healing), as a rebuild does.
-//~
-//~ Invariant: a node gets a release only if another node has its tombstone. So the node can't tell it from the original
-//~ release arriving late.
-
 /// While a node is down, attempts that collide look like missed releases. So refused acquires search a lock's
 /// tombstones only once in this time, and only for a limited number of locks.
 const SEARCH_EVERY: Duration = Duration::from_secs(1);
 const MAX_SEARCHES: usize = 256;
 
-/// Finds the releases that some nodes have missed, and sends them to these nodes.
+/// Finds the [releases that some nodes have missed](crate::protocol::healing), and sends them to these nodes, as a
+/// rebuild does.
+///
+/// Invariant: a node gets a release only if another node has its tombstone. So the node can't tell it from the original
+/// release arriving late.
 pub(crate) struct MissedReleases {
     group: Arc<Group>,
     cleanup: Arc<Cleanup>,

@@ -1,4 +1,7 @@
 //! Releases locks, and joins the outcomes of several. `protocol/locks/hold/release.rs` decides for each.
+//!
+//! The [`Releaser`] also releases a grant by its token, ends the lock that a conversion has replaced, and keeps minimum
+//! holds. A [`RevocationCheck`] ends the minimum hold of a revoked holder.
 
 use std::collections::HashSet;
 use std::future::ready;
@@ -54,8 +57,8 @@ impl Releaser {
         send_release(self.resolver.context(&held.resource), held);
     }
 
-    /// Passes a held lock on to the next section of this process, without a request to the nodes. Returns whether a section
-    /// has it now.
+    /// Passes a held lock on to the next section of this process, without a request to the nodes. Returns whether a
+    /// section has it now.
     pub(crate) fn pass_on_locally(&self, grant: &Grant) -> bool {
         let context = self.resolver.context(&grant.key);
         context.waiters.queue(&grant.key).is_some_and(|queue| {
@@ -148,15 +151,156 @@ impl Releaser {
     }
 }
 
-const fn is_unanswered(outcome: &Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::Failed { why: HoldOutcome::Unavailable, .. } | Outcome::Unanswered(_)
-    )
+/// Releases one grant of a lock by its name, its owner and its token.
+///
+/// The nodes don't report tokens, but they report when the owner acquired the lock. A token is at least that sequence
+/// number, rounded down to a multiple of 64. So a number beyond the token's range belongs to a later grant.
+impl Releaser {
+    /// Releases a lock that was given by its token.
+    async fn release_under_token(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let number = self.number_for(&held);
+        let mut unsent = Unchecked(self, Some((held.clone(), number)));
+        let released = self.check_and_release(held, number, age).await;
+        unsent.1 = None;
+        released
+    }
+
+    /// Like [`Self::release_under_token`], without waiting for the nodes.
+    fn release_under_token_in_background(&self, held: &LockRef) {
+        drop(Unchecked(self, Some((held.clone(), self.number_for(held)))));
+    }
+
+    /// The sequence number of a release under a token that begins now.
+    fn number_for(&self, held: &LockRef) -> u64 {
+        self.resolver.first().number().max(held.token.unwrap_or_default().last_of_grant().as_u64())
+    }
+
+    async fn check_and_release(
+        &self,
+        named: LockRef,
+        number: u64,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let found = self.resolver.resolve(named.clone(), HoldPurpose::Release).await?;
+        self.resolver
+            .check_token(&found, named.token.unwrap_or_default(), HoldPurpose::Release)
+            .await?;
+        let released = self.release_found(found.clone().up_to(number), age).await;
+        if let Err(error) = &released
+            && let Some(other) =
+                self.resolver.find_elsewhere(named, &found, error, HoldPurpose::Release).await?
+            && let ended @ Ok(_) = self.release_found(other.up_to(number), age).await
+        {
+            return ended;
+        }
+        released
+    }
 }
 
-const fn is_outdated(result: &Result<Ended, Error>) -> bool {
-    matches!(result, Err(Error::StepOutdated { .. }))
+/// Ends the lock that an upgrade or a downgrade has replaced, and explains a downgrade that has found none.
+impl Releaser {
+    /// Explains why a downgrade that follows this `step` has found no lock. The owner may still have the lock with a
+    /// later step, so this inspects the nodes before it returns `not_held`.
+    pub(crate) async fn error_of_downgrade(
+        &self,
+        whole: &LockRef,
+        step: u64,
+        not_held: Error,
+    ) -> Error {
+        let group = self.resolver.group(&whole.resource);
+        let votes = not_held.report().into_iter().flat_map(|report| &report.nodes);
+        let converted =
+            votes.filter(|(_, vote)| vote.as_ref().is_some_and(Vote::may_be_taken)).count();
+        let mut error = not_held;
+        for held in [whole, &whole.entry(Access::Upgrade)] {
+            let (seen, replies) = group.look(held.hold(), step, Sighting::shows_enough).await;
+            if seen.is_unclear() {
+                return group.unavailable(replies.votes());
+            }
+            if seen.highest > step && seen.is_replaced() != Some(true) {
+                return match group.record_step(&held.resource, seen.highest).await {
+                    Ok(step) => Error::StepOutdated { step },
+                    Err(error) => error,
+                };
+            }
+            if seen.may_be_hidden(converted) {
+                error = group.unavailable(replies.votes());
+            }
+        }
+        error
+    }
+
+    /// Makes the nodes replace the owner's read lock by the entry of its upgrade. Any extension of that entry does so,
+    /// so this sends one that adds no time.
+    pub(crate) fn replace_reader(&self, writer: &Grant) {
+        let context = self.resolver.context(&writer.key);
+        let extend =
+            writer.hold().extend(writer.number, ANY_TIME, NewLease::AtLeast(Duration::ZERO));
+        for node in 0..context.group.nodes.len() {
+            context.healer.cleanup.send(node, extend.clone(), RETRY_FOR, None);
+        }
+    }
+
+    /// Releases the exclusive lock of an owner up to this sequence number, also if that is an upgrade.
+    pub(crate) fn release_exclusive(&self, whole: &LockRef, up_to: Option<u64>) {
+        self.release_key_in_background(&whole.clone().following(up_to));
+        self.release_key_in_background(&whole.entry(Access::Upgrade).following(up_to));
+    }
+}
+
+/// Keeps the minimum holds in the client. `protocol/stored.rs` has the rules of the nodes.
+///
+/// A grant has the minimum of its request. A [`LockRef`] has one only if it is given one.
+///
+/// Nodes keep no minimum for readers, writers and permits. Then the first lease covers the minimum, and the holder
+/// sends no release within it.
+///
+/// A revocation ends the minimum. A node notices that only when the revoked key itself is released with its minimum.
+/// For all other keys, the client has to ask.
+impl Releaser {
+    /// Releases the lock of a guard in the background. It stays for its minimum hold.
+    pub(crate) fn finish_in_background(&self, grant: &Grant) {
+        self.finish_all_in_background(&grant.with_minimum().take_apart());
+    }
+
+    fn finish_all_in_background(&self, locks: &[LockRef]) {
+        let finish = || {
+            for held in locks {
+                self.release_key_in_background(held);
+            }
+        };
+        match locks {
+            [first, _, ..] if !first.min_hold.is_zero() => {
+                drop(RevocationCheck::before(self, locks, finish));
+            }
+            _ => finish(),
+        }
+    }
+
+    /// Removes the minimum hold from locks that are released together, if one of them is revoked. The nodes apply a
+    /// revocation only to its own lock, so the client does it for the others. If the future is dropped, the locks are
+    /// released in the background.
+    async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
+        let is_revoked = async |part: &LockRef| {
+            let Ok(part) = part.clone().with_key(&self.resolver.first().namespace) else {
+                return false;
+            };
+            let revoked = revoked_owners(self.resolver.group(&part.resource), &part.resource).await;
+            revoked.contains(part.owner.as_str())
+        };
+        let mut unfinished = Unfinished(self, parts.to_vec());
+        let revoked = join_all(parts.iter().map(is_revoked)).await;
+        unfinished.1.clear();
+        if revoked.contains(&true) {
+            for part in parts {
+                part.min_hold = Duration::ZERO;
+            }
+        }
+    }
 }
 
 /// A release that has succeeded.
@@ -199,6 +343,51 @@ impl Drop for Unsent<'_> {
             send_release(self.0, held);
         }
     }
+}
+
+/// A release that continues in the background if this is dropped.
+struct Unchecked<'a>(&'a Releaser, Option<(LockRef, u64)>);
+
+impl Drop for Unchecked<'_> {
+    fn drop(&mut self) {
+        let Some((held, number)) = self.1.take() else { return };
+        let task = Arc::new((self.0.clone(), held));
+        self.0.resolver.first().env.background.spawn(move || {
+            let task = Arc::clone(&task);
+            async move {
+                let (releaser, held) = &*task;
+                drop(releaser.check_and_release(held.clone(), number, None).await);
+            }
+        });
+    }
+}
+
+/// If this is dropped, its locks are released in the background, and stay for their minimum hold.
+struct Unfinished<'a>(&'a Releaser, Vec<LockRef>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        let mut locks = Vec::new();
+        for part in self.1.drain(..).filter(|part| part.follows != Some(RELEASED)) {
+            if part.is_under_token() {
+                self.0.release_under_token_in_background(&part);
+            } else {
+                locks.extend(part.with_key(&self.0.resolver.first().namespace));
+            }
+        }
+        self.0.finish_all_in_background(&locks);
+    }
+}
+
+const fn is_unanswered(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Failed { why: HoldOutcome::Unavailable, .. } | Outcome::Unanswered(_)
+    )
+}
+
+const fn is_outdated(result: &Result<Ended, Error>) -> bool {
+    matches!(result, Err(Error::StepOutdated { .. }))
 }
 
 /// Releases a lock on all nodes in the background.
@@ -355,195 +544,6 @@ async fn confirm_release(
     }
 }
 
-//~ Refers to one grant of a lock by its name, its owner and its token.
-//~
-//~ The nodes don't report tokens, but they report when the owner acquired the lock. A token is at least that
-//~ sequence number, rounded down to a multiple of 64. So a number beyond the token's range belongs to a later grant.
-
-/// A release that continues in the background if this is dropped.
-struct Unchecked<'a>(&'a Releaser, Option<(LockRef, u64)>);
-
-impl Drop for Unchecked<'_> {
-    fn drop(&mut self) {
-        let Some((held, number)) = self.1.take() else { return };
-        let task = Arc::new((self.0.clone(), held));
-        self.0.resolver.first().env.background.spawn(move || {
-            let task = Arc::clone(&task);
-            async move {
-                let (releaser, held) = &*task;
-                drop(releaser.check_and_release(held.clone(), number, None).await);
-            }
-        });
-    }
-}
-
-impl Releaser {
-    /// Releases a lock that was given by its token.
-    async fn release_under_token(
-        &self,
-        held: LockRef,
-        age: Option<Duration>,
-    ) -> Result<Ended, Error> {
-        let number = self.number_for(&held);
-        let mut unsent = Unchecked(self, Some((held.clone(), number)));
-        let released = self.check_and_release(held, number, age).await;
-        unsent.1 = None;
-        released
-    }
-
-    /// Like [`Self::release_under_token`], without waiting for the nodes.
-    fn release_under_token_in_background(&self, held: &LockRef) {
-        drop(Unchecked(self, Some((held.clone(), self.number_for(held)))));
-    }
-
-    /// The sequence number of a release under a token that begins now.
-    fn number_for(&self, held: &LockRef) -> u64 {
-        self.resolver.first().number().max(held.token.unwrap_or_default().last_of_grant().as_u64())
-    }
-
-    async fn check_and_release(
-        &self,
-        named: LockRef,
-        number: u64,
-        age: Option<Duration>,
-    ) -> Result<Ended, Error> {
-        let found = self.resolver.resolve(named.clone(), HoldPurpose::Release).await?;
-        self.resolver
-            .check_token(&found, named.token.unwrap_or_default(), HoldPurpose::Release)
-            .await?;
-        let released = self.release_found(found.clone().up_to(number), age).await;
-        if let Err(error) = &released
-            && let Some(other) =
-                self.resolver.find_elsewhere(named, &found, error, HoldPurpose::Release).await?
-            && let ended @ Ok(_) = self.release_found(other.up_to(number), age).await
-        {
-            return ended;
-        }
-        released
-    }
-}
-
-//~ Ends the lock that an upgrade or a downgrade has replaced, and explains a downgrade that has found none.
-
-impl Releaser {
-    /// Explains why a downgrade that follows this `step` has found no lock. The owner may still have the lock with a
-    /// later step, so this inspects the nodes before it returns `not_held`.
-    pub(crate) async fn error_of_downgrade(
-        &self,
-        whole: &LockRef,
-        step: u64,
-        not_held: Error,
-    ) -> Error {
-        let group = self.resolver.group(&whole.resource);
-        let votes = not_held.report().into_iter().flat_map(|report| &report.nodes);
-        let converted =
-            votes.filter(|(_, vote)| vote.as_ref().is_some_and(Vote::may_be_taken)).count();
-        let mut error = not_held;
-        for held in [whole, &whole.entry(Access::Upgrade)] {
-            let (seen, replies) = group.look(held.hold(), step, Sighting::shows_enough).await;
-            if seen.is_unclear() {
-                return group.unavailable(replies.votes());
-            }
-            if seen.highest > step && seen.is_replaced() != Some(true) {
-                return match group.record_step(&held.resource, seen.highest).await {
-                    Ok(step) => Error::StepOutdated { step },
-                    Err(error) => error,
-                };
-            }
-            if seen.may_be_hidden(converted) {
-                error = group.unavailable(replies.votes());
-            }
-        }
-        error
-    }
-
-    /// Makes the nodes replace the owner's read lock by the entry of its upgrade. Any extension of that entry does so,
-    /// so this sends one that adds no time.
-    pub(crate) fn replace_reader(&self, writer: &Grant) {
-        let context = self.resolver.context(&writer.key);
-        let extend =
-            writer.hold().extend(writer.number, ANY_TIME, NewLease::AtLeast(Duration::ZERO));
-        for node in 0..context.group.nodes.len() {
-            context.healer.cleanup.send(node, extend.clone(), RETRY_FOR, None);
-        }
-    }
-
-    /// Releases the exclusive lock of an owner up to this sequence number, also if that is an upgrade.
-    pub(crate) fn release_exclusive(&self, whole: &LockRef, up_to: Option<u64>) {
-        self.release_key_in_background(&whole.clone().following(up_to));
-        self.release_key_in_background(&whole.entry(Access::Upgrade).following(up_to));
-    }
-}
-
-//~ Minimum holds in the client. `protocol/stored.rs` has the rules of the nodes.
-//~
-//~ A grant has the minimum of its request. A [`LockRef`] has one only if it is given one.
-//~
-//~ Nodes keep no minimum for readers, writers and permits. Then the first lease covers the minimum, and the holder sends
-//~ no release within it.
-//~
-//~ A revocation ends the minimum. A node notices that only when the revoked key itself is released with its minimum.
-//~ For all other keys, the client has to ask.
-
-/// If this is dropped, its locks are released in the background, and stay for their minimum hold.
-struct Unfinished<'a>(&'a Releaser, Vec<LockRef>);
-
-impl Drop for Unfinished<'_> {
-    fn drop(&mut self) {
-        let mut locks = Vec::new();
-        for part in self.1.drain(..).filter(|part| part.follows != Some(RELEASED)) {
-            if part.is_under_token() {
-                self.0.release_under_token_in_background(&part);
-            } else {
-                locks.extend(part.with_key(&self.0.resolver.first().namespace));
-            }
-        }
-        self.0.finish_all_in_background(&locks);
-    }
-}
-
-impl Releaser {
-    /// Releases the lock of a guard in the background. It stays for its minimum hold.
-    pub(crate) fn finish_in_background(&self, grant: &Grant) {
-        self.finish_all_in_background(&grant.with_minimum().take_apart());
-    }
-
-    fn finish_all_in_background(&self, locks: &[LockRef]) {
-        let finish = || {
-            for held in locks {
-                self.release_key_in_background(held);
-            }
-        };
-        match locks {
-            [first, _, ..] if !first.min_hold.is_zero() => {
-                drop(RevocationCheck::before(self, locks, finish));
-            }
-            _ => finish(),
-        }
-    }
-
-    /// Removes the minimum hold from locks that are released together, if one of them is revoked. The nodes apply a
-    /// revocation only to its own lock, so the client does it for the others. If the future is dropped, the locks are
-    /// released in the background.
-    async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
-        let is_revoked = async |part: &LockRef| {
-            let Ok(part) = part.clone().with_key(&self.resolver.first().namespace) else {
-                return false;
-            };
-            let revoked = revoked_owners(self.resolver.group(&part.resource), &part.resource).await;
-            revoked.contains(part.owner.as_str())
-        };
-        let mut unfinished = Unfinished(self, parts.to_vec());
-        let revoked = join_all(parts.iter().map(is_revoked)).await;
-        unfinished.1.clear();
-        if revoked.contains(&true) {
-            for part in parts {
-                part.min_hold = Duration::ZERO;
-            }
-        }
-    }
-}
-
 /// The owners of a lock that are revoked, as far as the nodes that answer show it.
 async fn revoked_owners(group: &Group, key: &Resource) -> HashSet<String> {
     let (nodes, keys): (Vec<_>, _) = ((0..group.nodes.len()).collect(), Arc::from([key.clone()]));
@@ -552,14 +552,14 @@ async fn revoked_owners(group: &Group, key: &Resource) -> HashSet<String> {
     all.iter().filter(|owner| owner.is_revoked()).map(|owner| owner.id.to_owned()).collect()
 }
 
-//~ Ends the minimum hold of a holder that was revoked after its last renewal.
-//~
-//~ Nodes refuse the extensions of a revoked owner. So the holder finds out by sending an extension that adds no time.
-//~
-//~ Invariant: the release that follows has a sequence number from the time of that extension, so it can't end a later
-//~ acquisition of the owner.
-
-/// A check whose extensions were sent. If it is dropped, a late refusal still releases the locks in the background.
+/// Ends the minimum hold of a holder that was revoked after its last renewal.
+///
+/// Nodes refuse the extensions of a revoked owner. So the holder finds out by sending an extension that adds no time. A
+/// value of this type is a check whose extensions were sent. If it is dropped, a late refusal still releases the locks
+/// in the background.
+///
+/// Invariant: the release that follows has a sequence number from the time of that extension, so it can't end a later
+/// acquisition of the owner.
 pub(crate) struct RevocationCheck<'a> {
     releaser: &'a Releaser,
     asked: Vec<(&'a Group, Broadcast)>,

@@ -33,7 +33,8 @@ const BACK_OFF: Duration = Duration::from_millis(20);
 /// The most owners that are released at once. A lock may have thousands of readers.
 const AT_ONCE: usize = 100;
 
-/// All that the nodes have of one lock: the result of [`Redlock::occupants`](crate::Redlock::occupants) and [`Redlock::force_release`](crate::Redlock::force_release).
+/// All that the nodes have of one lock: the result of [`Redlock::occupants`](crate::Redlock::occupants) and
+/// [`Redlock::force_release`](crate::Redlock::force_release).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Occupants {

@@ -4,6 +4,8 @@
 //! takes from each the locks that the earlier ones lack. It reads these on the same quorum, and on the other nodes
 //! only if those differ. Leftovers may be on any node, so a list with these scans and reads all nodes that vote.
 //!
+//! [`page`] reads one page, and its [`Cursor`] says where the next one begins.
+//!
 //! Invariant: a page is complete or an error, and the memory does not grow with the number of locks.
 
 use std::sync::Arc;
@@ -214,13 +216,12 @@ async fn listed(
     Ok(keys.iter().enumerate().filter_map(listed).collect())
 }
 
-//~ The place in a list at which the next page begins. It has all state of the list, so any client can continue.
-//~
-//~ Invariant: a cursor is accepted only with the prefix of its first page, and only for a while.
-
 /// After this time, most locks of the earlier pages have changed.
 const LIFE: Duration = Duration::from_mins(10);
 
+/// The place in a list at which the next page begins. It has all state of the list, so any client can continue.
+///
+/// Invariant: a cursor is accepted only with the prefix of its first page, and only for a while.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Cursor {
     group: usize,
@@ -232,15 +233,6 @@ struct Cursor {
     place: u64,
     /// A hash of the servers that are scanned.
     servers: String,
-}
-
-/// A short hash, which shows changes. It is no signature: a cursor gives no access.
-fn hash(text: &str) -> String {
-    Sha1::from(text).digest().to_string()[..10].to_owned()
-}
-
-const fn unknown() -> ConfigError {
-    ConfigError::BadCursor { problem: "is not from a list with this prefix" }
 }
 
 impl Cursor {
@@ -278,4 +270,13 @@ impl Cursor {
         };
         (check == hash(&format!("{fields} {start}"))).then_some((cursor, made.parse().ok()?))
     }
+}
+
+/// A short hash, which shows changes. It is no signature: a cursor gives no access.
+fn hash(text: &str) -> String {
+    Sha1::from(text).digest().to_string()[..10].to_owned()
+}
+
+const fn unknown() -> ConfigError {
+    ConfigError::BadCursor { problem: "is not from a list with this prefix" }
 }

@@ -38,30 +38,6 @@ pub struct Revocation {
     pub holders: Vec<ListedHolder>,
 }
 
-/// The revocation of one holder.
-struct RevokedHolder<'a> {
-    owner: &'a str,
-    kind: ListedKind,
-    /// The lowest and the highest `acquired_at` of the acquisition.
-    acquired_at: u64,
-    number: u64,
-    /// The rest of its lease, by the last reading.
-    remaining: Duration,
-    is_confirmed: bool,
-    /// Whether the caller has named the acquisition, so that no later one may be revoked.
-    is_named: bool,
-}
-
-/// A lock on the nodes that vote.
-struct OnVotingNodes<'a> {
-    group: &'a Group,
-    key: Resource,
-    voters: Vec<usize>,
-    /// No holder relies on a lock for longer. `None` until the client has read the cluster's settings.
-    longest_validity: Option<Duration>,
-    answers: Vec<Vec<Seen>>,
-}
-
 /// Revokes the holders of a lock, and the same owners under a `second` name.
 pub(crate) async fn revoke_names(
     groups: &PerGroup<Group>,
@@ -105,6 +81,75 @@ async fn read_holders<'a>(
     group.learn_time().await?;
     let longest_validity = longest_validity(&markers);
     Ok(OnVotingNodes { longest_validity, ..OnVotingNodes::of(group, key, voters).await? })
+}
+
+/// The revocation of one holder.
+struct RevokedHolder<'a> {
+    owner: &'a str,
+    kind: ListedKind,
+    /// The lowest and the highest `acquired_at` of the acquisition.
+    acquired_at: u64,
+    number: u64,
+    /// The rest of its lease, by the last reading.
+    remaining: Duration,
+    is_confirmed: bool,
+    /// Whether the caller has named the acquisition, so that no later one may be revoked.
+    is_named: bool,
+}
+
+impl<'a> RevokedHolder<'a> {
+    fn of(owner: &Owner<'a>, is_named: bool) -> Self {
+        let kind = owner.copies[0].kind;
+        Self {
+            owner: owner.id,
+            kind,
+            acquired_at: owner.numbers().min().unwrap_or_default(),
+            number: owner.numbers().max().unwrap_or_default(),
+            remaining: owner.remaining().unwrap_or_default(),
+            // A finished job extends nothing.
+            is_confirmed: kind == ListedKind::Finished,
+            is_named,
+        }
+    }
+
+    /// The `present` lock of its owner, unless that is a later acquisition. A conversion may have come before the
+    /// revocation. It is revoked instead, or is an error if the acquisition was named.
+    fn follow<'b>(&mut self, present: &'b Owner<'b>) -> Result<Option<&'b Owner<'b>>, Error> {
+        if present.numbers().min() <= Some(self.number) {
+            return Ok(Some(present));
+        }
+        let kind = present.copies[0].kind;
+        if kind == self.kind || kind == ListedKind::Finished {
+            return Ok(None);
+        }
+        if self.is_named {
+            let (retry_after, report) = (present.remaining(), Report::default());
+            return Err(Error::HeldByAnother { retry_after, report });
+        }
+        (self.kind, self.number) = (kind, present.numbers().max().unwrap_or(self.number));
+        Ok(Some(present))
+    }
+
+    /// The operation that stores the revocation.
+    fn op(&self, lock: &Resource) -> Op {
+        let key = stored::key(lock, self.owner);
+        Op::Revoke {
+            key,
+            number: self.number,
+            acquired_at: self.acquired_at,
+            life: life(self.remaining),
+        }
+    }
+}
+
+/// A lock on the nodes that vote.
+struct OnVotingNodes<'a> {
+    group: &'a Group,
+    key: Resource,
+    voters: Vec<usize>,
+    /// No holder relies on a lock for longer. `None` until the client has read the cluster's settings.
+    longest_validity: Option<Duration>,
+    answers: Vec<Vec<Seen>>,
 }
 
 impl<'a> OnVotingNodes<'a> {
@@ -188,62 +233,9 @@ impl<'a> OnVotingNodes<'a> {
     }
 }
 
-impl<'a> RevokedHolder<'a> {
-    fn of(owner: &Owner<'a>, is_named: bool) -> Self {
-        let kind = owner.copies[0].kind;
-        Self {
-            owner: owner.id,
-            kind,
-            acquired_at: owner.numbers().min().unwrap_or_default(),
-            number: owner.numbers().max().unwrap_or_default(),
-            remaining: owner.remaining().unwrap_or_default(),
-            // A finished job extends nothing.
-            is_confirmed: kind == ListedKind::Finished,
-            is_named,
-        }
-    }
-
-    /// The `present` lock of its owner, unless that is a later acquisition. A conversion may have come before the
-    /// revocation. It is revoked instead, or is an error if the acquisition was named.
-    fn follow<'b>(&mut self, present: &'b Owner<'b>) -> Result<Option<&'b Owner<'b>>, Error> {
-        if present.numbers().min() <= Some(self.number) {
-            return Ok(Some(present));
-        }
-        let kind = present.copies[0].kind;
-        if kind == self.kind || kind == ListedKind::Finished {
-            return Ok(None);
-        }
-        if self.is_named {
-            let (retry_after, report) = (present.remaining(), Report::default());
-            return Err(Error::HeldByAnother { retry_after, report });
-        }
-        (self.kind, self.number) = (kind, present.numbers().max().unwrap_or(self.number));
-        Ok(Some(present))
-    }
-
-    /// The operation that stores the revocation.
-    fn op(&self, lock: &Resource) -> Op {
-        let key = stored::key(lock, self.owner);
-        Op::Revoke {
-            key,
-            number: self.number,
-            acquired_at: self.acquired_at,
-            life: life(self.remaining),
-        }
-    }
-}
-
-//~ Ends the minimum hold of a revoked lock, whose key may otherwise last for a month.
-//~
-//~ Invariant: only the key of a finished job is deleted. Any other lasts for as long as its holder may rely on it.
-
-/// The longest time for which a holder may rely on a lock from now on.
-fn longest_validity(markers: &[Marked]) -> Option<Duration> {
-    let of =
-        |marked: &Marked| Some(marked.stored.as_ref()?.settings()?.longest_validity(marked.time));
-    markers.iter().filter_map(of).max()
-}
-
+/// Ends the minimum hold of a revoked lock, whose key may otherwise last for a month.
+///
+/// Invariant: only the key of a finished job is deleted. Any other lasts for as long as its holder may rely on it.
 impl OnVotingNodes<'_> {
     async fn end_minimum(
         &self,
@@ -307,4 +299,11 @@ impl OnVotingNodes<'_> {
         target.remaining = most;
         Ok(())
     }
+}
+
+/// The longest time for which a holder may rely on a lock from now on.
+fn longest_validity(markers: &[Marked]) -> Option<Duration> {
+    let of =
+        |marked: &Marked| Some(marked.stored.as_ref()?.settings()?.longest_validity(marked.time));
+    markers.iter().filter_map(of).max()
 }

@@ -1,4 +1,7 @@
-//! The state of a lock without acquiring it, and the progress of rebuilds.
+//! Reads the state of a lock without acquiring it, and the progress of rebuilds.
+//!
+//! [`status_of`] describes one lock, and [`presence_of`] finds out whether an owner has it. [`ListedHolder`] and
+//! [`Leftover`] are what lists, statuses and revocations show of a lock.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -27,6 +30,10 @@ use crate::protocol::step::RELEASED;
 use crate::protocol::stored::StoredOwner;
 use crate::protocol::vote::{Blocker, Reply, Vote};
 
+/// A value counts as a leftover if it is still there after this time. Attempts and releases that are under way take
+/// less.
+pub(super) const SETTLE: Duration = Duration::from_millis(50);
+
 /// The state of a lock at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -36,8 +43,8 @@ pub struct LockStatus {
     pub holder: Option<Holder>,
     /// The number of requests that wait with [`fifo`](crate::AcquireOptions::fifo). Other waiters are not counted.
     pub queue_length: u32,
-    /// At least this many requests wait, counted [as in a list](crate::operator::ListedLock::waiters). For a free lock, only
-    /// [`Self::queue_length`] counts them.
+    /// At least this many requests wait, counted [as in a list](crate::operator::ListedLock::waiters). For a free lock,
+    /// only [`Self::queue_length`] counts them.
     pub waiters: u32,
     /// The number of owners that hold the lock with [`permits`](crate::AcquireOptions::permits) or
     /// [`shared`](crate::AcquireOptions::shared).
@@ -51,11 +58,11 @@ pub struct LockStatus {
     pub leftovers: Vec<Leftover>,
     /// Whether no owner holds the lock, but so many nodes have leftovers that no writer can get it.
     pub is_blocked: bool,
-    /// For how long new locks are paused, since the nodes are new or may have lost data. **The lock may then have a holder
-    /// that this status does not show.**
+    /// For how long new locks are paused, since the nodes are new or may have lost data. **The lock may then have a
+    /// holder that this status does not show.**
     pub paused_for: Option<Duration>,
-    /// The last run, if the lock is that of a [job](crate::Job). `None` if that is unknown: the job has never run, or its
-    /// record has expired or is lost.
+    /// The last run, if the lock is that of a [job](crate::Job). `None` if that is unknown: the job has never run, or
+    /// its record has expired or is lost.
     pub last_run: Option<LastRun>,
 }
 
@@ -248,10 +255,6 @@ async fn writers_waiting(group: &Group, key: &Resource) -> u32 {
     replies.into_iter().map(length).max().unwrap_or_default()
 }
 
-//~ Finds out whether an owner has a lock, and stores nothing. The proxy asks this for clients that are over a limit.
-//~
-//~ Invariant: a lock that a quorum has never counts as unused, unless a node has lost it.
-
 /// What the nodes have of a lock. This is for the proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -265,6 +268,11 @@ pub enum Presence {
 }
 
 /// What the nodes have of all keys of a lock.
+///
+/// It finds out whether an owner has the lock, and stores nothing. The proxy asks this for clients that are over a
+/// limit.
+///
+/// Invariant: a lock that a quorum has never counts as unused, unless a node has lost it.
 pub(crate) async fn presence_of(
     groups: &PerGroup<Group>,
     held: &LockRef,
@@ -334,11 +342,6 @@ async fn look_for(group: &Group, op: &Op, owner: &str, is_thorough: bool) -> Pre
     };
     group.ask_until(op, verdict).await.0.unwrap_or(Presence::Other)
 }
-
-//~ The holders and the leftovers of locks, as lists, statuses and revocations show them.
-
-/// A value counts as a leftover if it is still there after this time. Attempts and releases that are under way take less.
-pub(super) const SETTLE: Duration = Duration::from_millis(50);
 
 impl FromStr for Acquisition {
     type Err = ConfigError;

@@ -1,5 +1,8 @@
 //! The queue of one lock: it passes events to the state machine, and carries out the actions.
 //!
+//! A [`LockQueue`] has one task, [`run`], which waits for each [`QueuedAttempt`]. Its [`List`] keeps the client's place
+//! on the nodes' waiting lists.
+//!
 //! Invariant: the state is not locked while commands are sent, nor while a value is dropped whose `Drop`
 //! sends commands. In-memory nodes publish releases within that call, which locks the state again.
 
@@ -58,28 +61,6 @@ pub(crate) struct LockQueue {
     subscriptions: Mutex<Subscriptions>,
     /// Wakes the queue's task.
     pub(super) changed: Arc<Notify>,
-}
-
-#[derive(Default)]
-struct Subscriptions {
-    /// One for each node, or none while the queue does not listen.
-    present: Vec<Subscription>,
-    /// For each node, whether it has subscriptions at all.
-    are_supported: Vec<bool>,
-}
-
-#[derive(Clone)]
-pub(super) struct Waiter {
-    request: Arc<Request>,
-    ticket: Option<Arc<Ticket>>,
-}
-
-impl Waiter {
-    /// The number of requests with earlier tickets, as the replies to the last attempt have shown it.
-    fn ahead(&self, progress: &Progress) -> u32 {
-        let votes = progress.last_failure.votes.as_deref().filter(|_| self.ticket.is_some());
-        votes.map_or(0, requests_ahead)
-    }
 }
 
 impl LockQueue {
@@ -160,8 +141,8 @@ impl LockQueue {
         }
     }
 
-    /// Whether the queue must stay without waiters. After a dropped guard, the next request can come before the reply to the
-    /// release, and only the queue knows that it must yield to others.
+    /// Whether the queue must stay without waiters. After a dropped guard, the next request can come before the reply
+    /// to the release, and only the queue knows that it must yield to others.
     fn has_holder_with_rivals(&self) -> bool {
         self.contested.lock().as_ref().is_some_and(Grant::is_valid)
     }
@@ -291,33 +272,33 @@ impl LockQueue {
     }
 }
 
+#[derive(Default)]
+struct Subscriptions {
+    /// One for each node, or none while the queue does not listen.
+    present: Vec<Subscription>,
+    /// For each node, whether it has subscriptions at all.
+    are_supported: Vec<bool>,
+}
+
+#[derive(Clone)]
+pub(super) struct Waiter {
+    request: Arc<Request>,
+    ticket: Option<Arc<Ticket>>,
+}
+
+impl Waiter {
+    /// The number of requests with earlier tickets, as the replies to the last attempt have shown it.
+    fn ahead(&self, progress: &Progress) -> u32 {
+        let votes = progress.last_failure.votes.as_deref().filter(|_| self.ticket.is_some());
+        votes.map_or(0, requests_ahead)
+    }
+}
+
 /// An attempt for a waiter. If it is dropped, its round is undone first, and then the queue learns of it.
 pub(super) struct QueuedAttempt {
     start: FirstRound,
     above: Option<FencingToken>,
     report: AttemptReporter,
-}
-
-/// The first round of an attempt, or what it waits for.
-enum FirstRound {
-    /// The nodes get time to catch up after a request for very many permits.
-    AfterCooldown(CancellationToken),
-    /// The attempt waits for look-ups of the nodes' addresses, which are due because the client was idle while the
-    /// waiter slept.
-    AfterLookUps,
-    AwaitingSlot(PendingSlot),
-    Sent(Box<Attempt>, Slot),
-}
-
-/// Reports the end of an attempt to its queue, also if the attempt is dropped.
-struct AttemptReporter {
-    /// Empty once the end was reported.
-    queue: Weak<LockQueue>,
-    position: Position,
-    waiter: Waiter,
-    /// Keeps the waiters alive, even after the client was dropped. The end of the program finds the attempt through
-    /// them, and waits for its undo.
-    _waiters: Option<Arc<Waiters>>,
 }
 
 impl QueuedAttempt {
@@ -371,6 +352,28 @@ impl QueuedAttempt {
     }
 }
 
+/// The first round of an attempt, or what it waits for.
+enum FirstRound {
+    /// The nodes get time to catch up after a request for very many permits.
+    AfterCooldown(CancellationToken),
+    /// The attempt waits for look-ups of the nodes' addresses, which are due because the client was idle while the
+    /// waiter slept.
+    AfterLookUps,
+    AwaitingSlot(PendingSlot),
+    Sent(Box<Attempt>, Slot),
+}
+
+/// Reports the end of an attempt to its queue, also if the attempt is dropped.
+struct AttemptReporter {
+    /// Empty once the end was reported.
+    queue: Weak<LockQueue>,
+    position: Position,
+    waiter: Waiter,
+    /// Keeps the waiters alive, even after the client was dropped. The end of the program finds the attempt through
+    /// them, and waits for its undo.
+    _waiters: Option<Arc<Waiters>>,
+}
+
 impl AttemptReporter {
     /// Sends the first round if a slot is free.
     fn start(&self, above: Option<FencingToken>, has_no_rival: bool) -> FirstRound {
@@ -420,16 +423,15 @@ fn has_waiter(queue: &Weak<LockQueue>, position: Position) -> bool {
     queue.upgrade().is_some_and(|queue| queue.state.lock().has_waiter(position))
 }
 
-//~ The task of one queue, which is its timer and waits for the replies to its attempts.
-//~
-//~ Invariant: it may be dropped at any await point, and started again in another runtime. Its attempts are undone then.
-
 pub(super) fn start(waiters: &Arc<Waiters>, queue: &Arc<LockQueue>) {
     let (weak, queue) = (Arc::downgrade(waiters), Arc::downgrade(queue));
     let run = move || run(Weak::clone(&weak), Weak::clone(&queue));
     waiters.group().env.background.spawn(run);
 }
 
+/// The task of one queue, which is its timer and waits for the replies to its attempts.
+///
+/// Invariant: it may be dropped at any await point, and started again in another runtime. Its attempts are undone then.
 async fn run(weak: Weak<Waiters>, queue: Weak<LockQueue>) {
     if let (Some(waiters), Some(own)) = (weak.upgrade(), queue.upgrade()) {
         own.subscribe(&waiters.group().nodes);
@@ -470,11 +472,6 @@ async fn run(weak: Weak<Waiters>, queue: Weak<LockQueue>) {
     }
 }
 
-//~ Keeps this client's place on one lock's [waiting list](crate::protocol::waiting::list) up to date on each node.
-//~
-//~ Invariant: each node has at most one request for the lock under way, and gets the latest update after it. So requests
-//~ keep their order, and don't pile up at a hung node. One that is lost leaves a place that expires.
-
 /// The most requests for lists that one client has under way at one node. More could delay the renewals of its holders.
 const MOST_REQUESTS: usize = 64;
 
@@ -511,7 +508,10 @@ impl ListSender {
     }
 }
 
-/// The place on all nodes.
+/// Keeps this client's place on one lock's [waiting list](crate::protocol::waiting::list) up to date on each node.
+///
+/// Invariant: each node has at most one request for the lock under way, and gets the latest update after it. So
+/// requests keep their order, and don't pile up at a hung node. One that is lost leaves a place that expires.
 #[derive(Default)]
 pub(super) struct List {
     process: u64,
@@ -521,18 +521,6 @@ pub(super) struct List {
     nodes: Vec<ListOnNode>,
     /// The requests that are under way. Each returns the index of its node.
     requests: FuturesUnordered<BoxFuture<'static, usize>>,
-}
-
-#[derive(Default)]
-struct ListOnNode {
-    calls: Option<Subscription>,
-    /// Set when the subscription has begun, also after a reconnection.
-    has_subscribed: Arc<AtomicBool>,
-    /// Whether the node can notify this process. The process takes no place on its list before that.
-    can_call: bool,
-    place: Option<Place>,
-    lacks_update: bool,
-    is_busy: bool,
 }
 
 impl List {
@@ -602,6 +590,18 @@ impl List {
         self.nodes[self.requests.next().await?].is_busy = false;
         Some(())
     }
+}
+
+#[derive(Default)]
+struct ListOnNode {
+    calls: Option<Subscription>,
+    /// Set when the subscription has begun, also after a reconnection.
+    has_subscribed: Arc<AtomicBool>,
+    /// Whether the node can notify this process. The process takes no place on its list before that.
+    can_call: bool,
+    place: Option<Place>,
+    lacks_update: bool,
+    is_busy: bool,
 }
 
 impl ListOnNode {
